@@ -6,9 +6,14 @@ from __future__ import annotations
 import argparse
 import importlib
 import inspect
+import logging
+import sys
 from collections.abc import Sequence
 
+import structlog
+
 from bench.figure import Figure, line, table
+from bench.needs import missing
 
 NAMES = (
     "start",
@@ -36,11 +41,16 @@ NAMES = (
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Exits with code 2 and the usage where a NAME is not known."""
+    """Exits with code 2 and the usage where a NAME is not known; 1 where a program is missing."""
     given = _parser().parse_args(arguments)
+    names = NAMES if "all" in given.names else given.names
+    if absent := missing(names):
+        print(f"bench/run needs {', '.join(absent)}: run `packaging/setup bench` first.", file=sys.stderr)
+        return 1
+    log_aside()
     sizes = {name: value for name in ("nodes", "tasks") if (value := getattr(given, name)) is not None}
     figures: list[Figure] = []
-    for name in NAMES if "all" in given.names else given.names:
+    for name in names:
         measure = importlib.import_module(f"bench.{name}").main
         found: list[Figure] = measure(**sizes) if inspect.signature(measure).parameters else measure()
         figures += found
@@ -49,6 +59,12 @@ def main(arguments: Sequence[str]) -> int:
     if not given.json:
         print(table(figures))
     return 0
+
+
+def log_aside() -> None:
+    """Parts of Shoal run in this process, whose standard output is for the figures alone."""
+    quiet = structlog.make_filtering_bound_logger(logging.WARNING)
+    structlog.configure(logger_factory=structlog.PrintLoggerFactory(sys.stderr), wrapper_class=quiet)
 
 
 def _parser() -> argparse.ArgumentParser:

@@ -8,7 +8,6 @@ Both groups run all the time, and lone writes are measured in turns: the machine
 from __future__ import annotations
 
 import asyncio
-import logging
 import statistics
 import subprocess
 import sys
@@ -18,12 +17,12 @@ from contextlib import ExitStack, asynccontextmanager, contextmanager
 from pathlib import Path
 
 import msgspec
-import structlog
 from aiohttp import web
 
 from bench.consensus import PROPOSERS, lone_commits, many_commits
 from bench.etcd_log import lone_puts, many_puts
 from bench.figure import Figure
+from bench.main import log_aside
 from common import http
 from common.identity import Identity
 from common.identity.tls import Tls, peer_of
@@ -97,8 +96,7 @@ def another(folder: Path, identity: Identity, leader: str) -> Iterator:  # type:
 
 async def member(folder: Path, leader: str) -> None:
     """Such a process: until its standard input ends."""
-    quiet = structlog.make_filtering_bound_logger(logging.WARNING)
-    structlog.configure(logger_factory=structlog.PrintLoggerFactory(sys.stderr), wrapper_class=quiet)
+    log_aside()
     identity = msgspec.json.decode(sys.stdin.readline(), type=Identity)
     async with manager(folder, identity, leader):
         print("voter", flush=True)
