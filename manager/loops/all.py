@@ -25,6 +25,7 @@ from manager.loops.root_rotation import RootRotation
 from manager.loops.scheduler import Scheduler
 from manager.loops.schedules import Schedules
 from manager.loops.updater import Updater
+from manager.scheduler.usage import Usage
 from manager.state.slots import Ids
 from manager.state.vault import Vault
 
@@ -33,6 +34,7 @@ def all_loops(
     ids: Ids = object_id, vault: Vault | None = None, silence: Callable[[str], float] = lambda node_id: 0.0
 ) -> list[Loop]:
     """One of each, in the order in which work runs through them; that of the cluster's key where there is one. `silence`: see Homes."""
+    usage = Usage()
     return [
         Homes(silence),
         Enforcer(),
@@ -44,8 +46,8 @@ def all_loops(
         Dependencies(),
         Restart(ids),
         Allocator(),
-        Balance(ids),
-        Scheduler(),
+        Balance(usage, ids),
+        Scheduler(usage),
         Orphans(),
         Reaper(),
         Leaving(),

@@ -18,7 +18,7 @@ from manager.loops.base import TaskMaker, Wake
 from manager.loops.pauses import ends_at
 from manager.scheduler.balance import moves
 from manager.scheduler.filters import takes_tasks
-from manager.scheduler.usage import Load, Usage, holds
+from manager.scheduler.usage import Load, Usage
 from manager.state.slots import Ids, live, nanoseconds, new_task, remove, stop, stopped
 from manager.store.base import Change, Changed, Put, View
 from manager.validation.releases import older_manager
@@ -32,33 +32,30 @@ MOVES, NODES = "moves", "nodes"
 
 
 class Balance(TaskMaker):
-    """The keys are MOVES, and NODES for when one has come."""
+    """The keys are MOVES, and NODES for when one has come. `usage` is the one that the scheduler keeps."""
 
     name = "balance"
     serial = True
     kinds = (Cluster, Node, Task)
 
-    def __init__(self, ids: Ids = object_id) -> None:
+    def __init__(self, usage: Usage, ids: Ids = object_id) -> None:
         super().__init__(ids)
-        self._usage = Usage()
+        self._usage = usage
         self._moving: dict[str, Task] = {}  # tasks on their way to another one's place, as they were made
         self._failed: set[str] = set()  # services of which one did not get there: they stay until all is at rest
 
     def keys(self, change: Changed) -> Iterable[str]:
         before, after = change.before, change.after
         if isinstance(change.object, Node):
-            self._usage.forget(change.object.id)
             return (NODES,) if _is_open(after) and not _is_open(before) else ()
         if not isinstance(change.object, Task):
             return (MOVES,)
-        if _holds(before) != _holds(after):
-            self._usage.changed(change.object)
         if before is None and change.object.replaces:
             self._moving[change.object.id] = change.object
         return (MOVES,) if change.object.id in self._moving else ()
 
     def start(self, view: View) -> Iterable[str]:
-        self._usage, self._failed = Usage(), set()
+        self._failed = set()
         self._moving = {task.id: task for task in view.all(Task) if task.replaces}
         return (MOVES,)
 
@@ -80,7 +77,6 @@ class Balance(TaskMaker):
         return [*self._begin(view)] or [Put(replace(cluster, rebalancing=None))]
 
     def _begin(self, view: View) -> Iterator[Change]:
-        self._usage.begin()
         found = moves(view, self._usage.all(view), AT_ONCE, self._failed, at_once=True)
         for service, old, node_id in found:
             task = new_task(service, self._ids(), slot=old.slot, node_id=node_id)
@@ -116,7 +112,3 @@ def _has_settled(view: View, task: Task) -> bool:
 
 def _is_open(node: object) -> bool:
     return isinstance(node, Node) and takes_tasks(Load(node))
-
-
-def _holds(task: object) -> bool:
-    return isinstance(task, Task) and holds(task)

@@ -34,14 +34,14 @@ _FREE = re.compile(r"at most \S+ free|none free")
 
 
 class Scheduler:
-    """The only key is "pending": tasks compete for the same nodes."""
+    """The only key is "pending": tasks compete for the same nodes. It keeps `usage` true, which others may read."""
 
     name = "scheduler"
     serial = True
     kinds = (Node, Task, VolumeHome)
 
-    def __init__(self) -> None:
-        self._usage = Usage()
+    def __init__(self, usage: Usage | None = None) -> None:
+        self._usage = usage or Usage()
         self._pending = Pending()
         self._failures = Failures()
         self._known: tuple[list[Load], list[Load]] = ([], [])
@@ -66,7 +66,7 @@ class Scheduler:
         return ("pending",) if pending or (held and not holding) else ()
 
     def start(self, view: View) -> Iterable[str]:
-        self._usage = Usage()
+        self._usage.clear()
         self._pending = Pending(view.find(Task, "state", TaskState.PENDING))
         self._failures = Failures(task for state in ENDED_BADLY for task in view.find(Task, "state", state))
         return ("pending",)

@@ -65,6 +65,10 @@ class Usage:
         self._loads.pop(node_id, None)
         self._all = None
 
+    def clear(self) -> None:
+        """Changes may have been missed."""
+        self._loads, self._all, self._expected = {}, None, {}
+
     def expect(self, task: Task) -> None:
         self._expected[task.id] = task.node_id
 
