@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from common import wire
 from common.errors import InvalidArgument, NoSpace, Unavailable
 from common.model import Node, NodeDescription
+from common.model.beyond import KNOWN
 from common.within import within
 from manager.dispatcher.bounds import check_description
 from manager.dispatcher.certainty import Sign
@@ -261,9 +262,13 @@ class WorkerSession:
             if self._changes_due:
                 await self._send_changes()
             while self._examinations:
-                await self._send(replace(self._examinations.popleft(), digest=self._set.digest()))
+                await self._send(replace(self._examinations.popleft(), digest=self._comparable()))
         self._sending = True
         await self._socket.close(code=WSCloseCode.GOING_AWAY, message=self._closed.encode()[:120])
+
+    def _comparable(self) -> str:
+        """The digest of what the node was told; none for one of an earlier release, which drops the fields that it does not know."""
+        return self._set.digest() if {*KNOWN} <= {*self._hello.description.task_fields} else ""
 
     async def _answer(self) -> None:
         """The worker sent a beat: answer at once where the connection is free, as it nearly always is."""

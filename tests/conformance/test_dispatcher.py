@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import aclosing, asynccontextmanager
 from datetime import UTC, datetime
 from pathlib import Path
@@ -29,6 +29,7 @@ from common.model import (
     VolumeHome,
     VolumeHomeSpec,
 )
+from common.model.beyond import KNOWN
 from common.model.node import DispatcherConfig, EngineDescription, ManagerStatus, RootCA, TLSInfo
 from manager.ca.guard import PEER
 from manager.dispatcher import Dispatcher
@@ -63,9 +64,10 @@ class Peer:
         assert frame.type is aiohttp.WSMsgType.CLOSE, frame
         return str(frame.extra)
 
-    async def hello(self, node_id: str = "n1", digest: str = "") -> wire.FromManager:
+    async def hello(self, node_id: str = "n1", digest: str = "", knows: Sequence[str] = ()) -> wire.FromManager:
         """Say Hello; returns the first assignments."""
-        await self.send(wire.Hello(node_id=node_id, description=NodeDescription(hostname="box"), digest=digest))
+        description = NodeDescription(hostname="box", task_fields=[*knows])
+        await self.send(wire.Hello(node_id=node_id, description=description, digest=digest))
         assert isinstance(await self.receive(), wire.Welcome)
         return await self.receive()
 
@@ -139,6 +141,20 @@ async def test_a_worker_that_has_everything_is_sent_nothing(world: World) -> Non
         assert isinstance(await peer.receive(), wire.Incremental)
     async with world.peer() as peer:
         assert isinstance(await peer.hello(digest="something else"), wire.Complete)
+
+
+@pytest.mark.parametrize(("knows", "compares"), [(KNOWN, True), (KNOWN[:-1], False)])
+async def test_only_a_worker_that_knows_all_fields_compares_its_assignments(
+    world: World, knows: list[str], compares: bool
+) -> None:
+    async with world.peer() as peer:
+        await peer.hello(knows=knows)
+        examined = asyncio.ensure_future(world.dispatcher.examine("n1", wire.NetworkRequest(id="")))
+        while not isinstance(asked := await peer.receive(), wire.NetworkRequest):
+            pass
+        await peer.send(wire.NetworkReport(id=asked.id))
+        await examined
+    assert bool(asked.digest) is compares
 
 
 async def test_many_changes_travel_together(world: World) -> None:
