@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from cli.api.connection import Connection, connect
 from cli.api.documents import encode
-from cli.api.errors import ConnectError
+from cli.api.errors import ApiError, ConnectError
 from cli.api.response import Response
 from cli.api.urls import target
 
@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     Body = bytes | Iterable[bytes] | None
 
 AGENT = "shoal"
+_UNKNOWN = "this daemon does not know the command: it is not Shoal's, or of an earlier release, to be upgraded first"
 _CHUNK = 1 << 16  # bytes of a body that are worth being sent by themselves
 
 
@@ -67,7 +68,7 @@ class Client:
             connection.send(self._head(method, path, query or {}, body, kind, more + "Connection: close\r\n"))
             early = _send_body(connection, body)
             response = Response(connection, method)
-            response.raise_for_status()
+            _check(response, path)
         except BaseException:
             connection.close()
             raise
@@ -110,6 +111,16 @@ class Client:
         else:
             lines.append("Transfer-Encoding: chunked")
         return ("\r\n".join(lines) + "\r\n" + more + "\r\n").encode()
+
+
+def _check(response: Response, path: str) -> None:
+    """Raises ApiError, with a sentence where the daemon has no such endpoint of Shoal's own."""
+    try:
+        response.raise_for_status()
+    except ApiError as error:
+        if error.reason == "page not found" and path.startswith("/shoal/"):
+            raise ApiError(error.status, _UNKNOWN) from None
+        raise
 
 
 def _gathered(pieces: Iterable[bytes]) -> Iterator[bytes]:

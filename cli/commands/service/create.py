@@ -9,6 +9,7 @@ from cli.flags.shared import detach_option, silent_option
 from cli.service import collections, scalars
 from cli.service.pinning import account_headers, pin
 from cli.service.references import resolve
+from cli.service.releases import check_daemon
 from cli.service.spec import MODES, new_spec
 from cli.service.watch import converge
 from cli.session import Session
@@ -42,6 +43,7 @@ def create(
     session: Session, /, detach: bool, quiet: bool, no_resolve_image: bool, with_registry_auth: bool, **_: object
 ) -> None:
     spec = new_spec(grammar.current())
+    check_daemon(session.client, spec)
     resolve(session.client, spec)
     if not no_resolve_image:
         pin(session.client, spec)

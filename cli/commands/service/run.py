@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from cli.api.errors import ApiError, CliError, Silent
+from cli.api.errors import Silent
 from cli.api.urls import item
 from cli.flags import grammar
 from cli.flags.grammar import command, words
@@ -26,14 +26,7 @@ def run(session: Session, detach: bool, name: str, words: tuple[str, ...]) -> No
     """
     found = session.client.get(item("services", name))
     asked = {"Args": list(words)} if words else {}
-    try:
-        number = session.client.post(item("shoal/v1/cluster/services", found["ID"], "run"), asked)["Run"]
-    except ApiError as error:
-        if error.status == 404 and error.reason == "page not found":
-            raise CliError(
-                "this daemon runs no jobs on demand: it is of an earlier release, to be upgraded first"
-            ) from None
-        raise
+    number = session.client.post(item("shoal/v1/cluster/services", found["ID"], "run"), asked)["Run"]
     if detach:
         print(number)
         return

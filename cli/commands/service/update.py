@@ -14,6 +14,7 @@ from cli.service import collections, scalars
 from cli.service.collections import get
 from cli.service.pinning import account_headers, pin
 from cli.service.references import network_id, resolve
+from cli.service.releases import check_daemon
 from cli.service.scalars import CONTAINER, split_words
 from cli.service.spec import changed_spec
 from cli.service.watch import converge
@@ -62,6 +63,7 @@ def _changed(client: Client, old: dict[str, Any]) -> dict[str, Any]:
         for network in added:
             network["Target"] = network_id(client, network["Target"])
     spec = changed_spec(old, ctx)
+    check_daemon(client, spec, old)
     resolve(client, spec)
     if ctx.params["image"] and not ctx.params["no_resolve_image"]:
         pin(client, spec)
