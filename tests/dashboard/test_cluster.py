@@ -9,6 +9,8 @@ from tests.dashboard.browser import go
 from tests.dashboard.real import MARKUP, button, window
 from tests.harness.cluster import team
 from tests.harness.images import busybox_archive
+from tests.harness.ports import free_port
+from tests.harness.registry import docker_registry
 from tests.harness.services import Services
 from tests.harness.wait import until
 
@@ -81,6 +83,46 @@ def test_approving_an_update(cluster, page, services):
     button(page, "Approve").click()
     services.until_update("web", "completed")
     expect(versions).to_have_count(0)
+
+
+def test_running_a_job_now(cluster, page, services):
+    job = ("--name", "backup", "--schedule", "@yearly", "busybox", "sh", "-c", "echo no room; exit 28")
+    id = cluster[0].shoal("service", "create", "--detach", "--no-resolve-image", *job).stdout.strip()
+    go(page, "services", id)
+    expect(page.get_by_text("Next run")).to_be_visible()
+    button(page, "Run now").click()
+    runs = page.get_by_role("table", name="Last runs")
+    expect(runs.get_by_role("row", name=re.compile("1 failed .*no room 28"))).to_be_visible()
+
+
+def test_rebalancing(cluster, page, services):
+    manager, worker = cluster[0], cluster.node_id(cluster[1])
+    manager.docker("node", "update", "--availability", "pause", worker)
+    services.create("web", "--replicas", "2", "--update-monitor", "100ms")
+    services.until_running("web", 2)
+    manager.docker("node", "update", "--availability", "active", worker)
+    go(page, "nodes")
+    button(page, "Rebalance").click()
+    dialog = page.get_by_role("dialog")
+    expect(dialog.get_by_role("row", name=re.compile(r"web\.\d"))).to_have_count(1)
+    dialog.get_by_label("By itself").check()
+    button(dialog, "Move them").click()
+    until(lambda: worker in {task["NodeID"] for task in services.running("web")}, "a task has moved")
+    assert manager.ask("/shoal/v1/cluster/balance")["Always"]
+    manager.shoal("swarm", "update", "--rebalance=false")
+
+
+def test_accounts_for_registries_come_and_go(cluster, page):
+    manager, port = cluster[0], free_port()
+    go(page, "images")
+    row = page.get_by_role("table", name="Accounts for registries").get_by_role(
+        "row", name=f"localhost:{port} ok robot"
+    )
+    with docker_registry(manager, port, account=("robot", "hush")):
+        manager.shoal("registry", "login", "-u", "robot", "--password-stdin", f"localhost:{port}", stdin="hush")
+    expect(row).to_be_visible()
+    manager.shoal("registry", "logout", f"localhost:{port}")
+    expect(row).to_have_count(0)
 
 
 def test_updating_and_rolling_back(page, services):

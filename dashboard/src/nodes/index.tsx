@@ -1,7 +1,9 @@
+import { useState } from "preact/hooks";
 import { nodeHealth } from "../health";
 import { connection, nodes, tasksOfNode } from "../live";
 import type { PageProps } from "../pages";
 import { link } from "../router";
+import { can } from "../session";
 import type { Node } from "../state";
 import { Empty } from "../ui/empty";
 import { Filter, matches, sought } from "../ui/filter";
@@ -11,6 +13,7 @@ import { RANK, byName } from "../ui/order";
 import { Table } from "../ui/table";
 import { count, size } from "../ui/units";
 import { Detail } from "./detail";
+import { BALANCE, Rebalance } from "./rebalance";
 
 const running = (node: Node): number =>
   (tasksOfNode.value.get(node.id) ?? []).filter((task) => task.state === "running").length;
@@ -68,6 +71,7 @@ function List() {
 }
 
 export default function Nodes({ rest: [id] }: PageProps) {
+  const [balancing, setBalancing] = useState(false);
   if (connection.value.state === "waiting") return <Head title="Nodes" />;
   const node = id === undefined ? undefined : nodes.value.get(id);
   if (node) return <Detail key={node.id} node={node} />;
@@ -75,7 +79,11 @@ export default function Nodes({ rest: [id] }: PageProps) {
     <>
       <Head title="Nodes" note={<span class="hint">{count(nodes.value.size, "node")}</span>}>
         <Filter label="Search nodes" />
+        {nodes.value.size > 1 && can(`POST ${BALANCE}`) && (
+          <button onClick={() => setBalancing(true)}>Rebalance</button>
+        )}
       </Head>
+      {balancing && <Rebalance onClose={() => setBalancing(false)} />}
       {id !== undefined && <Empty title="There is no such node (any more)" />}
       <List />
     </>

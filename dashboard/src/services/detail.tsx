@@ -17,6 +17,7 @@ import { addressOf } from "../web/addresses";
 import { Canary } from "./canary";
 import { RollBack, Scale, Update } from "./dialogs";
 import { inspect, save } from "./requests";
+import { Runs } from "./runs";
 import { Settings } from "./settings";
 import { plainImage } from "./fields";
 import { Places } from "./places";
@@ -115,6 +116,7 @@ export function Detail({ service }: { service: Service }) {
       />
       <TaskCharts tasks={(present.value.get(service.id) ?? []).map((task) => task.id)} />
       {service.trial && <Canary service={service} tasks={tasks} />}
+      {service.mode.endsWith("job") && <Runs service={service} />}
       {!!service.urls?.length && <People urls={service.urls} service={service.name} />}
       {tasks.length ? <Timeline tasks={tasks} /> : <Empty title="It has no tasks" />}
       <Settings service={service} />
