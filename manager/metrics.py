@@ -12,6 +12,7 @@ from aiohttp import web
 
 from common.metrics import CONTENT_TYPE, Histogram, Page
 from common.model import (
+    Cluster,
     Config,
     Network,
     Node,
@@ -23,6 +24,7 @@ from common.model import (
     VolumeHome,
     WebCertificate,
 )
+from manager.autoscale.asking import followed
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.loops.base import Loop, Wake
 from manager.loops.driver import Driver
@@ -129,6 +131,8 @@ class Metrics:
         page.gauges("web_certificate_not_after_seconds", "End of certificates for web addresses", "name", ends)
         failing = {one.spec.name: float(bool(one.trouble)) for one in view.all(RegistryAccount)}
         page.gauges("registry_account_failing", "1 if the account for a registry fails", "registry", failing)
+        moving = any(cluster.rebalancing for cluster in view.all(Cluster))
+        page.gauge("rebalancing", "1 while tasks move to other nodes, or are about to", moving)
         copies = {home.spec.name: home for home in view.all(VolumeHome) if home.spec.copies}
         missing = {name: float(home.spec.copies - _present(home)) for name, home in copies.items()}
         page.gauges("volume_copies_missing", "Copies that a volume should have, and has not", "volume", missing)
@@ -189,6 +193,7 @@ def _services(page: Page, view: View, failed: Mapping[str, int]) -> None:
     waiting = {service.spec.name: float(asked(service)) for service in view.all(Service) if service.spec.canary}
     page.gauges("service_awaits_approval", "Whether an update waits for approval", "service", waiting)
     _jobs(page, [service for service in view.all(Service) if service.spec.schedule])
+    _following(page, [*followed(view)])
     known = [((service.spec.name,), float(failed.get(service.id, 0))) for service in view.all(Service)]
     page.counters("service_tasks_failed", "Failed tasks that nodes told this manager of", ("service",), known)
 
@@ -207,3 +212,16 @@ def _jobs(page: Page, scheduled: list[Service]) -> None:
     page.gauges("job_next_run_seconds", "When a job runs next by its schedule", "service", due)
     page.gauges("job_last_success_seconds", "When its newest run ended that went well", "service", ends)
     page.gauges("job_failed", "1 where its last run failed", "service", failed)
+
+
+def _following(page: Page, services: list[Service]) -> None:
+    """Of services whose number of tasks follows the load."""
+    rules = {service.spec.name: service.spec.autoscale for service in services if service.spec.autoscale}
+    unknown = {service.spec.name: float(bool(service.scaling and service.scaling.trouble)) for service in services}
+    page.gauges(
+        "service_tasks_min", "Fewest tasks by its load", "service", {name: rule.min for name, rule in rules.items()}
+    )
+    page.gauges(
+        "service_tasks_max", "Most tasks by its load", "service", {name: rule.max for name, rule in rules.items()}
+    )
+    page.gauges("service_load_unknown", "1 where its load cannot be measured", "service", unknown)

@@ -45,18 +45,6 @@ def short_id(text: str, length: int = 12) -> str:
     return text.partition(":")[2][:length] if ":" in text else text[:length]
 
 
-def nanoseconds(count: int) -> str:
-    """A duration in Go's form: 90000000000 → "1m30s"."""
-    if not count:
-        return "0s"
-    whole, rest = divmod(count, 10**9)
-    if not whole:
-        name, unit = next((n, u) for n, u in (("ms", 10**6), ("µs", 10**3), ("ns", 1)) if rest >= u)
-        return f"{rest / unit:g}{name}"
-    hours, minutes, left = whole // _HOUR, whole % _HOUR // _MINUTE, whole % _MINUTE + rest / 10**9
-    return (f"{hours}h" if hours else "") + (f"{minutes}m" if hours or minutes else "") + f"{left:g}s"
-
-
 def ellipsis(text: str, width: int) -> str:
     """At most `width` characters, the last one … where something was cut."""
     return text if len(text) <= width else text[: max(width - 1, 0)] + "…"

@@ -7,7 +7,7 @@ from typing import Any
 from common.compose.keys import check_keys
 from common.compose.values import Reader, duration, fields, text
 
-_KEYS: dict[str, tuple[str, Reader]] = {
+KEYS: dict[str, tuple[str, Reader]] = {
     "cron": ("Cron", text),
     "timezone": ("Timezone", text),
     "overlap": ("Overlap", text),
@@ -18,4 +18,4 @@ _KEYS: dict[str, tuple[str, Reader]] = {
 def schedule(value: Any, where: str) -> dict[str, Any]:
     """Also from the times alone: "0 3 * * *". {} where there is none."""
     given = {"cron": value} if isinstance(value, str) and value else value
-    return fields(check_keys(given, _KEYS, where), _KEYS, where)
+    return fields(check_keys(given, KEYS, where), KEYS, where)

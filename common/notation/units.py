@@ -37,6 +37,18 @@ def parse_duration(text: str) -> int:
     return total
 
 
+def duration_text(count: int) -> str:
+    """Nanoseconds in Go's form: 90000000000 → "1m30s"."""
+    if not count:
+        return "0s"
+    whole, rest = divmod(count, 10**9)
+    if not whole:
+        name, unit = next((n, u) for n, u in (("ms", 10**6), ("µs", 10**3), ("ns", 1)) if rest >= u)
+        return f"{rest / unit:g}{name}"
+    hours, minutes, left = whole // 3600, whole % 3600 // 60, whole % 60 + rest / 10**9
+    return (f"{hours}h" if hours else "") + (f"{minutes}m" if hours or minutes else "") + f"{left:g}s"
+
+
 def parse_cpus(text: str) -> int:
     """Billionths of a CPU: "1.5" → 1500000000."""
     try:

@@ -10,16 +10,17 @@ import msgspec
 from aiohttp import web
 
 from common import http
-from common.model import Config, Network, Node, Secret, Service, User, VolumeHome, WebCertificate
+from common.model import Config, Network, Node, RegistryAccount, Secret, Service, Task, User, VolumeHome, WebCertificate
 from common.model.service import Scaling
 from manager.api.context import Endpoints
-from manager.state.lookup import names
+from manager.state.lookup import names, node_name
 from manager.state.runs import COMPLETE, FAILED
 from manager.state.trials import asked
-from manager.store.base import Changed
+from manager.store.base import Changed, Stored, View
 
-SHOWN = (Service, Node, Secret, Config, Network, User, WebCertificate, VolumeHome)
-_TYPES: dict[type[Any], str] = {WebCertificate: "certificate", VolumeHome: "volume"}  # others are called as their kinds
+SHOWN = (Service, Node, Secret, Config, Network, User, WebCertificate, VolumeHome, RegistryAccount)
+# Others are called as their kinds.
+_TYPES: dict[type[Any], str] = {WebCertificate: "certificate", VolumeHome: "volume", RegistryAccount: "registry"}
 
 
 class Events(Endpoints):
@@ -32,7 +33,7 @@ class Events(Endpoints):
     async def _lines(self) -> AsyncGenerator[bytes, None]:
         async for event in self._context.store.watch():
             for changed in event.changes:
-                for line in described(changed):
+                for line in (*described(changed), *moved(self._context.store.view(), changed)):
                     yield msgspec.json.encode(line) + b"\n"
 
 
@@ -48,8 +49,24 @@ def described(changed: Changed) -> Iterator[dict[str, Any]]:
         if not found:
             return
         attributes |= found
+    yield _event(subject, action, attributes)
+
+
+def moved(view: View, changed: Changed) -> Iterator[dict[str, Any]]:
+    """That a task begins to move to another node, as an event of its service."""
+    task = changed.after
+    if changed.before is not None or not isinstance(task, Task) or not task.replaces:
+        return
+    service, old = view.get(Service, task.service_id), view.get(Task, task.replaces)
+    source, target = (view.get(Node, old.node_id) if old else None), view.get(Node, task.node_id)
+    if service and source and target:
+        text = f"{service.spec.name}.{task.slot} from {node_name(source)} to {node_name(target)}"
+        yield _event(service, "update", {"name": service.spec.name, "rebalance": text})
+
+
+def _event(subject: Stored, action: str, attributes: dict[str, str]) -> dict[str, Any]:
     now = time.time_ns()
-    yield {
+    return {
         "Type": _TYPES.get(type(subject), type(subject).__name__.lower()),
         "Action": action,
         "Actor": {"ID": subject.id, "Attributes": attributes},
@@ -81,6 +98,8 @@ def _differences(before: Any, after: Any) -> dict[str, str]:
             _compare(found, "moving", before.moving, after.moving)
             _compare(found, "note", before.note, after.note)
             return found
+        case RegistryAccount():
+            _compare(found, "state", *("failing" if one.trouble else "ok" for one in (before, after)))
         case WebCertificate():
             _compare(found, "until", *(f"{one.until:%Y-%m-%d}" if one.chain else "" for one in (before, after)))
             _compare(found, "trouble", before.trouble, after.trouble)

@@ -20,7 +20,9 @@ from manager.api.of_stacks import whole, with_network
 from manager.api.ports import held
 from manager.api.web import urls
 from manager.loops.reaper import removal
+from manager.scheduler.balance import why_stays
 from manager.scheduler.placement import idle_preferences
+from manager.state import logins
 from manager.state.health import Health, health, reason
 from manager.state.labels import untold
 from manager.state.lookup import find
@@ -57,7 +59,8 @@ class Services(Endpoints):
         service = find(view, Service, request.match_info["id"])
         defaults = http.flag(request, "insertDefaults")
         waits, there = reason(view, service), urls(view, service)
-        return http.answer(shapes.service(service, defaults=defaults, waits=waits, urls=there))
+        shown = shapes.service(service, defaults=defaults, waits=waits, urls=there)
+        return http.answer(shown | _explained(view, service) if http.flag(request, "explain") else shown)
 
     async def create(self, request: web.Request) -> web.Response:
         given = await http.body(request, ServiceSpec)
@@ -157,6 +160,15 @@ def _shown(view: View, service: Service, *, status: bool) -> dict[str, Any]:
         shown["Health"] = {name.capitalize(): value for name, value in shapes.builtins(now).items()}
         shown["ServiceStatus"] = _counted(view, service, now)
     return shown
+
+
+def _explained(view: View, service: Service) -> dict[str, str]:
+    """What the cluster does for it beside its spec, for people."""
+    why = why_stays(service)
+    return {
+        "Rebalancing": f"tasks stay: {why}" if why else "tasks may move",
+        "RegistryAccount": ", ".join(map(logins.in_words, logins.of_service(view, service))),
+    }
 
 
 def _counted(view: View, service: Service, now: Health) -> dict[str, int]:

@@ -42,7 +42,7 @@ def moves(
     the same time, of one service no more than an update replaces."""
     board = Board(loads)
     services = sorted(view.all(Service), key=lambda service: service.spec.name)
-    free = [service for service in services if service.id not in but and may_move(service)]
+    free = [service for service in services if service.id not in but and not why_stays(service)]
     found: list[Move] = []
     while True:
         before = len(found)
@@ -55,26 +55,32 @@ def moves(
             return found
 
 
-def may_move(service: Service) -> bool:
-    """Whether tasks of the service may be replaced now, and a second copy of one does no harm beside it."""
+def why_stays(service: Service) -> str:
+    """Why its tasks may not be replaced now, or a second copy of one would do harm beside it; "" where they may move."""
     status, update = service.update_status, service.spec.update_config or UpdateConfig()
-    if mode(service) != "replicated" or service.stopped or service.pending_delete or service.spec.one_by_one:
-        return False
+    if mode(service) != "replicated":
+        return "only those of replicated services move"
+    if service.stopped or service.pending_delete:
+        return "it is stopped"
+    if service.spec.one_by_one:
+        return "they start one by one"
     if waiting(service) or service.trial or (status is not None and status.completed_at is None):
-        return False
-    is_alone = (at_once(service.spec.mode) or 0) < 2
-    return not (is_alone and update.order != "start-first") and not _is_bound(service.spec)
+        return "its update is not over"
+    is_alone = (at_once(service.spec.mode) or 0) < 2 and update.order != "start-first"
+    return _bond(service.spec) or ("there is one replica, and updates are not start-first" if is_alone else "")
 
 
-def _is_bound(spec: ServiceSpec) -> bool:
-    """Whether tasks have something on their node that is missed there, or here: data, ports, or addresses of their own."""
+def _bond(spec: ServiceSpec) -> str:
+    """What tasks have on their node that is missed there, or here."""
     container, ports = spec.task_template.container_spec, spec.endpoint_spec.ports if spec.endpoint_spec else ()
     networks = (*spec.task_template.networks, *spec.networks)
-    return (
-        any(port.publish_mode == "host" for port in ports)
-        or any(one.ipv4_address or one.ipv6_address or one.mac_address for one in networks)
-        or any(map(_has_data, container.mounts if container else ()))
-    )
+    if any(map(_has_data, container.mounts if container else ())):
+        return "they have data on their node"
+    if any(port.publish_mode == "host" for port in ports):
+        return "they have ports of their node"
+    if any(one.ipv4_address or one.ipv6_address or one.mac_address for one in networks):
+        return "they have addresses of their own"
+    return ""
 
 
 def _has_data(mount: Mount) -> bool:

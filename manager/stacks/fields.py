@@ -7,10 +7,13 @@ from typing import Any
 
 import msgspec
 
+from common.compose import schedule
 from common.compose.beyond import PLAIN
 from common.compose.names import AS_PROJECT, IMAGE, RENEWED
 from common.model import Network, ServiceSpec
 from common.model.base import Spec
+from common.notation import autoscale
+from common.notation.units import duration_text
 from manager.store.base import View
 
 _CONTAINER, _TASK = "TaskTemplate.ContainerSpec.", "TaskTemplate."
@@ -42,8 +45,10 @@ _WORDS = {
     "DependsOn": "depends_on",
     "Web": "x-shoal.web",
     "Autoscale": "deploy.autoscale",
+    **{f"Autoscale.{field}": f"deploy.autoscale.{key}" for key, (field, _) in autoscale.KEYS.items()},
     "OneByOne": "x-shoal.one_by_one",
     "Schedule": "x-shoal.schedule",
+    **{f"Schedule.{field}": f"x-shoal.schedule.{key}" for key, (field, _) in schedule.KEYS.items()},
     "EndpointSpec.Ports": "ports",
     "EndpointSpec.Mode": "deploy.endpoint_mode",
     "Mode.Replicated.Replicas": "deploy.replicas",
@@ -55,6 +60,7 @@ _WORDS = {
 }
 _UNTOLD = {"Confined", "Traefik", *(f"deploy.labels.{label}" for label in (AS_PROJECT, IMAGE, RENEWED))}
 _ABSENT = {f"{_TASK}RestartPolicy.Condition": "any"}  # what holds where a field is left out
+_DURATIONS = ("Autoscale.DownAfter", "Schedule.StartDeadline", "Canary.Quiet")
 _KNOWN_BY = (
     "Service",
     "SecretName",
@@ -126,6 +132,8 @@ def _leaves(value: Any, path: str) -> Iterator[tuple[str, str]]:
         for setting in value:
             name, _, text = setting.partition("=")
             yield f"{path}.{name}", text
+    elif path in _DURATIONS:
+        yield path, duration_text(value)
     elif isinstance(value, str):
         yield path, value
     else:

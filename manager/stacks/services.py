@@ -21,7 +21,7 @@ from manager.stacks.again import finished_tasks, run_again, started
 from manager.stacks.fields import Field, service_fields
 from manager.stacks.part import Part
 from manager.stacks.plan import Step
-from manager.stacks.shown import entries, of_changed, of_new
+from manager.stacks.shown import entries, of_accounts, of_changed, of_new
 from manager.stacks.volumes import driver_options
 from manager.state import accounts
 from manager.state.lookup import node_name
@@ -69,7 +69,8 @@ def service_part(view: View, wish: Wish, stack: str, known: Service | None, vaul
         id = ids()
         service = replace(created(view, id, spec), account=accounts.sealed(vault, id, header))
         fields = service_fields(view, ServiceSpec(), service.spec)
-        return Part(replace(step, action="create", fields=fields, shown=of_new(service.spec, fields)), (Put(service),))
+        shown = [*of_new(service.spec, fields), *of_accounts(view, None, service)]
+        return Part(replace(step, action="create", fields=fields, shown=shown), (Put(service),))
     if known.spec.labels.get(NAMESPACE) != stack:
         raise Fault(step.key, f"service {spec.name} is there already, and is not this stack's")
     if known.pending_delete:
@@ -92,7 +93,8 @@ def service_part(view: View, wish: Wish, stack: str, known: Service | None, vaul
     fields = [*service_fields(view, completed(known.spec), completed(changed.spec)), *stopped]
     if stuck and known.update_status:
         fields.append(Field(name="update", old=reason(known.update_status.message), new="goes on"))
-    step = replace(step, action="update", fields=fields, shown=of_changed(known.spec, changed.spec, fields))
+    shown = [*of_changed(known.spec, changed.spec, fields), *of_accounts(view, known, changed)]
+    step = replace(step, action="update", fields=fields, shown=shown)
     changed = replace(changed, account=account, previous_account=before)
     step = _with_restarts(view, step, known, changed)
     if wish.renews and step.restarts:

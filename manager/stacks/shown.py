@@ -5,14 +5,17 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from common.model import PortConfig, ServiceSpec
+from common.model import PortConfig, Service, ServiceSpec
 from common.model.service import ContainerSpec
 from common.model.shared import Mount
 from common.webaddresses import addresses
 from manager.stacks.fields import Field
+from manager.state import logins
+from manager.store.base import View
 
 _WEB = "x-shoal.web"
-_OF_NEW = ("image", "deploy.replicas")  # of the plain fields: the file says the rest
+# Of the plain fields: the file says the rest.
+_OF_NEW = ("image", "deploy.replicas", "deploy.update_config.canary", "deploy.update_config.then")
 
 
 def of_new(spec: ServiceSpec, fields: Iterable[Field]) -> list[Field]:
@@ -21,6 +24,7 @@ def of_new(spec: ServiceSpec, fields: Iterable[Field]) -> list[Field]:
     pieces = {
         _WEB: _urls(spec),
         "deploy.autoscale": [f"{spec.autoscale.min} to {spec.autoscale.max} tasks"] if spec.autoscale else [],
+        "x-shoal.schedule": [f"{spec.schedule.cron} ({spec.schedule.timezone or 'UTC'})"] if spec.schedule else [],
         "ports": _ports(spec),
         "environment": [setting.partition("=")[0] for setting in container.env],
         "volumes": [*_volumes(spec).values()],
@@ -40,6 +44,13 @@ def of_changed(old: ServiceSpec, new: ServiceSpec, fields: Iterable[Field]) -> l
     changed = [piece for piece in pieces if piece.old != piece.new]
     told = tuple(f"{piece.name}." for piece in changed)
     return [*(field for field in fields if not field.name.startswith(told)), *changed]
+
+
+def of_accounts(view: View, old: Service | None, new: Service) -> list[Field]:
+    """The cluster's accounts that the service comes to use, and those of its that fail."""
+    had = logins.of_service(view, old) if old else []
+    news = [one for one in logins.of_service(view, new) if one.trouble or one not in had]
+    return [Field(name="registry account", new=", ".join(map(logins.in_words, news)))] if news else []
 
 
 def entries(names: Iterable[str]) -> list[str]:

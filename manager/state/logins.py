@@ -51,6 +51,12 @@ def of_service(view: View, service: Service) -> list[RegistryAccount]:
     return [account for account in found if account and (account.spec.shared or not service.spec.confined)]
 
 
+def in_words(account: RegistryAccount) -> str:
+    """For whoever may see a service that uses it. Why it fails is for admins."""
+    fails = " (it fails: `shoal registry accounts` says why)" if account.trouble else ""
+    return f"the cluster's for {account.spec.name}{fails}"
+
+
 def registries(spec: ServiceSpec) -> Iterator[str]:
     """Of the container's image first, then of those mounted in it."""
     if container := spec.task_template.container_spec:

@@ -86,6 +86,24 @@ groups:
             About {{ $value | printf "%.0f" }} failed in 15 minutes. `shoal service ps --no-trunc {{ $labels.service }}` shows their errors,
             `shoal service logs {{ $labels.service }}` their last words. After a bad update: `shoal service rollback {{ $labels.service }}`.
 
+      - alert: ShoalJobFailed
+        expr: max by (job, service) (shoal_job_failed and on (job, instance) shoal_leader == 1) == 1
+        labels: {severity: warning}
+        annotations:
+          summary: The last run of the job {{ $labels.service }} failed
+          description: >-
+            `shoal service history {{ $labels.service }}` shows its exit code and error, `shoal service logs {{ $labels.service }}` its
+            output. `shoal service run {{ $labels.service }}` tries it now.
+
+      - alert: ShoalLoadUnknown
+        expr: max by (job, service) (shoal_service_load_unknown and on (job, instance) shoal_leader == 1) == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The number of tasks of the service {{ $labels.service }} cannot follow its load
+          description: >-
+            The load cannot be measured, so the service may have too few tasks. `shoal service ps {{ $labels.service }}` says why.
+
   - name: shoal-nodes
     rules:
       - alert: ShoalWorkerWithoutSession

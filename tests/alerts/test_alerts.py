@@ -46,6 +46,18 @@ def test_services_that_lack_tasks_or_fail(made: Formed, watch: Prometheus) -> No
     manager.docker("service", "rm", "lacks", "fails")
 
 
+def test_a_job_that_fails_and_a_load_that_nobody_tells(made: Formed, watch: Prometheus) -> None:
+    manager, create = made.host("manager1"), ("service", "create", "--detach", "--no-resolve-image")
+    manager.shoal(*create, "--name", "backup", "--schedule", "*/5 * * * * *", "busybox", "false")
+    rule = "max=2,url=http://localhost/length,per-task=1"
+    manager.shoal(*create, "--name", "mail", "--autoscale", rule, "--stop-signal", "KILL", "busybox", "sleep", "100000")
+    watch.until_fires("ShoalJobFailed", service="backup")
+    manager.shoal("service", "update", "--detach", "--args", "true", "backup")
+    until(lambda: all(one["alertname"] != "ShoalJobFailed" for one in watch.firing()), "a good run ends it", timeout=90)
+    watch.until_fires("ShoalLoadUnknown", service="mail")
+    manager.docker("service", "rm", "backup", "mail")
+
+
 def test_a_network_that_other_programs_change(made: Formed, watch: Prometheus) -> None:
     worker = made.host("worker1")
 

@@ -130,6 +130,19 @@ CASES = {
         {of(FAILED, service="web"): "0+0.2x60", of(FAILED, "m2", service="web"): "0+0.2x60"},
         {of(FAILED, service="web"): lately(0, 3), of(FAILED, "m2", service="web"): still(100)},
     ),
+    "ShoalJobFailed": Case(
+        "The last run of the job web failed",
+        SERVICE,
+        {LEADS: still(1), of("shoal_job_failed", service="web"): lately(0, 1)},
+        {LEADS: still(1), FOLLOWS: still(0), of("shoal_job_failed", service="web"): lately(1, 0)}
+        | {of("shoal_job_failed", "m2", service="web"): still(1)},
+    ),
+    "ShoalLoadUnknown": Case(
+        "The number of tasks of the service web cannot follow its load",
+        SERVICE,
+        {LEADS: still(1), of("shoal_service_load_unknown", service="web"): still(1)},
+        {LEADS: still(1), of("shoal_service_load_unknown", service="web"): lately(0, 1)},
+    ),
     "ShoalWorkerWithoutSession": Case(
         "The node at m1 has no connection to a manager",
         NODE,

@@ -11,9 +11,10 @@ from cli.flags.shared import list_format_option, name
 from cli.service.runs import runs_of
 from cli.session import Session
 from cli.show.listing import Columns, print_list
-from cli.show.units import ago_text, nanoseconds
+from cli.show.units import ago_text
 from cli.visible import visible
 from common.notation.times import seconds
+from common.notation.units import duration_text
 
 SHOWN = ["Run", "Due", "Started", "Took", "State", "ExitCode", "Error"]
 
@@ -30,7 +31,7 @@ def history(session: Session, form: str, name: str) -> None:
 def _took(run: dict[str, Any]) -> str:
     if not run.get("EndedAt") or not run.get("StartedAt"):
         return ""
-    return nanoseconds(max(round(seconds(run["EndedAt"]) - seconds(run["StartedAt"])), 0) * 10**9)
+    return duration_text(max(round(seconds(run["EndedAt"]) - seconds(run["StartedAt"])), 0) * 10**9)
 
 
 def _is_over(run: dict[str, Any]) -> bool:

@@ -15,8 +15,8 @@ from cli.service.runs import runs_of
 from cli.session import Session
 from cli.show.detail import print_objects
 from cli.show.listing import labels_text
-from cli.show.units import nanoseconds
 from common.notation.rollouts import APPROVE
+from common.notation.units import duration_text
 from common.sizes import binary_size
 
 
@@ -33,7 +33,10 @@ def inspect(session: Session, form: str, pretty: bool, names: tuple[str, ...]) -
         yield from pretty_lines(service)
         yield from comparison(session.client, service)
 
-    print_objects(names, lambda n: session.client.get(item("services", n)), form, summary if pretty else None)
+    def fetch(name: str) -> Any:
+        return session.client.get(item("services", name), explain=pretty or None)
+
+    print_objects(names, fetch, form, summary if pretty else None)
 
 
 def pretty_lines(service: dict[str, Any]) -> Iterator[str]:
@@ -47,12 +50,14 @@ def pretty_lines(service: dict[str, Any]) -> Iterator[str]:
     yield from _section("Autoscale", _autoscale(service))
     yield from _section("UpdateStatus", _update_status(service.get("UpdateStatus") or {}))
     yield from _section("Schedule", _schedule(service))
-    yield from _section("Placement", _placement((spec["TaskTemplate"].get("Placement")) or {}))
+    placement = _placement(spec["TaskTemplate"].get("Placement") or {})
+    yield from _section("Placement", {**placement, "Rebalancing": service.get("Rebalancing")})
     yield from _section(
         "UpdateConfig", {**_rollout(spec.get("UpdateConfig") or {}), **_canary(spec.get("Canary") or {})}
     )
     yield from _section("RollbackConfig", _rollout(spec.get("RollbackConfig") or {}))
     yield from _section("ContainerSpec", _container(spec))
+    yield from _fields("", **{"Registry Account": service.get("RegistryAccount")})
     yield from _section("Resources", _resources(spec["TaskTemplate"].get("Resources") or {}))
     yield from _section("Networks", {"": " ".join(n["Target"] for n in spec["TaskTemplate"].get("Networks") or [])})
     endpoint = service.get("Endpoint") or {}
@@ -90,7 +95,7 @@ def _autoscale(service: dict[str, Any]) -> dict[str, Any]:
     if rule.get("URL"):
         what = f"{rule['Metric']} at {rule['URL']}" if rule.get("Metric") else rule["URL"]
         lines["Number"] = f"{what}, {rule['PerTask']:g} for each task"
-    lines["Fewer After"] = nanoseconds(rule.get("DownAfter", 300 * 10**9))
+    lines["Fewer After"] = duration_text(rule.get("DownAfter", 300 * 10**9))
     if "At" in last:
         lines["Last Change"] = f"{last['At']}, from {last.get('Before', 0)}: {last.get('Why', '')}"
     return {**lines, "Trouble": last.get("Trouble")}
@@ -119,7 +124,7 @@ def _schedule(service: dict[str, Any]) -> dict[str, Any]:
     return {
         "Times": f"{schedule['Cron']} ({schedule.get('Timezone') or 'UTC'})",
         "Overlap": schedule.get("Overlap") or "allow",
-        "Start deadline": nanoseconds(schedule["StartDeadline"]) if schedule.get("StartDeadline") else None,
+        "Start deadline": duration_text(schedule["StartDeadline"]) if schedule.get("StartDeadline") else None,
         "Next run": status.get("NextRun"),
         "Last run": f"{last['StartedAt']} ({last['State']})" if last else None,
     }
@@ -139,9 +144,9 @@ def _rollout(config: dict[str, Any]) -> dict[str, Any]:
         return {}
     return {
         "Parallelism": config.get("Parallelism"),
-        "Delay": nanoseconds(config.get("Delay") or 0) if config.get("Delay") else None,
+        "Delay": duration_text(config.get("Delay") or 0) if config.get("Delay") else None,
         "On failure": config.get("FailureAction"),
-        "Monitoring Period": nanoseconds(config.get("Monitor") or 0),
+        "Monitoring Period": duration_text(config.get("Monitor") or 0),
         "Max failure ratio": config.get("MaxFailureRatio", 0),
         "Update order": config.get("Order"),
     }
@@ -151,7 +156,7 @@ def _canary(canary: dict[str, Any]) -> dict[str, Any]:
     if not canary:
         return {}
     quiet = canary.get("Quiet", 0)
-    return {"Canary": canary["Tasks"], "Then": nanoseconds(quiet) if quiet else APPROVE}
+    return {"Canary": canary["Tasks"], "Then": duration_text(quiet) if quiet else APPROVE}
 
 
 def _container(spec: dict[str, Any]) -> dict[str, Any]:

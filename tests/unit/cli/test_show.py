@@ -13,12 +13,12 @@ from cli.show.listing import print_list
 from cli.show.ports import ports_text
 from cli.show.progress import bar, show_messages
 from cli.show.table import render
-from cli.show.units import ago, ellipsis, nanoseconds, short_id, span
+from cli.show.units import ago, ellipsis, short_id, span
 from cli.show.usage import usage
 from common.errors import InvalidArgument
 from common.moments import date, moment
 from common.notation.times import parse_moment, seconds
-from common.notation.units import parse_bytes, parse_cpus, parse_duration
+from common.notation.units import duration_text, parse_bytes, parse_cpus, parse_duration
 from common.sizes import binary_size, size
 
 
@@ -87,7 +87,7 @@ def test_spans(value: float, text: str) -> None:
 def test_units() -> None:
     assert [size(0), size(999), size(1234567), size(1234567, 3)] == ["0B", "999B", "1.235MB", "1.23MB"]
     assert [binary_size(1 << 30), binary_size(1536)] == ["1GiB", "1.5KiB"]
-    assert [nanoseconds(n) for n in (0, 10**6, 10**9, 90 * 10**9, 3600 * 10**9)] == [
+    assert [duration_text(n) for n in (0, 10**6, 10**9, 90 * 10**9, 3600 * 10**9)] == [
         "0s",
         "1ms",
         "1s",

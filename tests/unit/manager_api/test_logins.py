@@ -5,6 +5,7 @@ from typing import Any
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 
 from common import caller
 from common.caller import Caller
@@ -16,14 +17,17 @@ from common.reference import parse_reference
 from common.wire import Assignments
 from manager.api.cluster_checks import Known, accounts
 from manager.api.context import Context
+from manager.api.events import described
 from manager.dispatcher.accounts import has_one, told
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.logins.endpoints import PATH
 from manager.logins.keeper import HELPER, Keeper
 from manager.members import Alone
 from manager.notices.judged import of_cluster
+from manager.store.base import Changed, Put
 from tests.unit.manager_api.api import NODE, POOLS, Api
 from tests.unit.manager_api.test_accounts import packed, spec
+from tests.unit.manager_api.test_stacks import body, project, up
 from worker.session.images import accounts_for
 
 PLACE = "registry.example.com"
@@ -159,3 +163,23 @@ async def test_the_leader_renews_it_and_tells_why_it_fails(manager: Api, monkeyp
     assert "accounts" in {fault.topic for fault in of_cluster(manager.store.view(), votes=True)}
     assert cloud.tried == ["one", "one", "two", "two", "two", "two"]
     assert b"hush" not in msgspec.msgpack.encode([*manager.store.view().all(RegistryAccount)])
+
+
+async def test_plans_services_and_events_tell_of_it(manager: Api) -> None:
+    async def planned() -> list[str]:
+        step = (await up(manager, body(project(app={"image": f"{PLACE}/app:1"})), **{"dry-run": "1"}))["services.app"]
+        return [field["New"] for field in step["Shown"] if field["Name"] == "registry account"]
+
+    assert await planned() == []
+    await manager.post(PATH, ACCOUNT)
+    assert await planned() == [f"the cluster's for {PLACE}"]
+    (good,) = manager.store.view().all(RegistryAccount)
+    bad = replace(good, trouble="what a helper said")
+    await manager.store.commit([Put(bad)])
+    app = await service(manager)
+    fails = f"the cluster's for {PLACE} (it fails: `shoal registry accounts` says why)"
+    assert await planned() == [(await manager.get(f"/services/{app.id}", explain="1"))["RegistryAccount"]] == [fails]
+    (event,) = described(Changed(good, bad))
+    assert event["Type"] == "registry"
+    assert event["Actor"]["Attributes"] == {"name": PLACE, "state.old": "ok", "state.new": "failing"}
+    assert [*described(Changed(good, replace(good, sealed=b"renewed")))] == []

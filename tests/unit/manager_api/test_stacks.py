@@ -528,3 +528,22 @@ async def tasks_of(manager: Api) -> set[str]:
     (service,) = [s for s in manager.store.view().all(Service) if s.spec.name == "shop_web"]
     tasks = manager.store.view().find(Task, "service", service.id)
     return {task.id for task in tasks if task.desired_state is TaskState.RUNNING}
+
+
+async def test_a_plan_shows_schedules_autoscaling_and_canaries_in_the_files_words(manager: Api) -> None:
+    async def shown(hours: int) -> dict[str, tuple[str, str]]:
+        time = f"{hours}h"
+        schedule = {"cron": "0 3 * * *", "timezone": "Europe/Berlin", "start_deadline": time}
+        deploy = {
+            "autoscale": {"max": 3 * hours, "cpu": "70%", "down_after": time},
+            "update_config": {"canary": 1, "then": time},
+        }
+        steps = await up(manager, body(project(backup={"x-shoal": {"schedule": schedule}}, web={"deploy": deploy})))
+        fields = (field for step in steps.values() for field in step.get("Shown", ()))
+        return {field["Name"]: (field.get("Old", ""), field["New"]) for field in fields}
+
+    new = await shown(1)
+    assert new["x-shoal.schedule"] == ("", "0 3 * * * (Europe/Berlin)")
+    assert (new["deploy.autoscale"], new["deploy.update_config.canary"]) == (("", "1 to 3 tasks"), ("", "1"))
+    durations = ("x-shoal.schedule.start_deadline", "deploy.autoscale.down_after", "deploy.update_config.then")
+    assert await shown(2) == {"deploy.autoscale.max": ("3", "6"), **dict.fromkeys(durations, ("1h0m0s", "2h0m0s"))}

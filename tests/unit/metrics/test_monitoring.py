@@ -14,9 +14,9 @@ from aiohttp.test_utils import make_mocked_request
 
 from common import http
 from common.identity.identity import Identity
-from common.model import BackupPlan, Node, Service, ServiceMode, ServiceSpec, Task, TaskState
+from common.model import Autoscale, BackupPlan, Cluster, Node, Service, ServiceMode, ServiceSpec, Task, TaskState
 from common.model.node import NodeDescription, NodeStatus
-from common.model.service import JobStatus, ReplicatedJob, Run, Schedule
+from common.model.service import JobStatus, ReplicatedJob, Run, Scaling, Schedule
 from common.model.task import TaskStatus
 from common.settings import Settings
 from manager.dispatcher.dispatcher import Dispatcher
@@ -153,3 +153,16 @@ async def test_a_certificate_that_cannot_be_read_is_left_out(tmp_path: Path, tex
         (tmp_path / "server.pem").write_text(text)
     told = await of_a_node(tmp_path, Identity(node_id="n1"), certificate=str(tmp_path / "server.pem"))
     assert 'certificate="server"' not in told
+
+
+async def test_autoscaling_and_rebalancing_are_told() -> None:
+    spec = ServiceSpec(name="web", autoscale=Autoscale(min=2, max=9, cpu=70))
+    service = Service(id="s1", spec=spec, scaling=Scaling(trouble="w1: does not say what its tasks use"))
+    cluster = Cluster(id="c1", rebalancing=datetime(2026, 1, 1, tzinfo=UTC))
+    assert {*(await of_a_manager(service, cluster)).splitlines()} >= {
+        'shoal_service_tasks_min{service="web"} 2.0',
+        'shoal_service_tasks_max{service="web"} 9.0',
+        'shoal_service_load_unknown{service="web"} 1.0',
+        "shoal_rebalancing 1.0",
+    }
+    assert "shoal_rebalancing 0.0" in await of_a_manager(Cluster(id="c1"))
