@@ -37,6 +37,7 @@ NAMES = (
     "mesh",
     "build",
     "web",
+    "cp",
 )
 
 

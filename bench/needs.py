@@ -17,6 +17,7 @@ _NEEDED = {
     "fanout": (*_LAB, "docker-registry", "skopeo", "mkfs.ext4"),
     "overlay": (*_LAB, "wg", "wireguard-go"),
     "web": (*_NODE, "haproxy", "ab", "curl"),
+    "cp": (*_NODE, "mkfs.ext4"),
 }  # any other NAME starts a node
 
 

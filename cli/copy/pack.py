@@ -9,6 +9,7 @@ import tarfile
 from collections.abc import Iterator
 
 from cli.api.errors import CliError
+from common import holes
 
 PIECE = 256 * 1024
 
@@ -57,13 +58,26 @@ def _content(path: str, info: tarfile.TarInfo) -> Iterator[bytes]:
     if not info.isreg():
         yield info.tobuf(tarfile.PAX_FORMAT)
         return
-    with open(path, "rb", opener=_open_no_link) as file:
-        yield info.tobuf(tarfile.PAX_FORMAT)
-        left = info.size
-        while left:
-            piece = file.read(min(left, PIECE))
-            if not piece:
-                raise CliError(f"cannot read {path}: it became shorter while it was copied")
-            left -= len(piece)
-            yield piece
+    with open(path, "rb", buffering=0, opener=_open_no_link) as file:
+        found = holes.segments(file.fileno(), info.size)
+        yield info.tobuf(tarfile.PAX_FORMAT) if found is None else _sparse_header(info, found)
+        for offset, length in [(0, info.size)] if found is None else found:
+            yield from _read(path, file.fileno(), offset, offset + length)
     yield bytes(-info.size % tarfile.BLOCKSIZE)
+
+
+def _sparse_header(info: tarfile.TarInfo, found: holes.Segments) -> bytes:
+    """Makes `info` that of a member without the file's holes. Shoal's and Docker's daemons both read these."""
+    listing = holes.listing(found, info.size)
+    info.pax_headers = holes.records(info.name, info.size)
+    info.name, info.size = holes.STAND_IN, len(listing) + sum(length for _, length in found)
+    return info.tobuf(tarfile.PAX_FORMAT) + listing
+
+
+def _read(path: str, file: int, position: int, end: int) -> Iterator[bytes]:
+    while position < end:
+        piece = os.pread(file, min(end - position, PIECE), position)
+        if not piece:
+            raise CliError(f"cannot read {path}: it became shorter while it was copied")
+        position += len(piece)
+        yield piece

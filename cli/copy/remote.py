@@ -70,9 +70,10 @@ def _followed(place: Place, link: str) -> Place:
     return place._replace(path=os.path.normpath(os.path.join(os.path.dirname(place.path.rstrip("/")), link)))
 
 
-def fetch(client: Client, place: Place) -> tuple[Response, Stat]:
-    """The archive of a path, open, and what it is."""
-    response = client.stream("GET", item("containers", place.container, "archive"), query={"path": place.path})
+def fetch(client: Client, place: Place, *, sparse: bool = False) -> tuple[Response, Stat]:
+    """The archive of a path, open, and what it is. `sparse`: the daemon may leave files' holes out."""
+    query = {"path": place.path, "sparse": sparse or None}
+    response = client.stream("GET", item("containers", place.container, "archive"), query=query)
     return response, _stat(response)
 
 

@@ -7,10 +7,12 @@ import socket
 import subprocess
 import tarfile
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+from tests.harness import holes
 from tests.harness.clients import newer_docker
 from tests.harness.daemon import Daemon
 from tests.harness.wait import until
@@ -265,3 +267,26 @@ def test_who_reads_a_container_that_is_removed_may_finish(shoald: Daemon, runnin
 
 def _volumes(shoald: Daemon) -> set[str]:
     return {volume["Name"] for volume in shoald.ask("/volumes")["Volumes"]}
+
+
+def test_shoal_cp_passes_over_holes(shoald: Daemon, either: str, tmp_path: Path) -> None:
+    """So large that nobody could wait for its zeroes."""
+    file = holes.make(tmp_path / "disk", 200 << 30, {0: b"first", 77 << 30: os.urandom(100_000)})
+    for words in ((str(file), f"{either}:/vol/"), (f"{either}:/vol/disk", str(tmp_path / "back"))):
+        done = shoald.shoal("cp", *words)
+        assert done.returncode == 0, done.stderr
+    assert holes.pages(tmp_path / "back") == holes.pages(file)
+    inside(shoald, either, "rm /vol/disk")
+
+
+def test_clients_that_know_no_holes_get_zeroes(shoald: Daemon, container: str, tmp_path: Path) -> None:
+    file = holes.make(tmp_path / "disk", 32 << 20, {9 << 20: b"data"})
+    shoald.docker("cp", str(file), f"{container}:/root/")
+    assert int(inside(shoald, container, "stat -c %b /root/disk")) * 512 < 2 << 20
+    shoald.docker("cp", f"{container}:/root/disk", str(tmp_path / "back"))
+    assert (tmp_path / "back").read_bytes() == file.read_bytes()
+    with closing(shoald.client()) as client:
+        archive = b"".join(client.api.get_archive(container, "/root/disk")[0])
+    plain = subprocess.run(["busybox", "tar", "-xO", "disk"], input=archive, capture_output=True, check=True)
+    assert plain.stdout == file.read_bytes()
+    inside(shoald, container, "rm /root/disk")

@@ -4,6 +4,7 @@ import asyncio
 import io
 import json
 import os
+import re
 import stat
 import subprocess
 import tarfile
@@ -14,6 +15,7 @@ import pytest
 
 from common.errors import Conflict, InvalidArgument, NotFound
 from common.model.container import ContainerConfig
+from tests.harness import holes
 from tests.harness.image_store import body, image_store, joined, leftovers, load, needs_images, tree
 from tests.harness.images import archive, busybox_archive, layer
 from worker.images.base import FileChange
@@ -22,6 +24,7 @@ from worker.images.saving import Selection, save
 from worker.images.store import LocalImages
 
 FORMS = ["files", pytest.param("erofs", marks=needs_images)]
+EROFS_TELLS_HOLES = tuple(map(int, re.findall(r"\d+", os.uname().release)[:2])) >= (6, 13)
 BASE = layer({"dir": None, "dir/a": b"a", "dir/b": b"b", "gone": b"x", "old": None, "old/x": b"x"})
 TOP = layer({".wh.gone": b"", "dir/.wh.b": b"", "dir/c": b"c", "old": None, "old/.wh..wh..opq": b"", "old/y": b"y"})
 
@@ -325,6 +328,10 @@ async def test_zeroes_take_no_space(store: LocalImages) -> None:
     again = await make_root(store, "d", "app:2")
     for name in ("lastlog", "other"):
         assert (again / name).read_bytes() == (root / name).read_bytes()
+        if store.parts.layers.get(store.find("app:2").chains[-1]).form == "files" or EROFS_TELLS_HOLES:
+            assert holes.pages(again / name) == holes.pages(root / name)
+            (again / name).chmod(0o600)  # overlayfs copies it up
+            assert (again / name).stat().st_blocks * 512 < 4 << 20
     await store.unmount("d")
     layer = store.parts.layout.layer(store.find("app:2").chains[-1])
     assert sum(path.stat().st_blocks for path in layer.rglob("*")) * 512 < 2 << 20

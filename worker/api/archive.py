@@ -65,7 +65,7 @@ class _Files:
         with _naming(request, container):
             async with (
                 _view(self._engine, container) as view,
-                stream_job("get", path=path, **view) as (status, chunks),
+                stream_job("get", path=path, sparse=http.flag(request, "sparse"), **view) as (status, chunks),
             ):
                 return await http.stream(
                     request, chunks, "application/x-tar", headers=_status_header(status), whole=True

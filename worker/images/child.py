@@ -7,11 +7,13 @@ go on with a tar. A hostile archive can at worst make this process end; it dies 
 from __future__ import annotations
 
 import errno
+import fcntl
 import json
 import os
 import signal
 import sys
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -20,7 +22,7 @@ from worker.images import containerpath, members
 from worker.images.layerwork import apply_stream, first_bytes, follow, make_layer, read_chunks, read_layer
 from worker.images.rootview import enter
 from worker.images.tar.applier import Options
-from worker.images.tar.compression import decompress
+from worker.images.tar.compression import CHUNK, decompress
 from worker.images.tar.packer import Packer, pack
 from worker.images.tar.tarread import Source
 from worker.runtime.syscalls import die_with_parent
@@ -50,7 +52,7 @@ def _members(job: Job) -> Any:
 
 def _copy(job: Job) -> Any:
     """A folder's content into another, empty one; with `whole` the folder's own owner and mode, too."""
-    chunks = pack(Packer().tree(_open_folder(job["path"]), "." if job["whole"] else ""))
+    chunks = pack(Packer(sparse=True).tree(_open_folder(job["path"]), "." if job["whole"] else ""))
     apply_stream(chunks, Path(job["folder"]), Options(whiteouts=False), new=False)
     return None
 
@@ -62,6 +64,7 @@ def _stat(job: Job) -> Any:
 def _put(job: Job) -> Any:
     options = Options(whiteouts=False, owner=_owner(job), keep_kind=job["keep_kind"], keep_links=job["keep_links"])
     root = enter(job)
+    _widen(_STDIN)
     chunks = read_chunks(_STDIN)
     containerpath.put(root, job["path"], Source(decompress(first_bytes(chunks), chunks)), options)
     return None
@@ -90,7 +93,9 @@ _JOBS: dict[str, Callable[[Job], Any]] = {
 
 def _get(job: Job) -> tuple[Any, Iterator[bytes]]:
     root = enter(job)
-    return containerpath.describe(root, job["path"]), containerpath.get(root, job["path"])
+    return containerpath.describe(root, job["path"]), containerpath.get(
+        root, job["path"], sparse=job.get("sparse", False)
+    )
 
 
 def _export(job: Job) -> tuple[Any, Iterator[bytes]]:
@@ -106,12 +111,19 @@ def _open_folder(path: str) -> int:
 
 def _run(job: Job) -> None:
     if stream := _STREAMS.get(job["do"]):
+        _widen(_STDOUT)
         head, chunks = stream(job)
         _say({"ok": head})
         for chunk in chunks:
             _write(chunk)
     else:
         _say({"ok": _JOBS[job["do"]](job)})
+
+
+def _widen(pipe: int) -> None:
+    """A pipe holds 64 KiB, and each of these costs the daemon a round of its loop. It works without, too."""
+    with suppress(OSError):
+        fcntl.fcntl(pipe, fcntl.F_SETPIPE_SZ, 2 * CHUNK)
 
 
 def _say(answer: Job) -> None:

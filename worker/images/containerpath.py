@@ -15,7 +15,7 @@ from typing import Any
 
 from common.errors import InvalidArgument, NotFound
 from worker.images.tar.applier import Applier, Options
-from worker.images.tar.packer import Packer, pack
+from worker.images.tar.packer import Packer, Piece, pack
 from worker.images.tar.tarread import Source
 from worker.runtime.syscalls import open_in_root
 
@@ -50,11 +50,11 @@ def describe(root: int, path: str) -> dict[str, Any]:
     }
 
 
-def get(root: int, path: str) -> Iterator[bytes]:
-    """A tar of what lies at `path`, with names that begin with its last part."""
+def get(root: int, path: str, *, sparse: bool = False) -> Iterator[bytes]:
+    """A tar of what lies at `path`, with names that begin with its last part. `sparse`: without files' holes."""
     parent, base = _parent(root, path)
     try:
-        yield from pack(_entries(root, parent, base, path))
+        yield from pack(_entries(root, parent, base, path, sparse=sparse))
     finally:
         os.close(parent)
 
@@ -124,14 +124,14 @@ def go_mode(mode: int) -> int:
     return value
 
 
-def _entries(root: int, parent: int, base: str, path: str) -> Iterator[bytes]:
+def _entries(root: int, parent: int, base: str, path: str, *, sparse: bool) -> Iterator[Piece]:
     """For "/" and "x/." the folder itself; otherwise the entry under its own name."""
     if base != ".":
-        yield from Packer().single(parent, base, _shown_base(path))
+        yield from Packer(sparse=sparse).single(parent, base, _shown_base(path))
         return
     name = _shown_base(path)
     closed = [f"{name.rstrip('/')}/{folder}" for folder in _kernel_folders(parent)] if _same(root, parent) else ()
-    yield from Packer(closed=closed).tree(parent, name)
+    yield from Packer(closed=closed, sparse=sparse).tree(parent, name)
 
 
 def _kernel_folders(root: int) -> Iterator[str]:

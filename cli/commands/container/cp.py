@@ -57,7 +57,7 @@ def _out(client: Client, origin: Place, goal: Place, *, owners: bool, follow: bo
     if goal.is_stream:
         save_stream(lambda: fetch(client, origin)[0], "")
         return
-    response, found = fetch(client, origin)
+    response, found = fetch(client, origin, sparse=True)
     with response:
         here = Kind(os.path.exists(goal.path), os.path.isdir(goal.path))
         unpack(response.chunks(), landing(origin.path, found.folder, goal.path, here), owners=owners)

@@ -79,7 +79,7 @@ def _merge(job: Job) -> None:
             folder = os.open(upper, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
             try:
                 with Applier(root, Options(removing=True)) as applier:
-                    applier.apply(Source(pack(Packer(whiteouts=True).tree(folder, ""))))
+                    applier.apply(Source(pack(Packer(whiteouts=True, sparse=True).tree(folder, ""))))
             finally:
                 os.close(folder)
     finally:

@@ -15,8 +15,7 @@ from typing import NamedTuple
 
 from common.dockerignore import Ignore, fitting
 from common.errors import InvalidArgument, NotFound
-from worker.images.tar.compression import CHUNK
-from worker.images.tar.packer import describe
+from worker.images.tar.packer import content, describe
 from worker.images.tar.tarformat import HARD_LINK, Entry
 from worker.images.tar.tarread import Data
 from worker.runtime.syscalls import open_in_root
@@ -172,10 +171,4 @@ def _nothing() -> Iterator[memoryview]:
 
 
 def _reader(file: int, size: int) -> Data:
-    def read() -> Iterator[memoryview]:
-        left = size
-        while left > 0 and (data := os.read(file, min(left, CHUNK))):
-            left -= len(data)
-            yield memoryview(data)
-
-    return read
+    return lambda: map(memoryview, content(file, size))

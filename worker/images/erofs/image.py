@@ -7,6 +7,7 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 
+from common import holes
 from worker.images.erofs.pack import BLOCK, PAGE, metadata, superblock
 from worker.images.erofs.tree import Folder, Node, Tree, folders
 from worker.images.tar.applier import Options
@@ -25,11 +26,18 @@ def write_image(plain: Iterator[bytes], path: Path, options: Options) -> Tree:
             tree.add(entry, (PAGE + source.position) // BLOCK)
         end = os.lseek(file, 0, os.SEEK_CUR)
         os.ftruncate(file, end)  # where the archive ends with a hole
-        end = _spread(file, tree.root, end)
+        large = _large(tree.root)
+        for node in large:
+            if node.segments is not None:
+                end = _copied(file, node, node.segments, end + -end % BLOCK)
+        os.ftruncate(file, end)
+        for node in large:  # the image's own holes: also those of files that the archive has with all their zeroes
+            node.segments = holes.segments(file, node.size, node.place * BLOCK)
+        chunked = any(node.segments is not None for node in large)
         start = end + -end % PAGE
         packed = metadata(tree.root, start)
         _write(file, packed, start)
-        place, content = superblock(start, start + len(packed), tree.entries)
+        place, content = superblock(start, start + len(packed), tree.entries, chunked=chunked)
         _write(file, content, place)
         os.fsync(file)
     finally:
@@ -53,18 +61,14 @@ def _kept(plain: Iterator[bytes], file: int, max_bytes: int) -> Iterator[bytes]:
         yield chunk
 
 
-def _spread(file: int, root: Folder, end: int) -> int:
-    """Copy sparse files behind the archive, with their holes; where the image ends now."""
-    done: set[int] = set()
-    for folder, _ in folders(root):
-        for node in folder.children.values():
-            if node.segments is not None and id(node) not in done:
-                done.add(id(node))
-                end = _copied(file, node, node.segments, end + -end % BLOCK)
-    return end
+def _large(root: Folder) -> list[Node]:
+    """The files that may have holes, each once."""
+    nodes = (node for folder, _ in folders(root) for node in folder.children.values())
+    return list(dict.fromkeys(node for node in nodes if node.segments is not None or node.size >= holes.LEAST))
 
 
 def _copied(file: int, node: Node, segments: list[tuple[int, int]], place: int) -> int:
+    """Copy a sparse member to `place` behind the archive, with its holes; where the image ends now."""
     source = node.place * BLOCK
     for offset, length in segments:
         _copy(file, source, place + offset, length)

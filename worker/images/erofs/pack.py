@@ -2,6 +2,9 @@
 
 Blocks have 512 bytes, as a tar's. Inodes have 64 bytes and lie at the metadata's start, the root's first; an inode's number is its
 place there in units of 32 bytes. Short symbolic links lie behind their inode, long ones and folders in blocks of their own.
+
+A file with holes is "chunk-based": behind its inode lies the block of each of its chunks, or none. So the kernel can tell its holes, and
+neither `cp` nor overlayfs, which copies a file up when a container writes to it, has to read and write them.
 """
 
 from __future__ import annotations
@@ -24,7 +27,10 @@ _SUPER = struct.Struct("<IIIBBHQQIIII16s16sIHHHBBIQ24x")
 _INODE = struct.Struct("<HHHHQIIIIQII16x")
 _DIRENT = struct.Struct("<QHBx")
 _SLOT = 32
-_EXTENDED, _INLINE = 1, 2 << 1
+_EXTENDED, _INLINE, _CHUNKED = 1, 2 << 1, 4 << 1
+_HAS_CHUNKED = 4  # among the superblock's incompatible features
+_NO_BLOCK = b"\xff" * 4
+_CHUNK_BITS = 16  # a chunk has at least 64 KiB, and a file at most 65,536 of them
 _KINDS = {
     stat.S_IFREG: 1,
     stat.S_IFDIR: 2,
@@ -41,6 +47,7 @@ _WHOLE_XATTRS = {"system.posix_acl_access": 2, "system.posix_acl_default": 3}
 
 def metadata(root: Folder, start: int) -> bytes:
     """What belongs at byte `start` (a multiple of PAGE), and ends at one."""
+    _check_size(start)
     order = _numbered(root)
     attributes = [_xattrs(node) for node in order]
     inodes = bytearray(_placed(order, attributes))
@@ -60,15 +67,19 @@ def metadata(root: Folder, start: int) -> bytes:
         inode = _inode(node, number, xattrs)
         inodes[node.number * _SLOT : node.number * _SLOT + len(inode)] = inode
     packed = b"".join((inodes, *blocks))
-    if (start + len(packed)) // BLOCK >> 32:
-        raise InvalidArgument("the layer has more than 2 TiB, which an EROFS image cannot hold")
+    _check_size(start + len(packed))
     return packed + bytes(-len(packed) % PAGE)
 
 
-def superblock(start: int, end: int, inodes: int) -> tuple[int, bytes]:
+def _check_size(size: int) -> None:
+    if size // BLOCK >> 32:
+        raise InvalidArgument("the layer has more than 2 TiB, which an EROFS image cannot hold")
+
+
+def superblock(start: int, end: int, inodes: int, *, chunked: bool = False) -> tuple[int, bytes]:
     """(place, content): the metadata lies at byte `start`, the image ends at byte `end`."""
     values = (_MAGIC, 0, 0, _BLOCK_BITS, 0, 0, inodes, 0, 0, end // BLOCK, start // BLOCK, 0)
-    return _SUPER_AT, _SUPER.pack(*values, bytes(16), b"", 0, 0, 0, 0, 0, 0, 0, 0)
+    return _SUPER_AT, _SUPER.pack(*values, bytes(16), b"", _HAS_CHUNKED if chunked else 0, 0, 0, 0, 0, 0, 0, 0)
 
 
 def _numbered(root: Folder) -> list[Node]:
@@ -95,7 +106,7 @@ def _placed(order: list[Node], attributes: list[bytes]) -> bytes:
         if position % BLOCK + whole > BLOCK:
             position += -position % BLOCK
         node.number = position // _SLOT
-        position += max(whole, _INODE.size + len(xattrs))
+        position += max(whole, _INODE.size + len(xattrs) + 4 * _chunk_count(node))
         position += -position % _SLOT
     return bytes(position + -position % BLOCK)
 
@@ -109,11 +120,31 @@ def _inode(node: Node, number: int, xattrs: bytes) -> bytes:
     count = (len(xattrs) - _XATTR_HEAD) // 4 + 1 if xattrs else 0
     inline = _inline(node)
     address = node.device if stat.S_ISCHR(node.mode) or stat.S_ISBLK(node.mode) else node.place
+    layout, behind = (_INLINE, os.fsencode(node.link)) if inline else (0, b"")
+    if node.segments is not None:
+        layout, behind, address = _CHUNKED, _chunks(node, node.segments), _chunk_bits(node) - _BLOCK_BITS
     head = _INODE.pack(
-        _EXTENDED | (_INLINE if inline else 0), count, node.mode, 0, node.size, 0 if inline or not node.size + node.device
+        _EXTENDED | layout, count, node.mode, 0, node.size, 0 if inline or not node.size + node.device
         else address, number, node.uid, node.gid, seconds & (1 << 64) - 1, int((node.mtime - seconds) * 1e9), node.links,
     )  # fmt: skip
-    return head + xattrs + (os.fsencode(node.link) if inline else b"")
+    return head + xattrs + behind
+
+
+def _chunk_bits(node: Node) -> int:
+    return max(_CHUNK_BITS, node.size.bit_length() - _CHUNK_BITS)
+
+
+def _chunk_count(node: Node) -> int:
+    return 0 if node.segments is None else -(-node.size >> _chunk_bits(node))
+
+
+def _chunks(node: Node, segments: list[tuple[int, int]]) -> bytes:
+    """The file lies in one piece from its place on; chunks without data are told as holes."""
+    bits, table = _chunk_bits(node), bytearray(_NO_BLOCK * _chunk_count(node))
+    for offset, length in segments:
+        for chunk in range(offset >> bits, ((offset + length - 1) >> bits) + 1):
+            struct.pack_into("<I", table, 4 * chunk, node.place + (chunk << bits - _BLOCK_BITS))
+    return bytes(table)
 
 
 def _folder(folder: Folder, parent: Folder) -> bytes:

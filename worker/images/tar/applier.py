@@ -217,12 +217,14 @@ class Applier:
     def _write_file(self, parent: int, base: str, entry: Entry, data: Data) -> None:
         file = os.open(base, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600, dir_fd=parent)
         try:
-            hole = False
+            if entry.segments is not None:
+                os.ftruncate(file, entry.size)  # first: a size that the file system cannot hold fails at once
+            position, hole = 0, False
             for view in data():
-                if hole := is_hole(view):
-                    os.lseek(file, len(view), os.SEEK_CUR)
+                position += len(view)
+                hole = is_hole(view)
                 while view and not hole:
-                    view = view[os.write(file, view) :]
+                    view = view[os.pwrite(file, view, position - len(view)) :]
             if hole:
                 os.ftruncate(file, entry.size)
             self._own(file, entry)

@@ -9,8 +9,10 @@ import os
 import stat
 from collections.abc import Collection, Iterator
 
+from common import holes
 from worker.images.tar.applier import OPAQUE, OPAQUE_MARK, WHITEOUT
 from worker.images.tar.compression import CHUNK
+from worker.images.tar.sparse import NOTHING, hole
 from worker.images.tar.tarformat import (
     BLOCK_DEVICE,
     CHAR,
@@ -25,6 +27,8 @@ from worker.images.tar.tarformat import (
     write_header,
 )
 
+Piece = bytes | memoryview  # data, or a part of a hole
+
 _TYPES = {
     stat.S_IFREG: FILE,
     stat.S_IFDIR: FOLDER,
@@ -38,31 +42,33 @@ _FOLDER_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
 class Packer:
     """One archive. `whiteouts`: the folder is an overlay's upper, whose marks become `.wh.` names. `closed`: names in the
-    archive of folders that stay empty there."""
+    archive of folders that stay empty there. `sparse`: holes are left out, for a reader that is known to understand that. Many
+    do not (BusyBox's tar, Node's tar-stream), and Docker cannot push such a layer again: so it is never the default."""
 
-    def __init__(self, *, whiteouts: bool = False, closed: Collection[str] = ()) -> None:
+    def __init__(self, *, whiteouts: bool = False, closed: Collection[str] = (), sparse: bool = False) -> None:
+        self._sparse = sparse
         self._whiteouts = whiteouts
         self._closed = closed
         self._links: dict[tuple[int, int], str] = {}
 
-    def tree(self, folder: int, name: str) -> Iterator[bytes]:
+    def tree(self, folder: int, name: str) -> Iterator[Piece]:
         """The folder (a descriptor) as `name`, then all below it. An empty `name` leaves the folder's own entry out."""
         if name:
             yield write_header(describe(os.fstat(folder), name.rstrip("/") + "/", folder, ""))
         if name not in self._closed:
             yield from self._below(folder, name.rstrip("/") + "/" if name else "")
 
-    def single(self, parent: int, base: str, name: str) -> Iterator[bytes]:
+    def single(self, parent: int, base: str, name: str) -> Iterator[Piece]:
         """One entry of the folder `parent`, in the archive as `name`; a folder with all below it."""
         yield from self._entry(parent, base, name)
 
-    def _below(self, folder: int, prefix: str) -> Iterator[bytes]:
+    def _below(self, folder: int, prefix: str) -> Iterator[Piece]:
         if self._whiteouts and prefix and _xattr(folder, OPAQUE) == b"y":
             yield write_header(Entry(prefix + OPAQUE_MARK, mode=0))
         for base in sorted(os.listdir(folder)):
             yield from self._entry(folder, base, prefix + base)
 
-    def _entry(self, parent: int, base: str, name: str) -> Iterator[bytes]:
+    def _entry(self, parent: int, base: str, name: str) -> Iterator[Piece]:
         try:
             status = os.stat(base, dir_fd=parent, follow_symlinks=False)
         except FileNotFoundError:
@@ -75,14 +81,14 @@ class Packer:
         elif stat.S_IFMT(status.st_mode) in _TYPES:
             yield from self._leaf(parent, base, name, status)
 
-    def _folder(self, parent: int, base: str, name: str) -> Iterator[bytes]:
+    def _folder(self, parent: int, base: str, name: str) -> Iterator[Piece]:
         folder = os.open(base, _FOLDER_FLAGS, dir_fd=parent)
         try:
             yield from self.tree(folder, name)
         finally:
             os.close(folder)
 
-    def _leaf(self, parent: int, base: str, name: str, status: os.stat_result) -> Iterator[bytes]:
+    def _leaf(self, parent: int, base: str, name: str, status: os.stat_result) -> Iterator[Piece]:
         key = (status.st_dev, status.st_ino)
         if status.st_nlink > 1 and key in self._links:
             yield write_header(Entry(name, HARD_LINK, stat.S_IMODE(status.st_mode), link=self._links[key]))
@@ -96,17 +102,28 @@ class Packer:
         file = os.open(base, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC | os.O_NONBLOCK, dir_fd=parent)
         try:
             entry = describe(os.fstat(file), name, file, "")
-            yield write_header(entry)
-            yield from _content(file, entry.size)
+            found = holes.segments(file, entry.size) if self._sparse else None
+            yield write_header(entry._replace(segments=found) if found is not None else entry)
+            if found is None:
+                yield from content(file, entry.size)
+            for offset, length in found or ():
+                yield from _read(file, offset, length)
+            yield padding(entry.size if found is None else sum(length for _, length in found))
         finally:
             os.close(file)
 
 
-def pack(chunks: Iterator[bytes]) -> Iterator[bytes]:
+def pack(chunks: Iterator[Piece]) -> Iterator[bytes]:
     """Ends the archive and gathers small pieces, so that a consumer sees few and large ones."""
-    pending: list[bytes] = []
+    pending: list[Piece] = []
     size = 0
     for chunk in chunks:
+        if isinstance(chunk, memoryview) and len(chunk) >= holes.LEAST:  # a hole goes alone, so that it stays one
+            if size:
+                yield b"".join(pending)
+                pending, size = [], 0
+            yield NOTHING[: len(chunk)]  # no copy where that is all of it
+            continue
         pending.append(chunk)
         size += len(chunk)
         if size >= CHUNK:
@@ -116,14 +133,22 @@ def pack(chunks: Iterator[bytes]) -> Iterator[bytes]:
     yield b"".join(pending)
 
 
-def _content(file: int, size: int) -> Iterator[bytes]:
-    """Exactly `size` bytes and their padding: what a file grew by is left out, what it lost is zeroes."""
-    left = size
-    while left > 0:
-        data = os.read(file, min(left, CHUNK)) or bytes(min(left, CHUNK))
-        left -= len(data)
+def content(file: int, size: int) -> Iterator[Piece]:
+    """Exactly `size` bytes: what a file grew by is left out, what it lost is zeroes. Holes are not read: they are views of zeroes."""
+    found = holes.segments(file, size)
+    position = 0
+    for offset, length in [(0, size)] if found is None else found:
+        yield from hole(offset - position)
+        yield from _read(file, offset, length)
+        position = offset + length
+    yield from hole(size - position)
+
+
+def _read(file: int, offset: int, length: int) -> Iterator[bytes]:
+    while length > 0:
+        data = os.pread(file, min(length, CHUNK), offset) or bytes(min(length, CHUNK))
+        offset, length = offset + len(data), length - len(data)
         yield data
-    yield padding(size)
 
 
 def describe(status: os.stat_result, name: str, file: int, link: str) -> Entry:

@@ -14,8 +14,8 @@ _PREFIX = b"GNU.sparse."
 _MAP = _PREFIX + b"map"
 _BLOCK = 512
 _MAX_NUMBERS = 1 << 18  # two for each piece of data
-ZEROES = memoryview(bytes(1 << 16))  # what holes are read as: a reader may know them by the object
-_LEAST = 4096  # bytes that a file system can leave out
+NOTHING = bytes(1 << 20)  # takes no memory, as nobody writes it
+ZEROES = memoryview(NOTHING)  # what holes are read as: a reader may know them by the object
 
 Read = Callable[[int], bytes]  # exactly so many bytes, or less at the archive's end
 
@@ -35,17 +35,18 @@ class Sparse(NamedTuple):
         """The whole file in pieces: `data(n)` gives the next n stored bytes."""
         position = 0
         for offset, length in self.segments:
-            yield from _hole(offset - position)
+            yield from hole(offset - position)
             yield from data(length)
             position = offset + length
-        yield from _hole(self.size - position)
+        yield from hole(self.size - position)
 
 
 def is_hole(data: memoryview) -> bool:
     """Whether a file need not hold this: also archives whose writers knew of no holes are full of them."""
-    if data.obj is ZEROES.obj:
+    if data.obj is NOTHING:
         return True
-    return len(data) >= _LEAST and data[0] == data[-1] == 0 and data.tobytes() == bytes(len(data))
+    # startswith compares in place, and stops at the first byte that differs; == of views goes byte by byte.
+    return NOTHING.startswith(data)
 
 
 def of_header(header: bytes, read: Read, number: Callable[[bytes], int]) -> Sparse:
@@ -130,7 +131,8 @@ def _decimal(text: bytes) -> int:
     return int(text)
 
 
-def _hole(size: int) -> Iterator[memoryview]:
+def hole(size: int) -> Iterator[memoryview]:
+    """So many zeroes."""
     while size > len(ZEROES):
         yield ZEROES
         size -= len(ZEROES)

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from common import holes
+
 BLOCK = 512
 FILE, HARD_LINK, SYMLINK, CHAR, BLOCK_DEVICE, FOLDER, FIFO = b"0", b"1", b"2", b"3", b"4", b"5", b"6"
 PAX = b"x"
@@ -38,10 +40,19 @@ class Entry(NamedTuple):
 
 
 def write_header(entry: Entry) -> bytes:
-    """The header blocks of an entry; its data, padded to whole blocks, must follow."""
+    """The header blocks of an entry; its data, padded to whole blocks, must follow: of one with segments, these alone."""
+    if entry.segments is None:
+        return _header(entry, {})
+    listing = holes.listing(entry.segments, entry.size)
+    records = {key.encode(): _encode(value) for key, value in holes.records(entry.name, entry.size).items()}
+    stored = len(listing) + sum(length for _, length in entry.segments)
+    return _header(entry._replace(name=holes.STAND_IN, size=stored), records) + listing
+
+
+def _header(entry: Entry, records: dict[bytes, bytes]) -> bytes:
     name = _encode(entry.name)
     link = _encode(entry.link)
-    records = {XATTR.encode() + key.encode(): value for key, value in entry.xattrs.items()}
+    records |= {XATTR.encode() + key.encode(): value for key, value in entry.xattrs.items()}
     if len(name) > 100 or not name.isascii():
         records[b"path"] = name
     if len(link) > 100 or not link.isascii():
@@ -49,7 +60,7 @@ def write_header(entry: Entry) -> bytes:
     for key, value, limit in (
         ("uid", entry.uid, _MAX_ID),
         ("gid", entry.gid, _MAX_ID),
-        ("size", entry.size, _MAX_SIZE),
+        ("size", entry.size if entry.segments is None else 0, _MAX_SIZE),
     ):
         if value > limit:
             records[key.encode()] = str(value).encode()
@@ -80,7 +91,7 @@ def _block(entry: Entry, kind: bytes, name: bytes, link: bytes, size: int) -> by
             b"%07o\0" % (entry.mode & 0o7777),
             b"%07o\0" % min(entry.uid, _MAX_ID),
             b"%07o\0" % min(entry.gid, _MAX_ID),
-            b"%011o\0" % min(size, _MAX_SIZE),
+            _size(size, binary=entry.segments is not None),
             b"%011o\0" % min(max(int(entry.mtime), 0), _MAX_SIZE),
             b" " * 8,
             kind,
@@ -91,6 +102,13 @@ def _block(entry: Entry, kind: bytes, name: bytes, link: bytes, size: int) -> by
         )
     ).ljust(BLOCK, b"\0")
     return block[:148] + b"%06o\0 " % sum(block) + block[156:]
+
+
+def _size(size: int, *, binary: bool) -> bytes:
+    """`binary`: in base 256 where it is too large for digits. Python's tarfile takes a pax record of it for a sparse file's whole size."""
+    if binary and size > _MAX_SIZE:
+        return b"\x80" + size.to_bytes(11, "big")
+    return b"%011o\0" % min(size, _MAX_SIZE)
 
 
 def _pax_record(key: bytes, value: bytes) -> bytes:

@@ -1,0 +1,28 @@
+"""Files with holes, and what is in them without reading the holes."""
+
+import os
+from collections.abc import Mapping
+from pathlib import Path
+
+from common import holes
+
+
+def make(path: Path, size: int, data: Mapping[int, bytes]) -> Path:
+    """`data` by its offsets."""
+    with path.open("wb") as file:
+        for offset, piece in data.items():
+            file.seek(offset)
+            file.write(piece)
+        file.truncate(size)
+    return path
+
+
+def pages(path: Path) -> tuple[int, dict[int, bytes]]:
+    """The file's size, and the pages that are not all zeroes. Fails where more than 8 MiB of it are no hole."""
+    with path.open("rb") as file:
+        size = os.fstat(file.fileno()).st_size
+        found = holes.segments(file.fileno(), size)
+        found = [(0, size)] if found is None else found
+        assert sum(length for _, length in found) <= 8 << 20, f"{path} has lost its holes"
+        places = [at for offset, length in found for at in range(offset, offset + length, 4096)]
+        return size, {at: page for at in places if any(page := os.pread(file.fileno(), 4096, at))}
