@@ -90,7 +90,7 @@ def _networks(insecure: Sequence[str]) -> Iterator[ipaddress.IPv4Network | ipadd
 
 def tls(endpoint: Endpoint, folder: Path) -> ssl.SSLContext | Literal[False]:
     """What aiohttp verifies it by. `folder`/HOST:PORT may hold *.crt (CAs) and NAME.cert with NAME.key (our own)."""
-    own = folder / endpoint.host
+    own = _own(endpoint, folder)
     if not own.is_dir():
         return trust.system() if endpoint.verify else False
     context = trust.context()
@@ -109,6 +109,13 @@ def tls(endpoint: Endpoint, folder: Path) -> ssl.SSLContext | Literal[False]:
     return context
 
 
+def _own(endpoint: Endpoint, folder: Path) -> Path:
+    """That of a registry at HTTPS's own port is called with or without the port."""
+    bare = endpoint.host.removesuffix(":443")
+    found = (folder / name for name in (endpoint.host, bare, f"{bare}:443"))
+    return next(filter(Path.is_dir, found), folder / endpoint.host)
+
+
 def has_certificate(endpoint: Endpoint, folder: Path) -> bool:
     """Whether the registry is shown a certificate of ours."""
-    return any((folder / endpoint.host).glob("*.cert"))
+    return any(_own(endpoint, folder).glob("*.cert"))

@@ -119,7 +119,7 @@ class Wire:
 
     def _security(self, target: URL) -> ssl.SSLContext | Literal[False]:
         host = _host(target)
-        if host == self.endpoint.host:
+        if self.endpoint.host in (host, host.removesuffix(":443")):
             return self._tls
         settings = self._transport.settings
         other = Endpoint(f"{target.scheme}://{host}", not is_insecure(host, settings.insecure_registries))

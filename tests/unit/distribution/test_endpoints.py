@@ -10,7 +10,7 @@ from common.errors import Forbidden, InvalidArgument, NotFound, Unavailable
 from common.reference import parse_reference
 from common.settings import Settings
 from worker.distribution.credentials import NOBODY, read_header
-from worker.distribution.endpoints import Endpoint, endpoints, host_of, is_insecure, tls
+from worker.distribution.endpoints import Endpoint, endpoints, has_certificate, host_of, is_insecure, tls
 from worker.node.refusal import Refusal, plain_error, pull_error
 
 
@@ -93,3 +93,11 @@ def test_refusals_become_dockers_sentences() -> None:
     assert plain_error(refusal(401)).message == "unauthorized: authentication required"
     assert isinstance(plain_error(refusal(502)), Unavailable)
     assert "repository busybox not found" in pull_error(refusal(404, "NAME_UNKNOWN", "x"), image).message
+
+
+@pytest.mark.parametrize("folder", ["r.example.com", "r.example.com:443"])
+def test_the_folder_of_a_registry_at_port_443_has_either_name(tmp_path: Path, folder: str) -> None:
+    (tmp_path / folder).mkdir()
+    (tmp_path / folder / "client.cert").touch()
+    hosts = ("r.example.com", "r.example.com:443", "r.example.com:5000")
+    assert [has_certificate(Endpoint(f"https://{host}", True), tmp_path) for host in hosts] == [True, True, False]
