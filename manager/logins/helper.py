@@ -14,6 +14,7 @@ import tempfile
 from asyncio.subprocess import PIPE
 from collections.abc import Mapping
 from contextlib import suppress
+from pathlib import Path
 from typing import IO
 
 import msgspec
@@ -53,9 +54,20 @@ async def ask(name: str, registry: str, environment: Mapping[str, str]) -> str:
     with tempfile.TemporaryDirectory(prefix="shoal-helper-") as home:
         os.chown(home, USER, USER)
         code, said = await _run([path, "get"], _HUB if registry == DEFAULT_DOMAIN else registry, home, environment)
-    if code:
-        raise ShoalError(f"{program} failed: {said.decode(errors='replace').strip()[-300:] or f'exit code {code}'}")
+        if code:
+            why = _logged(Path(home)) or said.decode(errors="replace").strip()
+            raise ShoalError(f"{program} failed: {why[-300:] or f'exit code {code}'}")
     return _header(program, registry, said)
+
+
+def _logged(home: Path) -> str:
+    """Amazon's helper answers "credentials not found" whatever went wrong: the reason is in its log alone, which goes with the folder."""
+    file = home.resolve() / ".ecr/log/ecr-login.log"
+    if file.resolve() != file or not file.is_file():
+        return ""
+    with file.open(errors="replace") as log:
+        errors = re.findall(r' error="(.*)"', log.read(LONGEST))
+    return str(errors[-1]) if errors else ""
 
 
 def _header(program: str, registry: str, said: bytes) -> str:

@@ -27,15 +27,24 @@ class Authority:
         self.file = self._write("ca.pem", ca.sign(self._key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM))
 
     def issue(
-        self, name: str, *, use: str, address: str = "127.0.0.1", unit: str = "", days: tuple[int, int] = (1, 1)
+        self,
+        name: str,
+        *,
+        use: str,
+        address: str = "127.0.0.1",
+        host: str = "",
+        unit: str = "",
+        days: tuple[int, int] = (1, 1),
     ) -> tuple[Path, Path]:
-        """Files of a certificate and its key. `use`: server, client or both; a server's is for `address`. `unit`: the subject's OU.
-        `days` since it began and until it ends."""
+        """Files of a certificate and its key. `use`: server, client or both; a server's is for the name `host`, or else for `address`.
+        `unit`: the subject's OU. `days` since it began and until it ends."""
         key = ec.generate_private_key(ec.SECP256R1())
         builder = _builder(_name(name, unit), key.public_key(), days).issuer_name(self._name)
         builder = builder.add_extension(x509.ExtendedKeyUsage(_USE[use]), critical=False)
         if use != "client":
-            names = x509.SubjectAlternativeName([x509.IPAddress(ipaddress.ip_address(address))])
+            names = x509.SubjectAlternativeName(
+                [x509.DNSName(host) if host else x509.IPAddress(ipaddress.ip_address(address))]
+            )
             builder = builder.add_extension(names, critical=False)
         signed = builder.sign(self._key, hashes.SHA256())
         pem = key.private_bytes(

@@ -1,0 +1,119 @@
+"""What stands for Amazon's ECR in a lab: its API's GetAuthorizationToken, and a docker-registry that takes the present token alone.
+
+Debian's docker-credential-ecr-login has no setting for the API's address. It makes the name from the region, here an invented one, and each
+manager's own /etc/hosts leads that name to its loopback. A lab has no way out.
+"""
+
+import base64
+import json
+import os
+import shutil
+import ssl
+import subprocess
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+
+from examples.lab.hosts import Host, Lab
+from tests.harness.certificates import Authority
+from tests.harness.machine import run
+from tests.harness.netns import socket_in
+from tests.harness.wait import until
+
+API, REGISTRY = "api.ecr.xx-test-1.amazonaws.com", "123456789012.dkr.ecr.xx-test-1.amazonaws.com"
+KEY, SECRET = "AKIDOFTESTS", "secret-of-tests"
+_CA = f"/etc/shoal/certs.d/{REGISTRY}/ca.crt"
+VARIABLES = {
+    "AWS_ACCESS_KEY_ID": KEY,
+    "AWS_SECRET_ACCESS_KEY": SECRET,
+    "AWS_EC2_METADATA_DISABLED": "true",
+    "AWS_CA_BUNDLE": _CA,
+}
+
+
+class Ecr:
+    """`keys` get a token. The registry runs on `host`."""
+
+    def __init__(self, host: Host) -> None:
+        self.keys = {KEY}
+        self.token = ""
+        self._passwords = host.root / "tmp/htpasswd"
+        self.expire()
+
+    def expire(self) -> None:
+        """The registry takes no token any more that was given so far."""
+        self.token = os.urandom(24).hex()
+        self._passwords.write_text(run("htpasswd", "-nbB", "-C", "4", "AWS", self.token))
+
+    def answer(self, target: str, authorization: str) -> tuple[int, object]:
+        """Of the signature, only the key's id is looked at."""
+        if not target.endswith(".GetAuthorizationToken"):
+            return 400, {"__type": "UnknownOperationException"}
+        if not any(f"Credential={key}/" in authorization for key in self.keys):
+            return 400, {"__type": "UnrecognizedClientException", "message": "The security token is invalid."}
+        token = base64.b64encode(f"AWS:{self.token}".encode()).decode()
+        data = {"authorizationToken": token, "expiresAt": time.time() + 43200, "proxyEndpoint": f"https://{REGISTRY}"}
+        return 200, {"authorizationData": [data]}
+
+
+@contextmanager
+def ecr(lab: Lab, folder: Path) -> Iterator[Ecr]:
+    """The registry is on the last worker, and ends with the lab."""
+    authority, home = Authority(folder), lab.workers[-1]
+    for host in lab.hosts:
+        with (host.root / "etc/hosts").open("a") as names:
+            names.write(f"127.0.0.1 {API}\n{home.ip} {REGISTRY}\n")
+        assert host.run("getent", "ahosts", API).split()[0] == "127.0.0.1"
+        host.run("install", "-D", "-m", "644", "/dev/stdin", _CA, stdin=authority.file.read_text())
+    made = Ecr(home)
+    _registry(home, authority)
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(*authority.issue("api", use="server", host=API))
+    with ExitStack() as stack:
+        for host in lab.managers:
+            stack.enter_context(_api(host, made, tls))
+        yield made
+
+
+def _registry(host: Host, authority: Authority) -> None:
+    for file in authority.issue("registry", use="server", host=REGISTRY):
+        shutil.copy(file, host.root / "tmp")
+    config = {
+        "version": 0.1,
+        "storage": {"filesystem": {"rootdirectory": "/tmp/registry"}},
+        "auth": {"htpasswd": {"realm": "ecr", "path": "/tmp/htpasswd"}},
+        "http": {"addr": f"{host.ip}:443", "tls": {"certificate": "/tmp/registry.pem", "key": "/tmp/registry-key.pem"}},
+    }
+    (host.root / "tmp/registry.yml").write_text(json.dumps(config))
+    command = host.command("setsid", "--fork", "docker-registry", "serve", "/tmp/registry.yml")
+    subprocess.run(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, check=True)
+    until(lambda: host.run("ss", "-Hltn", "sport", "443"), "the registry listens")
+
+
+@contextmanager
+def _api(host: Host, made: Ecr, tls: ssl.SSLContext) -> Iterator[None]:
+    class Handler(BaseHTTPRequestHandler):
+        def do_POST(self) -> None:
+            self.rfile.read(int(self.headers["Content-Length"]))
+            status, said = made.answer(self.headers["X-Amz-Target"], self.headers["Authorization"])
+            self.send_response(status)
+            self.send_header("Content-Type", "application/x-amz-json-1.1")
+            self.send_header("Content-Length", str(len(data := json.dumps(said).encode())))
+            self.end_headers()
+            self.wfile.write(data)
+
+    listener = socket_in(host.root.parent / "ns/net", "127.0.0.1:443")
+    listener.setblocking(True)
+    with HTTPServer(("127.0.0.1", 443), Handler, bind_and_activate=False) as server:
+        server.socket.close()
+        server.socket = tls.wrap_socket(listener, server_side=True)
+        thread = threading.Thread(target=server.serve_forever)
+        thread.start()
+        try:
+            yield
+        finally:
+            server.shutdown()
+            thread.join()

@@ -1,0 +1,47 @@
+"""Amazon's own credential helper tells the cluster a registry's tokens, which expire."""
+
+from pathlib import Path
+
+import pytest
+
+from examples.lab.layout import LabError
+from tests.harness.ecr import KEY, REGISTRY, SECRET, VARIABLES, ecr
+from tests.harness.lab import ask, lab
+from tests.harness.services import SLEEP
+
+IMAGE = f"{REGISTRY}/app:1"
+
+
+@pytest.mark.slow
+def test_tasks_go_on_with_the_next_token(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with lab(1, 1) as made, ecr(made, tmp_path / "ca") as amazon:
+        manager, worker = made.hosts
+        monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path / "mine"))
+        worker.docker("tag", "busybox", IMAGE)
+        worker.docker("login", "-u", "AWS", "--password-stdin", REGISTRY, stdin=amazon.token)
+        worker.docker("push", IMAGE)
+        worker.docker("rmi", IMAGE, "busybox")
+        monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path / "nobodys"))
+
+        login = (
+            "registry",
+            "login",
+            "--helper",
+            "ecr-login",
+            *(f"-e{name}={text}" for name, text in VARIABLES.items()),
+        )
+        amazon.keys.clear()
+        with pytest.raises(LabError, match=r"docker-credential-ecr-login failed: .*The security token is invalid"):
+            manager.shoal(*login, REGISTRY)
+        amazon.keys.add(KEY)
+        manager.shoal(*login, REGISTRY)
+
+        amazon.expire()
+        create = ("service", "create", "-d", "--no-resolve-image", "--constraint", "node.role==worker")
+        manager.docker(*create, "--name", "app", IMAGE, *SLEEP)
+        made.cluster.until(lambda: any("denied" in task.error for task in made.cluster.tasks("app")), "it is refused")
+        manager.kill_daemon("manager")  # a new leader asks the helper at once, else it does every 10 minutes
+        made.cluster.until_running("app", 1)
+        assert [account["Trouble"] for account in ask(manager, "/shoal/v1/cluster/accounts")] == [""]
+        for host in made.hosts:
+            assert not [text for text in (SECRET, amazon.token) if text in host.log.read_text()]
