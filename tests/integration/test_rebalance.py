@@ -1,12 +1,18 @@
-"""`shoal node rebalance` on real nodes: tasks move to one that has come, and its clients notice nothing."""
+"""Rebalancing on real nodes: tasks move to one that has come, and its clients notice nothing."""
 
 import json
+import re
+import time
 from collections import Counter
 from collections.abc import Iterator
 
 import pytest
 
+from examples.lab.cluster import Cluster
+from manager.api.balance import PATH as BALANCE
 from tests.harness.cluster import Team, team
+from tests.harness.lab import ask, lab
+from tests.harness.services import SLEEP
 from tests.harness.wait import until
 
 
@@ -44,7 +50,40 @@ def test_tasks_move_to_a_node_that_takes_some_again(made: Team) -> None:
     assert (moved.returncode, "web." in moved.stdout) == (0, True), moved.stderr
     assert nodes(made, "web") == {ids[0]: 1, ids[1]: 1}
     assert nodes(made, "db") == {ids[0]: 2}, "its data stays"
+    assert "tasks stay: they have data on their node" in manager.shoal("service", "inspect", "--pretty", "db").stdout
     assert manager.shoal("swarm", "update", "--rebalance").returncode == 0
-    assert manager.ask("/shoal/v1/cluster/balance") == {"Always": True, "UnderWay": False}
+    assert manager.ask(BALANCE) == {"Always": True, "UnderWay": False}
     assert manager.shoal("swarm", "update", "--rebalance=false").returncode == 0
     manager.docker("service", "rm", "web", "db")
+
+
+@pytest.mark.slow
+def test_tasks_move_by_themselves_to_a_node_that_joins_or_comes_back() -> None:
+    with lab(1, 1, form=False, clocks=True) as formed:
+        (manager, worker), cluster = formed.hosts, formed.cluster
+        Cluster([manager]).form()
+        manager.shoal("swarm", "update", "--rebalance")
+        create = ("service", "create", "-d", "--no-resolve-image", "--stop-signal", "KILL", "--replicas", "2")
+        manager.docker(*create, "--update-monitor", "100ms", "--name", "web", "busybox", *SLEEP)
+        began = int(time.time())
+
+        def spread(after: int) -> None:
+            """The manager's clock leaps over the time for which a node has to be there; any change of the swarm makes it look."""
+            cluster.until(lambda: ask(manager, BALANCE)["UnderWay"], "tasks are about to move")
+            manager.set_clock(after)
+            manager.docker("swarm", "update", "--task-history-limit", str(after))
+            cluster.until(lambda: not ask(manager, BALANCE)["UnderWay"], "they have moved")
+            assert sorted(task.host for task in cluster.running("web")) == [manager.name, worker.name]
+
+        cluster.until_running("web", 2)
+        cluster.join(worker)
+        spread(after=60)
+        worker.kill()
+        cluster.until_running("web", 2, without=[worker])
+        worker.start()
+        spread(after=120)
+
+        events = manager.docker(
+            "events", "--since", str(began), "--until", str(int(time.time()) + 120), "--filter", "type=service"
+        )
+        assert len(re.findall(r"rebalance=web\.\d from manager1 to worker1", events)) == 2
