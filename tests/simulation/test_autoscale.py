@@ -2,7 +2,9 @@
 
 from collections import defaultdict
 from collections.abc import Callable
-from math import pi, sin
+from itertools import pairwise
+from math import ceil, pi, sin
+from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
@@ -17,6 +19,7 @@ from tests.simulation.cluster import Simulation, template
 
 LOOK, MINUTE, HOUR = 10, 60, 3600
 RULE = Autoscale(min=2, max=12, cpu=50)
+RECORDED = Path(__file__).parents[1] / "data" / "loads"
 Curve = Callable[[float], float]  # seconds → processors that all of the work needs
 
 
@@ -95,6 +98,27 @@ def test_a_day_is_followed_with_few_changes() -> None:
     world.play(12 * HOUR)
     assert (world.number, max(world.numbers), world.short) == (2, 9, 0)
     assert world.changes <= 20
+
+
+@pytest.mark.parametrize("name", ["requests", "bursts"])
+def test_recorded_load_has_its_tasks_soon_and_no_more_than_it_needs(name: str) -> None:
+    """Each value lasts for its 5 minutes; the highest one needs 5 processors."""
+    values = [*map(float, (RECORDED / f"{name}.txt").read_text().split())]
+    loads = [5 * value / max(values) for value in values]
+    world = World(lambda time: loads[int(time - 1) // (5 * MINUTE)])
+    before = 0.0
+    for load in loads:
+        world.play(MINUTE)
+        assert load / world.number <= 0.55, "after a minute tasks use what they should, or a tenth more"
+        world.play(4 * MINUTE)
+        assert world.number <= max(RULE.min, ceil(max(load, before) / 0.45)), "what is over for longer keeps no task"
+        before = load
+    falls = [look for look, (one, other) in enumerate(pairwise(world.numbers), 1) if other < one]
+    assert all(min(world.numbers[look - 29 : look]) >= world.numbers[look - 1] for look in falls), (
+        "no task ends that came just now"
+    )
+    assert falls
+    assert world.short < len(world.numbers) / 100
 
 
 def test_a_rush_has_its_tasks_within_a_minute_and_keeps_them_for_five() -> None:
