@@ -27,6 +27,7 @@ def main() -> int:
     parser.add_argument("--each", type=int, default=1, help="databases of each kind")
     parser.add_argument("--kinds", default=",".join(ENGINES), help="kinds of databases, separated by commas")
     parser.add_argument("--accounts", type=int, default=2000, help="how large each is: a kilobyte for each account")
+    parser.add_argument("--pace", type=float, default=0.02, help="seconds between the transfers of each client")
     parser.add_argument("--faults", default=",".join(FAULTS), help="what fails meanwhile, separated by commas")
     parser.add_argument("--seed", type=int, default=1, help="which faults")
     parser.add_argument("--disk", type=Path, default=Path("/var/tmp"), help="a folder on a real disk")
@@ -38,7 +39,7 @@ def main() -> int:
         print(f"{time.monotonic() - began:7.1f} {text}", flush=True)
 
     names = [f"{kind}{number}" for number in range(1, given.each + 1) for kind in given.kinds.split(",")]
-    with world(given.disk, names, given.accounts) as made:
+    with world(given.disk, names, given.accounts, given.pace) as made:
         try:
             rounds = Rounds(made, given.seed, [*filter(None, given.faults.split(","))], say)
             rounds.prepare()
@@ -48,6 +49,7 @@ def main() -> int:
                     done[what] += getattr(rounds, what)()
                     rounds.settle()
                     say(f"all sums are right after {', '.join(f'{count} {what}' for what, count in done.items())}")
+            say(f"faults: {dict(rounds.faults)}; the leader changed {len(rounds.leaders) - 1} times at least")
             if still := made.stood_still():
                 say(f"containers stood still for copies for {max(still.values()):.2%} of the time at most")
             if found := made.stops():

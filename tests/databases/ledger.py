@@ -42,6 +42,15 @@ def read(path: Path) -> list[Line]:
     return [decoder.decode(line) for line in lines]
 
 
+def last(path: Path) -> list[Line]:
+    """The last whole line, if any: those who wait look often, and ledgers are long."""
+    if not path.exists():
+        return []
+    with path.open("rb") as file:
+        file.seek(max(0, path.stat().st_size - 4096))
+        return [msgspec.json.decode(line, type=Line) for line in file.read().split(b"\n")[-2:-1]]
+
+
 def stops(lines: Iterable[Line]) -> Iterator[float]:
     """For how many seconds the program did not run, each time that it was ended and started again."""
     ended = 0.0

@@ -7,7 +7,7 @@ import shutil
 import subprocess
 import time
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from datetime import datetime
 from pathlib import Path
 from typing import Any
@@ -17,7 +17,8 @@ from examples.lab.layout import LabError
 from tests.databases.ledger import Line
 from tests.databases.world import BANK, World, kind, volume
 
-_COPIES = "var/lib/shoal/volumes/.copies"
+VOLUMES = "var/lib/shoal/volumes"
+_COPIES = f"{VOLUMES}/.copies"
 _ALONE = 'mount -t tmpfs tmpfs /tmp && mount --bind "$0" /mnt && exec env DATA=/mnt "$@"'
 
 
@@ -39,20 +40,32 @@ class Looks:
         kept = _settled(place)
         if not kept or kept["id"] in self._seen:
             return False
-        folder = self._world.folder / "look"
-        try:
-            taken = subprocess.run(["cp", "-a", place / "data", folder], capture_output=True, check=False)
-            if taken.returncode or _settled(place) != kept:  # it became another one meanwhile
+        with self._taken(place / "data") as folder:
+            if folder is None or _settled(place) != kept:  # it became another one meanwhile
                 return False
             self._seen.add(kept["id"])
-            found = Line(run="", at=time.time(), **self._start(name, folder))
-        finally:
-            shutil.rmtree(folder, ignore_errors=True)
+            found = self._start(name, folder)
         wrong = [*self._world.history(name).missing(found, datetime.fromisoformat(kept["taken"]).timestamp())]
         assert not wrong, f"{name}, the copy of {kept['taken']} in {place}: {wrong}"
         return True
 
-    def _start(self, name: str, folder: Path) -> dict[str, Any]:
+    def start(self, name: str, data: Path) -> Line:
+        """What the database finds in a folder of a host that nobody writes to. Raises LabError where the host went off."""
+        with self._taken(data) as folder:
+            if folder is None:
+                raise LabError(f"{data} cannot be read")
+            return self._start(name, folder)
+
+    @contextmanager
+    def _taken(self, data: Path) -> Iterator[Path | None]:
+        folder = self._world.folder / "look"
+        try:
+            failed = subprocess.run(["cp", "-a", data, folder], capture_output=True, check=False).returncode
+            yield None if failed else folder
+        finally:
+            shutil.rmtree(folder, ignore_errors=True)
+
+    def _start(self, name: str, folder: Path) -> Line:
         command = [
             "unshare",
             "--mount",
@@ -67,8 +80,7 @@ class Looks:
         ]
         said = subprocess.run(command, cwd=REPO, capture_output=True, text=True, check=False)
         assert said.returncode == 0, f"{name} does not start from its copy: {said.stderr}"
-        found: dict[str, Any] = json.loads(said.stdout)
-        return found
+        return Line(run="", at=time.time(), **json.loads(said.stdout))
 
 
 def _settled(place: Path) -> dict[str, Any]:

@@ -2,23 +2,29 @@
 
 from __future__ import annotations
 
-import json
 import random
+import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from typing import TypeVar
 
+from examples.lab.layout import LabError
 from tests.chaos.faults import Faults
 from tests.chaos.schedule import Fault
-from tests.databases.ledger import Line
-from tests.databases.looks import Looks
-from tests.databases.world import AFTER, BANK, World, kind, volume
+from tests.databases.looks import VOLUMES, Looks
+from tests.databases.world import AFTER, World, volume
+from tests.harness.lab import ask
 from tests.harness.wait import until
 
+T = TypeVar("T")
 Say = Callable[[str], None]
 LOSSES = ("power cut", "cut off", "cut off, out", "kill shoald and cut off")
 FAULTS = ("power cut", "cut off", "kill shoald", "kill manager", "restart", "full disk", "lossy")
 _PATIENCE = 180.0  # seconds for what has to come about once nothing is wrong any more
+_CALM = 20.0  # seconds between faults that come one after another
 _TARGET = "spare"
 
 
@@ -31,6 +37,8 @@ class Rounds:
         self._kinds = faults
         self._looks = Looks(world)
         self._faults = Faults(world.made, say)
+        self.faults = Counter[str]()
+        self.leaders: list[str] = []
 
     def copies(self) -> int:
         """As they come, each minute or so, while something fails."""
@@ -72,32 +80,81 @@ class Rounds:
         return True
 
     def restores(self) -> int:
-        """Each volume is saved, and what is restored of it has all that was there."""
-        world = self._world
-        for name in world.names:
-            home = world.home(name)
-            began = time.time()
-            home.shoal("volume", "backup", volume(name), "--to", _TARGET, "--quiet")
-            new = f"{name}-restored"
-            home.shoal("volume", "restore", volume(name), "--from", _TARGET, "--to", new, "--quiet")
-            binds = [word for bind in world.binds for word in ("-v", bind)]
-            options = ["--rm", "--init", "-e", *world.environment, "-v", f"{new}:/data", *binds]
-            said = home.docker("run", *options, "busybox", *BANK, kind(name), "check")
-            found = Line(run="", at=time.time(), **json.loads(said))
-            wrong = [*world.history(name).missing(found, began)]
-            assert not wrong, f"{name}, restored: {wrong}"
-            home.docker("volume", "rm", new)
-        return len(world.names)
+        """Each volume is saved, and what is restored of it has all that was there. Meanwhile one thing fails after another: a command
+        may fail then, and is given again."""
+        with self._disturbed():
+            for name in self._world.names:
+                self._restore(name)
+        return len(self._world.names)
+
+    def _restore(self, name: str) -> None:
+        world, began, new = self._world, time.time(), f"{name}-restored"
+        home = self._again(lambda: world.home(name))
+        self._again(lambda: home.shoal("volume", "backup", volume(name), "--to", _TARGET, "--quiet"))
+
+        def restore() -> None:
+            """A volume that is there has to be whole, also after a command that failed."""
+            if new not in (one["Name"] for one in ask(home, "/volumes")["Volumes"]):
+                home.shoal("volume", "restore", volume(name), "--from", _TARGET, "--to", new, "--quiet")
+
+        self._again(restore)
+        found = self._again(lambda: self._looks.start(name, home.root / VOLUMES / new / "_data"))
+        wrong = [*world.history(name).missing(found, began)]
+        assert not wrong, f"{name}, restored: {wrong}"
+        self._again(lambda: home.docker("volume", "rm", "--force", new))
+
+    def _again(self, step: Callable[[], T]) -> T:
+        """Until it does not fail."""
+        results: list[T] = []
+
+        def works() -> bool:
+            try:
+                results.append(step())
+            except LabError as error:
+                self._say(f"once more after: {str(error).splitlines()[-1]}")
+                time.sleep(1)
+                raise
+            return True
+
+        self._made.cluster.until(works, "a step of a restore works", timeout=_PATIENCE)
+        return results[0]
+
+    @contextmanager
+    def _disturbed(self) -> Iterator[None]:
+        over = threading.Event()
+
+        def disturb() -> None:
+            self._disturb()
+            while not over.wait(_CALM):
+                self._disturb()
+
+        with ThreadPoolExecutor(1) as beside:
+            faults = beside.submit(disturb)
+            try:
+                yield
+            finally:
+                over.set()
+            faults.result()
 
     def _disturb(self) -> None:
-        """Something fails for a moment."""
+        """Something fails for a moment, more often on the leader's host than on another."""
         if self._kinds:
-            what, host = self._random.choice(self._kinds), self._random.choice(self._made.hosts).name
+            hosts = [*(host.name for host in self._made.hosts), self._leader()]
+            what, host = self._random.choice(self._kinds), self._random.choice(hosts)
             at = self._random.uniform(0, 4)
+            self.faults[what] += 1
             self._faults.play([Fault(at, at + self._random.uniform(1, 8), what, host)], lambda: True)
+
+    def _leader(self) -> str:
+        """The last one that was seen."""
+        with suppress(LabError):
+            if [name := self._made.cluster.leader().name] != self.leaders[-1:]:
+                self.leaders.append(name)
+        return self.leaders[-1]
 
     def _begin(self, what: str, host: str) -> None:
         self._say(f"{what}: {host}")
+        self.faults[what] += 1
         self._faults.begin(Fault(0, 0, what, host))
 
     def settle(self) -> None:
@@ -105,8 +162,10 @@ class Rounds:
         self._faults.heal()
         self._world.settle(_PATIENCE)
         self._world.judge()
+        self._leader()
 
     def prepare(self) -> None:
         folder = self._world.folder / "backups"
         self._made.managers[0].shoal("volume", "target", "add", _TARGET, str(folder))
         self._world.settle(_PATIENCE)
+        self._leader()

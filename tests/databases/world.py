@@ -13,13 +13,13 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 from examples.lab.host import REPO, Host
-from tests.databases.ledger import History, Line, Takeover, read, stops
+from tests.databases.ledger import History, Line, Takeover, last, read, stops
 from tests.harness.api import answer
 from tests.harness.lab import Formed, ask, lab
 
 PROJECT = "bank"
 AFTER = 30  # seconds that a home may be silent
-_DISK = 2 << 30
+_DISK, _EACH = 2 << 30, 200 << 20  # bytes; for each database, with what is set aside of it
 _INSIDE = "tests/databases/inside"
 BANK = ("/usr/bin/python3", "-B", "-m", "tests.databases.inside.bank")
 _MACHINE = [folder for folder in ("/usr", "/lib", "/lib64", "/etc/passwd", "/etc/group") if Path(folder).exists()]
@@ -29,11 +29,11 @@ _TAKEN_OVER = '"a copy is the volume now"'
 class World:
     """`names`: of the services; each one's volume is called `volume(name)`. `folder`: what all hosts see."""
 
-    def __init__(self, made: Formed, folder: Path, names: Sequence[str], accounts: int) -> None:
+    def __init__(self, made: Formed, folder: Path, names: Sequence[str], accounts: int, pace: float) -> None:
         self.made = made
         self.folder = folder
         self.names = names
-        self.environment = [f"ACCOUNTS={accounts}"]
+        self.environment = [f"ACCOUNTS={accounts}", f"PACE={pace}"]
 
     def deploy(self) -> None:
         (self.folder / "ledger").mkdir()
@@ -81,7 +81,7 @@ class World:
 
     def works(self, name: str, since: float) -> bool:
         """Whether it has moved money since then."""
-        return any(line.at > since and line.count for line in self.ledger(name)[-1:])
+        return any(line.at > since and line.count for line in last(self.folder / "ledger" / name))
 
     def started(self, name: str) -> float:
         """When it did so last."""
@@ -139,12 +139,12 @@ def _seconds(moment: str) -> float:
 
 
 @contextmanager
-def world(disk: Path, names: Sequence[str], accounts: int) -> Iterator[World]:
+def world(disk: Path, names: Sequence[str], accounts: int, pace: float) -> Iterator[World]:
     """`disk`: a folder on a real disk, for the hosts' files and the ledgers."""
     with (
         TemporaryDirectory(dir=disk, prefix="shoal-banks-") as folder,
-        lab(3, 0, disk=_DISK + 4000 * accounts, disks=str(disk)) as made,
+        lab(3, 0, disk=_DISK + (_EACH + 4000 * accounts) * len(names), disks=str(disk)) as made,
     ):
-        found = World(made, Path(folder), names, accounts)
+        found = World(made, Path(folder), names, accounts, pace)
         found.deploy()
         yield found

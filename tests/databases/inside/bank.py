@@ -20,7 +20,7 @@ from tests.databases.inside.engines import ENGINES
 ACCOUNTS = int(os.environ.get("ACCOUNTS", "2000"))  # a kilobyte each, but for Redis
 MONEY = 100  # of each account at the beginning
 CLIENTS = 2
-PACE = 0.02  # seconds between a client's transfers
+PACE = float(os.environ.get("PACE", "0.02"))  # seconds between a client's transfers
 
 
 class Ledger:
