@@ -58,6 +58,7 @@ class World:
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.root = Root()
+        self.keepers = "ab"
         self.nodes: dict[str, Node] = {}
 
     async def start(self, stack: AsyncExitStack) -> None:
@@ -73,9 +74,16 @@ class World:
 
     def target(self, away: str = "") -> Target:
         places = [
-            NodePlace(node_id=id, host=id, address="" if id == away else self.nodes[id].sharing.address) for id in "ab"
+            NodePlace(node_id=id, host=id, address="" if id in away else self.nodes[id].sharing.address)
+            for id in self.keepers
         ]
-        return Target(name="spare", repository=f"{NODES}a,b", key="k", places=places)
+        return Target(name="spare", repository=NODES + ",".join(self.keepers), key="k", places=places)
+
+    def care(self, id: str) -> Care:
+        node = self.nodes[id]
+        parts = SimpleNamespace(settings=Settings(root=node.folder, state=node.folder / "state"), sharing=node.sharing)
+        backups = Backups(cast(Engine, parts), lambda: id, lambda: "1")
+        return Care(backups, node.depot, node.sharing.peers, lambda: id)
 
     def restic(self, id: str, away: str = "") -> Restic:
         settings = Settings(root=self.folder / id / "root", state=self.folder / id / "state")
@@ -87,8 +95,8 @@ class World:
         (data / "file").write_bytes(os.urandom(100_000))
         assert [one async for one in restic.documents("backup", "--tag", TAG, PATH, name="data", folder=data)]
 
-    async def level(self) -> frozenset[str]:
-        peers = self.nodes["a"].sharing.peers
+    async def level(self, by: str = "a") -> frozenset[str]:
+        peers = self.nodes[by].sharing.peers
         async with peers.use():
             return await level([Remote(peers, place, "spare") for place in self.target().places])
 
@@ -129,9 +137,7 @@ async def test_only_the_node_that_looks_after_them_removes_backups(world: World)
 async def test_old_backups_go_as_plans_say(world: World) -> None:
     for _ in range(2):
         await world.save(world.restic("c"))
-    node = world.nodes["a"]
-    parts = SimpleNamespace(settings=Settings(root=node.folder, state=node.folder / "state"), sharing=node.sharing)
-    care = Care(Backups(cast(Engine, parts), lambda: "a", lambda: "1"), node.depot, node.sharing.peers, lambda: "a")
+    node, care = world.nodes["a"], world.care("a")
     care.want({"spare": replace(world.target(), keep={"data": {"last": 1}})})
     async with working(care.run()):
         await eventually(lambda: len(node.files("snapshots")) == 1 and len(node.files("data")) == 2)
@@ -153,6 +159,30 @@ async def test_what_a_node_missed_it_gets_in_both_directions(world: World) -> No
     assert world.nodes["a"].files("data") == world.nodes["b"].files("data")
     for away in ("a", "b"):
         assert b"no errors were found" in await world.restic("c", away).read("check", "--read-data", "--no-lock")
+
+
+async def test_a_node_catches_up_while_the_first_one_is_away(world: World) -> None:
+    b, c = world.nodes["b"], world.nodes["c"]
+    await world.save(world.restic("c", away="a"))
+    world.keepers = "abc"
+    c.depot.want({"spare": world.target()})
+    care = world.care("b")
+    care.want({"spare": world.target(away="a")})
+    async with working(care.run()):
+        await eventually(lambda: c.files("snapshots") == b.files("snapshots") != set())
+    assert b"no errors were found" in await world.restic("c", away="ab").read("check", "--read-data", "--no-lock")
+
+
+async def test_what_the_first_node_removed_no_other_one_brings_back(world: World) -> None:
+    a, b = world.nodes["a"], world.nodes["b"]
+    await world.save(world.restic("c"))
+    (snapshot,) = a.files("snapshots")
+    async with a.sharing.peers.use():
+        await Remote(a.sharing.peers, world.target().places[0], "spare").remove(f"snapshots/{snapshot}")
+    await world.level(by="b")
+    assert (a.files("snapshots"), b.files("snapshots")) == (set(), {snapshot})
+    await world.level(by="a")  # the removal was interrupted
+    assert a.files("snapshots") == {snapshot}
 
 
 async def test_a_full_disk_is_told_and_takes_nothing_away(world: World, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,6 +1,7 @@
 """What the first of a target's nodes does for the repository that they keep: it gives the others what they lack, and removes old backups.
 
-Old ones go only while all nodes are there, and one node alone removes any: else what one still has would come back.
+Old ones go only while all nodes are there, and one node alone removes any: else what one still has would come back. While that one is
+away, the next one that answers gives the others what they lack.
 """
 
 from __future__ import annotations
@@ -67,11 +68,7 @@ class Care:
         """For ever."""
         while True:
             self._depot.arrived.clear()
-            own = [
-                one
-                for one in self._targets.values()
-                if [place.node_id for place in one.places[:1]] == [self._node_id()]
-            ]
+            own = [one for one in self._targets.values() if self._node_id() in (place.node_id for place in one.places)]
             self._trouble = {one.name: self._trouble[one.name] for one in own if one.name in self._trouble}
             pauses = [await self._look_after(target) for target in own]
             if await within(min(pauses, default=None), self._depot.arrived):
@@ -79,10 +76,17 @@ class Care:
 
     async def _look_after(self, target: Target) -> float:
         """Seconds until the next time."""
+        remotes = [Remote(self._peers, place, target.name) for place in target.places]
+        rank = next((at for at, place in enumerate(target.places) if place.node_id == self._node_id()), len(remotes))
         try:
             async with self._peers.use():
-                snapshots = await level([Remote(self._peers, place, target.name) for place in target.places])
-            await self._remove_old(target, snapshots)
+                there = [await _answers(remote) for remote in remotes] if rank else []
+                if any(there[:rank]):
+                    self._trouble.pop(target.name, None)
+                    return EVERY if all(there) else AGAIN  # that one may go before the missing one is back
+                snapshots = await level(remotes)
+            if not rank:
+                await self._remove_old(target, snapshots)
         except Conflict as error:
             log.info("old backups stay for now", target=target.name, error=error.message)
             return LATER
@@ -140,6 +144,14 @@ async def level(remotes: Sequence[Remote]) -> frozenset[str]:
     if failed:
         raise Unavailable(told(failed))
     return frozenset(file for files in held.values() for file in files if file.startswith(SNAPSHOTS))
+
+
+async def _answers(remote: Remote) -> bool:
+    try:
+        await remote.list(LOCKS)
+    except FAILURES:
+        return False
+    return True
 
 
 async def _files(remote: Remote) -> dict[str, bytes]:

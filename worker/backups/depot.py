@@ -3,7 +3,7 @@
     backups/repositories/<target>/      as restic has them: it can read one without Shoal
 
 Nobody changes a file: its name says what is in it. Only the node that looks after a repository removes any, but for locks. So who gets into
-another node can make backups, and take none away.
+another node can make backups, and take none away. What that node has just removed, no other one brings back: it may have been on its way.
 """
 
 from __future__ import annotations
@@ -13,6 +13,8 @@ import hashlib
 import os
 import re
 import shutil
+import time
+from collections import OrderedDict
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -29,6 +31,7 @@ from common.model import Target
 from common.within import within
 from worker.copies.steps import check_space
 from worker.images.layout import disk_errors
+from worker.node.locks import Locks
 from worker.sharing.part import to_its_end
 from worker.sharing.server import PeerRoute
 
@@ -39,6 +42,7 @@ FILE = "{file:config|(?:data|index|keys|locks|snapshots)/[0-9a-f]{64}}"
 LIST = "{kind:data|index|keys|locks|snapshots}/"
 _NAME = re.compile("[0-9a-f]{64}")
 _TOLD = 5.0  # seconds in which the managers tell this node of a new target
+_REMEMBERED = 3600.0  # seconds for which it is known what was removed: no file is on its way for so long
 
 
 class Stored(msgspec.Struct, frozen=True):
@@ -58,6 +62,8 @@ class Depot:
         self._node_id = node_id
         self._targets: Mapping[str, Target] = {}
         self._told = asyncio.Event()
+        self._removed = OrderedDict[Path, float]()  # and when, the oldest first
+        self._locks = Locks()  # of files that come or go
         shutil.rmtree(self._arriving, ignore_errors=True)
 
     def want(self, targets: Mapping[str, Target]) -> None:
@@ -101,9 +107,10 @@ class Depot:
             raise NotFound(f"this node has no {request.match_info['file']} of target {request.match_info['target']}")
         return web.FileResponse(place)
 
-    async def _take(self, request: web.Request, _: Peer) -> web.Response:
+    async def _take(self, request: web.Request, peer: Peer) -> web.Response:
         """On the disk when this returns."""
-        repository, file = await self._repository(request), request.match_info["file"]
+        target, file = await self._target(request), request.match_info["file"]
+        repository = self._folder / target.name
         if request.content_length is None:
             raise InvalidArgument("the length of the body is missing")
         private_folder(self._arriving)
@@ -114,7 +121,9 @@ class Depot:
                 digest = await _receive(aside, request.content_length, request.content.iter_any())
                 if file != CONFIG and not file.endswith(digest):
                     raise InvalidArgument(f"{file} was damaged on its way")
-                await to_its_end(_keep, aside, repository, file)
+                async with self._locks[file]:
+                    if peer.node_id == target.places[0].node_id or _place(repository, file) not in self._removed:
+                        await to_its_end(_keep, aside, repository, file)
         finally:
             aside.unlink(missing_ok=True)
         if file.startswith(SNAPSHOTS):
@@ -125,11 +134,21 @@ class Depot:
         target, file = await self._target(request), request.match_info["file"]
         if not file.startswith(LOCKS) and peer.node_id != target.places[0].node_id:
             raise Forbidden(f"node {peer.node_id} cannot remove backups here", ("node", peer.node_id))
-        try:
-            _place(self._folder / target.name, file).unlink()
-        except FileNotFoundError:
-            raise NotFound(f"{file} is gone already") from None
+        place = _place(self._folder / target.name, file)
+        async with self._locks[file]:
+            if file != CONFIG and not file.startswith(LOCKS):
+                self._remember(place)
+            try:
+                place.unlink()
+            except FileNotFoundError:
+                raise NotFound(f"{file} is gone already") from None
         return http.empty(200)
+
+    def _remember(self, place: Path) -> None:
+        self._removed[place] = now = time.monotonic()
+        self._removed.move_to_end(place)
+        while next(iter(self._removed.values())) < now - _REMEMBERED:
+            self._removed.popitem(last=False)
 
 
 def _files(folder: Path) -> Iterator[Stored]:
