@@ -49,7 +49,11 @@ def _copies(text: str) -> int:
 
 
 def _after(text: str) -> int:
-    if (found := parse_duration(text)) < SHORTEST:
+    try:
+        found = parse_duration(text)
+    except ValueError as error:
+        raise ValueError(f"{error}. This is a time; a command that runs after each copy is called `behind`") from None
+    if found < SHORTEST:
         raise ValueError(f"{text} is too short: write 15s or more. A node that restarts takes about a minute")
     return found
 

@@ -144,21 +144,29 @@ def service_spec(name: str, service: Spec, names: Names) -> Spec:
 
 def _alone(spec: Spec, service: Spec, names: Names, where: str) -> None:
     """Two tasks never write to one volume, and with docker compose the new one has the old one's anonymous volumes."""
-    why = next(filter(None, map(_needs_room, spec["TaskTemplate"]["ContainerSpec"].get("Mounts", ()))), "")
-    for rollout in (spec.get("UpdateConfig"), spec.get("RollbackConfig")):
-        if why and rollout and rollout["Order"] == "start-first" and is_as_project(service):
-            rollout["Order"] = "stop-first"
-            note = f"{where}: updated stop-first, because two tasks cannot {why}"
+    mounts = [mount for mount in spec["TaskTemplate"]["ContainerSpec"].get("Mounts", ()) if mount["Type"] == "volume"]
+    named = next((mount["Source"] for mount in mounts if _is_written(mount)), "")
+    anonymous = next((mount["Target"] for mount in mounts if not mount.get("Source")), "")
+    for key, field in (("update_config", "UpdateConfig"), ("rollback_config", "RollbackConfig")):
+        if spec.get(field, {}).get("Order") != "start-first" or not is_as_project(service):
+            continue
+        if named:
+            raise Fault(
+                f"{where}.deploy.{key}.order",
+                f"with start-first, two tasks would write to volume {named} at once: write stop-first, mount it read-only, "
+                "or give it `x-shoal: {empty: allowed}` if it is a cache",
+            )
+        if anonymous:
+            spec[field]["Order"] = "stop-first"
+            note = f"{where}: updated stop-first, because two tasks cannot share the anonymous volume at {anonymous}"
             names.notes += [] if note in names.notes else [note]
 
 
-def _needs_room(mount: Spec) -> str:
-    """What a second task could not do beside the first one."""
-    if mount["Type"] != "volume" or not mount.get("Source"):
-        return f"share the anonymous volume at {mount['Target']}" if mount["Type"] == "volume" else ""
+def _is_written(mount: Spec) -> bool:
+    """Whether it is a volume with a name whose data counts, and the task writes to it."""
     options = mount.get("VolumeOptions", {})
     apart = {EXTERNAL, EMPTY} & options.get("Labels", {}).keys() or options.get("DriverConfig", {}).get("Options")
-    return "" if mount.get("ReadOnly") or apart else f"write to volume {mount['Source']} at once"
+    return bool(mount.get("Source")) and not (mount.get("ReadOnly") or apart)
 
 
 def _mode(deploy: Spec, scale: Any, where: str, default: str) -> Spec:

@@ -18,6 +18,7 @@ from manager.loops.pauses import ends_at
 from manager.loops.rollout import ATTEMPTS, Rollout, Slot
 from manager.loops.trying import tried
 from manager.loops.turns import may_go
+from manager.state.homes import written
 from manager.state.slots import BATCH, is_job, lost, nanoseconds, new_task, restart_delay, stop, turn, waiting
 from manager.state.specs import respecified
 from manager.state.trials import UNDER_WAY, asked, is_paused, proven, unasked
@@ -86,8 +87,9 @@ class Updater(TaskMaker):
         )
         idle = [slot for slot in ready if not slot.placed]
         serving = may_go(view, service, [slot for slot in ready if slot.placed])
+        start_first = rollout.config.order == "start-first" and not written(view, service)
         for slot in (*idle, *serving[: max(free, 0)])[:BATCH]:
-            yield from self._replace(view, service, slot, start_first=rollout.config.order == "start-first")
+            yield from self._replace(view, service, slot, start_first=start_first)
         doubtful = rollout.doubtful_until
         moments = [*waiting, *(resting if len(serving) > free else ()), *([doubtful] if doubtful else ())]
         if moments:

@@ -33,6 +33,14 @@ def homed_volumes(view: View, service: Service, task: Task, spec: TaskSpec) -> l
     return _names(task, (mount for mount in mounts if _is_homed(view, service, mount)))
 
 
+def written(view: View, service: Service) -> str:
+    """A volume with a home that the service's tasks write to, so that a new one must not start beside the old one; else ""."""
+    container = service.spec.task_template.container_spec
+    mounts = (mount for mount in (container.mounts if container else ()) if not mount.read_only)
+    lasting = (mount for mount in mounts if "{{" not in SLOT.sub("", mount.source))
+    return next((mount.source for mount in lasting if mount.source and _is_homed(view, service, mount)), "")
+
+
 def local_volumes(task: Task, spec: TaskSpec) -> list[str]:
     """Names of those whose data is on one node, and is missed on others."""
     return _names(task, filter(has_home, spec.container_spec.mounts if spec.container_spec else ()))

@@ -10,6 +10,7 @@ from common.errors import Conflict, InvalidArgument, Unsupported
 from common.model import Node, Service, ServiceSpec, Task, Version
 from common.model.beyond import AUTOSCALE, CANARY, ON_CHANGE, SCHEDULES
 from common.model.service import Canary, JobStatus
+from manager.state.homes import written
 from manager.state.labels import counted
 from manager.state.runs import planned
 from manager.state.scale import kept
@@ -88,10 +89,21 @@ def _checked(view: View, spec: ServiceSpec, service_id: str = "") -> ServiceSpec
     check_ports(view, spec, service_id)
     check_free(view, spec, service_id)
     check_size(view, spec, service_id)
+    if (volume := _contested(view, spec)) and not _contested(view, known):
+        raise InvalidArgument(
+            f"service {spec.name} cannot have the order start-first: two tasks would write to volume {volume} at once. "
+            "Use stop-first, or mount the volume read-only"
+        )
     if asker.role != DEPLOY:
         return spec
     made = unheard(own, spec)
     return replace(made, confined=known.confined) if made.task_template == known.task_template else made
+
+
+def _contested(view: View, spec: ServiceSpec) -> str:
+    """The volume for which start-first cannot be. A service from before its volumes had homes keeps its spec, and is updated stop-first."""
+    orders = [config.order for config in (spec.update_config, spec.rollback_config) if config]
+    return written(view, Service(id="", spec=spec)) if "start-first" in orders else ""
 
 
 def check_size(view: View, spec: ServiceSpec, service_id: str = "") -> None:

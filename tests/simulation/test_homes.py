@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from common.compose.names import ALLOWED, AS_PROJECT, EMPTY
 from common.model import Cluster, ContainerSpec, Node, Service, ServiceMode, ServiceSpec, TaskSpec, VolumeHome
 from common.model.node import EngineDescription
-from common.model.service import Global, Replicated
+from common.model.service import Global, Replicated, UpdateConfig
 from common.model.shared import Driver, Mount, VolumeOptions
 from manager.state.homes import left_behind
 from manager.store.base import Delete, Put
@@ -193,3 +193,17 @@ def test_all_services_follow_their_data_where_the_cluster_says_so(cluster: Simul
     cluster.create("db", spec(3, labels={}))
     cluster.work()
     assert len(places(cluster)) == 1
+
+
+@pytest.mark.parametrize(("homes", "at_once"), [(False, 2), (True, 0)])
+def test_a_service_from_before_homes_is_updated_stop_first(cluster: Simulation, homes: bool, at_once: int) -> None:
+    first = replace(spec(labels={}), update_config=UpdateConfig(order="start-first"))
+    cluster.create("db", first)
+    cluster.work()
+    (known,), (old,) = cluster.view.all(Cluster), cluster.running("db")
+    cluster.commit(Put(replace(known, homes=homes)))
+    cluster.respecify("db", replace(first, task_template=replace(first.task_template, force_update=1)))
+    cluster.settle()
+    assert sum(task.desired_state == "running" for task in cluster.tasks("db")) == at_once
+    cluster.work()
+    assert [task.id != old.id for task in cluster.running("db")] == [True]

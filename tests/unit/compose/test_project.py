@@ -83,7 +83,6 @@ def test_a_bridge_becomes_an_overlay() -> None:
     ("labels", "mount", "note"),
     [
         ({AS_PROJECT: "true"}, "/data", "share the anonymous volume at /data"),
-        ({AS_PROJECT: "true"}, "data:/data", "write to volume shop_data at once"),
         ({AS_PROJECT: "true"}, "data:/data:ro", ""),
         ({AS_PROJECT: "true"}, "cache:/data", ""),
         ({}, "data:/data", ""),
@@ -99,6 +98,14 @@ def test_tasks_that_cannot_share_a_volume_come_one_after_another(labels: dict[st
     found = translated("shop", {"services": {"db": service}, "volumes": volumes})
     assert found.services["db"]["UpdateConfig"]["Order"] == ("stop-first" if note else "start-first")
     assert [one.partition("cannot ")[2] for one in found.notes] == ([note] if note else [])
+
+
+@pytest.mark.parametrize("key", ["update_config", "rollback_config"])
+def test_start_first_is_refused_where_two_would_write(key: str) -> None:
+    deploy = {"labels": {AS_PROJECT: "true"}, key: {"order": "start-first"}}
+    service = {"image": "db", "volumes": ["data:/data"], "deploy": deploy}
+    (fault,) = translated("shop", {"services": {"db": service}, "volumes": {"data": {}}}).faults
+    assert f"services.db.deploy.{key}.order: with start-first, two tasks would write to volume shop_data" in str(fault)
 
 
 def with_volume(**entry: Any) -> dict[str, Any]:

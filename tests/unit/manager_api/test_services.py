@@ -370,6 +370,18 @@ async def test_an_address_of_its_own_is_for_one_task(manager: Api) -> None:
     assert [attachment["Addresses"] for attachment in task["NetworksAttachments"]] == [["10.99.0.9/24"]]
 
 
+@pytest.mark.parametrize("config", ["UpdateConfig", "RollbackConfig"])
+async def test_start_first_is_refused_for_who_writes_to_a_volume_with_a_home(manager: Api, config: str) -> None:
+    plain = {"Type": "volume", "Source": "data", "Target": "/data"}
+    homed = plain | {"VolumeOptions": {"Labels": {"shoal.copies": "1"}}}
+    first = {config: {"Order": "start-first"}}
+    await create(manager, name="reader", **container(Mounts=[homed | {"ReadOnly": True}]), **first)
+    id = await create(manager, **container(Mounts=[plain]), **first)
+    for path in ("/services/create", f"/services/{id}/update?version={await version(manager, id)}"):
+        status, message = await manager.refused("POST", path, spec(**container(Mounts=[homed]), **first))
+        assert (status, "two tasks would write to volume data at once" in message) == (400, True), message
+
+
 async def test_a_mac_address_of_its_own_is_for_one_task(manager: Api) -> None:
     pools = {"Config": [{"Subnet": "10.99.0.0/24"}]}
     await manager.post("/networks/create", {"Name": "n", "Driver": "overlay", "IPAM": pools})
