@@ -70,8 +70,11 @@ class Lease:
             self._news.set()
 
     def sign(self) -> float:
-        """What the next sign of life tells the managers: the time, where it matters that they know it; else 0."""
-        return self._clock() if self.volumes else 0.0
+        """What the next sign of life tells the managers: the time, where it matters that they know it; else 0.
+
+        Once time counts, it is renewed for good: else a task whose volume gets its first copy a day later would be late by a day.
+        """
+        return self._clock() if self.volumes or self.known.managers else 0.0
 
     def hear(self, at: float) -> None:
         """The leader surely knows of the sign of life that told this time."""

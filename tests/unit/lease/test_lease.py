@@ -131,3 +131,10 @@ async def test_signs_of_life_tell_the_time_only_where_it_matters(world: World) -
     assert world.lease.sign() == 1000.0
     world.lease.want([home("cache", copies=())])
     assert world.lease.sign() == 0.0
+
+
+async def test_time_that_has_begun_to_count_is_renewed_without_such_volumes(world: World) -> None:
+    """Else it is long over when the volume of a running task gets a copy, as for a move."""
+    world.lease.hear(999.0)
+    world.lease.want([home("cache", copies=())])
+    assert world.lease.sign() == 1000.0
