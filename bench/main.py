@@ -28,6 +28,7 @@ NAMES = (
     "hollow",
     "scale",
     "failover",
+    "move",
     "pull",
     "serve",
     "fanout",

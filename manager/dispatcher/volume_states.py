@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from common.errors import NoSpace, Unavailable, VersionConflict
 from common.model import Node, VolumeHome, VolumeState
+from common.within import within
 from manager.dispatcher.status import RETRY
 from manager.state.lookup import node_name
 from manager.store.base import Put, Store, View
@@ -31,6 +32,7 @@ class VolumeStates:
         self._store = store
         self._waiting: dict[Said, VolumeState] = {}
         self._filled = asyncio.Event()
+        self._awaited = asyncio.Event()  # services are down until a volume that moves is known to be handed over
 
     def put(self, node_id: str, states: Mapping[str, VolumeState], *, whole: bool) -> None:
         """`whole`: the node has nothing of any other volume."""
@@ -39,13 +41,16 @@ class VolumeStates:
         told = {name: _told(view, state) for name, state in states.items() if view.find(VolumeHome, "name", name)}
         for name, state in ({home.spec.name: VolumeState() for home in gone} | told).items():
             self._waiting[node_id, name] = state
+            if any(home.closed and state.handed == home.closing for home in view.find(VolumeHome, "name", name)):
+                self._awaited.set()
         if self._waiting:
             self._filled.set()
 
     async def run(self) -> None:
         while True:
             await self._filled.wait()
-            await asyncio.sleep(GATHER)
+            await within(GATHER, self._awaited)
+            self._awaited.clear()
             batch = {said: self._waiting.pop(said) for said in [*islice(self._waiting, BATCH)]}
             if not self._waiting:
                 self._filled.clear()

@@ -102,6 +102,10 @@ class Formed(Lab):
         return _Cluster(self.hosts)
 
 
+class _AsUsersHaveIt(Formed):
+    host_kind = Host  # type: ignore[assignment]
+
+
 def ask(host: Host, path: str, **query: Any) -> Any:
     """An answer of a host's API, by no client's program, as `api.ask` has it. Raises LabError where that fails."""
     try:
@@ -123,10 +127,15 @@ def tasks_on(host: Host) -> set[str]:
 
 
 @contextmanager
-def lab(managers: int = 3, workers: int = 2, *flags: str, form: bool = True, **more: Any) -> Iterator[Formed]:
-    """A lab (with `form`, as one cluster whose nodes are all ready); `flags` are every shoald's, `more` is the Blueprint's."""
+def lab(
+    managers: int = 3, workers: int = 2, *flags: str, form: bool = True, new: bool = False, **more: Any
+) -> Iterator[Formed]:
+    """A lab (with `form`, as one cluster whose nodes are all ready); `flags` are every shoald's, `more` is the Blueprint's.
+    With `new`, daemons and their children are new interpreters, as users have them."""
     folder = Folder(_FAST / f"shoal-lab-{os.urandom(3).hex()}")
-    made = Formed.up(folder, Blueprint(managers=managers, workers=workers, flags=list(flags), **more))
+    made = (_AsUsersHaveIt if new else Formed).up(
+        folder, Blueprint(managers=managers, workers=workers, flags=list(flags), **more)
+    )
     try:
         made.load(busybox_archive())
         if form:

@@ -49,7 +49,7 @@ def _survey(job: Job) -> None:
             _say({"free": None})
         spool.patient = not urgent
         survey = Survey(source, known, others, spool)
-        sync = None if urgent else top
+        sync = None if urgent or job["awaited"] else top  # it only saves work for the next pass
         seen = survey.run(new, bytes.fromhex(job["key"]), sync=sync, timeless=job["timeless"])
         if not (urgent and clones):
             _say({"free": None})

@@ -69,7 +69,7 @@ class Fingerprints:
         self._cipher = AESGCM(key)
 
     def of(self, block: memoryview) -> bytes:
-        if block == _ZEROS[: len(block)]:
+        if _ZEROS.startswith(block):  # `==` would compare a view byte by byte
             return HOLE
         return self._cipher.encrypt(_ZEROS[:12], b"", block)
 

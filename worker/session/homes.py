@@ -25,7 +25,8 @@ from worker.engine.container.container import TASK_LABEL
 from worker.node.node import Engine
 
 GATHER = 0.2  # seconds that news waits for company
-LOOK = 0.5  # seconds between looks at who still uses a volume that moves
+LOOK = 0.05  # seconds between looks at whether tasks with a volume that moves have ended: the service is down meanwhile
+AGAIN = 0.5  # the same where something else keeps it here
 
 SavedVolumes = Callable[[], Mapping[str, VolumeState]]
 
@@ -134,7 +135,7 @@ class TaskVolumes:
             while True:
                 if await self._is_handed(home):
                     break
-                await asyncio.sleep(LOOK)
+                await asyncio.sleep(AGAIN if self._trouble.get(name) else LOOK)
             self._handed[name] = home.closing
             log.info("a volume was handed over", volume=name, node=home.moving)
         finally:

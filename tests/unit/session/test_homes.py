@@ -156,6 +156,7 @@ async def test_the_managers_hear_of_backups(world: World) -> None:
 
 async def test_a_volume_is_handed_over_once_nobody_uses_it(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(homes, "LOOK", 0.001)
+    monkeypatch.setattr(homes, "AGAIN", 0.001)
     sent: list[VolumeStates] = []
 
     async def send(message: Message) -> None:

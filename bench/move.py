@@ -1,0 +1,124 @@
+"""For how long a service does not run when its volume of 1 GB moves to another node, beside a restart of it where it is.
+
+Hosts of the lab have ext4 on the real disk. The volume is one large file, or many small ones. The program changes 10 MB of it when it is
+told to end, so all of that is left for the stop, and none of it is on the disk yet. The clock runs from its last command to the first
+one of the next task.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Iterator
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import NamedTuple
+
+from bench.figure import Figure
+from examples.lab.host import Host
+from tests.harness.lab import Formed, lab
+
+DISK = "/var/tmp"
+SIZE, CHANGED, PIECE = 10**9, 10**7, 20_000  # bytes
+_IN_A_FOLDER = 500
+_PROGRAM = """
+stamp() { read now idle < /proc/uptime; echo $now >> /shared/stamps; }
+stamp
+change() { while read piece file place; do
+    dd if=/shared/new of=/data/$file bs=PIECE count=1 skip=$piece seek=$place conv=notrunc 2> /dev/null
+done < /shared/places; }
+trap 'change; stamp; exit' TERM
+sleep 100000 & wait
+""".replace("PIECE", str(PIECE))
+
+
+class Shape(NamedTuple):
+    name: str
+    files: int
+
+    def place(self, piece: int) -> tuple[str, int]:
+        """The file with this piece of the volume, and which one of its pieces it is."""
+        file, place = divmod(piece, SIZE // PIECE // self.files)
+        return f"{file // _IN_A_FOLDER}/{file}", place
+
+    def changed(self) -> Iterator[tuple[str, int]]:
+        return map(self.place, range(0, SIZE // PIECE, SIZE // CHANGED))
+
+
+SHAPES = (Shape("one_file", 1), Shape("small_files", SIZE // PIECE))
+
+
+def main() -> list[Figure]:
+    with lab(1, 1, new=True, disk=4 * SIZE, disks=DISK) as made:
+        return [measure(made, shape) for shape in SHAPES]
+
+
+def measure(made: Formed, shape: Shape) -> Figure:
+    with TemporaryDirectory(dir=DISK, prefix="shoal-move-") as folder:
+        service = Service(made, shape, Path(folder))
+        home = made.host(made.cluster.running(service.name)[0].host)
+        other = next(host for host in made.hosts if host.name != home.name)
+        service.fill(home)
+        restart = service.stop_by("service", "update", "--force", "--detach", service.name)
+        move = service.stop_by("volume", "move", "--detach", service.volume, other.name)
+        service.check(other)
+        service.remove()
+    return Figure(name=f"move_stop_{shape.name}", value=move, unit="s", peer="restart", peer_value=restart)
+
+
+class Service:
+    """It runs once this is made. `shared`: a folder that it sees on each host."""
+
+    def __init__(self, made: Formed, shape: Shape, shared: Path) -> None:
+        self._made, self._shape, self._shared = made, shape, shared
+        self.name, self.volume = f"{shape.name}_db", f"{shape.name}_data"
+        (shared / "places").write_text("".join(f"{n} {file} {at}\n" for n, (file, at) in enumerate(shape.changed())))
+        (shared / "program").write_text(_PROGRAM)
+        db = {
+            "image": "busybox",
+            "command": ["sh", "/shared/program"],
+            "restart": "always",
+            "stop_grace_period": "60s",
+            "volumes": ["data:/data", f"{shared}:/shared"],
+        }
+        self._file = shared / "compose.json"
+        self._file.write_text(json.dumps({"name": shape.name, "services": {"db": db}, "volumes": {"data": {}}}))
+        made.managers[0].shoal("up", "-d", "-f", str(self._file))
+        made.cluster.until_running(self.name, 1)
+
+    def fill(self, host: Host) -> None:
+        data, noise = self._data(host), os.urandom(PIECE)
+        for piece in range(SIZE // PIECE):
+            path = data / self._shape.place(piece)[0]
+            path.parent.mkdir(exist_ok=True)
+            with path.open("ab") as file:
+                file.write(piece.to_bytes(8) + noise[8:])
+        host.run("sync", "--file-system", "/var/lib/shoal")
+
+    def stop_by(self, *command: str) -> float:
+        """Seconds for which the program did not run."""
+        before = len(self._stamps())
+        (self._shared / "new").write_bytes(os.urandom(CHANGED))
+        self._made.managers[0].shoal(*command)
+        self._made.cluster.until(lambda: len(self._stamps()) >= before + 2, f"{self.name} runs again", timeout=300)
+        ended, began = self._stamps()[before:]
+        return began - ended
+
+    def check(self, host: Host) -> None:
+        """That the last changes are there."""
+        data = self._data(host)
+        assert data.exists(), f"{self.name} was started again before its volume had moved"
+        with (self._shared / "new").open("rb") as new:
+            for name, place in self._shape.changed():
+                with (data / name).open("rb") as file:
+                    assert os.pread(file.fileno(), PIECE, place * PIECE) == new.read(PIECE), f"{name} is not as it was"
+
+    def remove(self) -> None:
+        (self._shared / "places").write_text("")
+        self._made.managers[0].shoal("down", "-v", "-f", str(self._file))
+
+    def _stamps(self) -> list[float]:
+        return [*map(float, (self._shared / "stamps").read_text().split())]
+
+    def _data(self, host: Host) -> Path:
+        return host.root / "var/lib/shoal/volumes" / self.volume / "_data"
