@@ -1,58 +1,110 @@
-"""How long `docker build` takes, by the classic endpoint, of five steps of `RUN true`: made anew, and from the cache; beside dockerd's."""
+"""How long a build of five steps of `RUN true` takes, made anew and from the cache, beside dockerd's.
+
+From the cache most of the time is the client's. The floors say how much: Docker's client against a server that answers at once, and
+buildx doing nothing but tell its version. `build_cached_api_ms` is without any client's start.
+"""
 
 from __future__ import annotations
 
-import os
-import subprocess
-import tempfile
+import socketserver
+import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
+from http.server import BaseHTTPRequestHandler
 from itertools import count
 from pathlib import Path
 
+from bench.builds import Clients, beside, clients, has_plugin
 from bench.figure import Figure, medians
-from bench.peers import PLAIN, Peer, docker, shoal
+from bench.peers import Peer, docker, shoal
+from tests.harness.images import layer
 
-ROUNDS = 7
-_STEPS = 5
+ROUNDS, CACHED_ROUNDS = 7, 31
+_FILES = {"Dockerfile": b"FROM busybox\nARG number\nCOPY file /\n" + b"RUN true\n" * 5, "file": b"content"}
 _numbers = count()
 
 
 def main() -> list[Figure]:
-    with _context() as folder, shoal() as (ours, _), docker() as theirs:
+    with clients() as run, shoal() as (ours, _), docker() as theirs:
+        for name, content in _FILES.items():
+            (run.folder / name).write_bytes(content)
         peers = [ours] + ([theirs] if theirs else [])
-        for peer in peers:
-            _build(peer, folder, "warm")
-        new = medians(ROUNDS, *(_measure(peer, folder, anew=True) for peer in peers))
-        cached = medians(ROUNDS, *(_measure(peer, folder, anew=False) for peer in peers))
-    return [_figure("build_uncached_ms", new), _figure("build_cached_ms", cached)]
+        return [*_classic(run, peers), _by_api(peers), *(_buildx(run, peers) if has_plugin("buildx") else ())]
 
 
-def _figure(name: str, values: list[float]) -> Figure:
-    if len(values) == 1:
-        return Figure(name=name, value=values[0], unit="ms")
-    return Figure(name=name, value=values[0], unit="ms", peer="docker", peer_value=values[1])
+def _words(number: object = "warm") -> tuple[str, ...]:
+    """Another `number` is another build."""
+    return "build", "-q", "--build-arg", f"number={number}", "."
+
+
+def _classic(run: Clients, peers: list[Peer]) -> list[Figure]:
+    urls = [peer.url for peer in peers]
+    for url in urls:
+        run.classic(url, *_words())
+    new, *their_new = medians(ROUNDS, *(lambda url=url: run.classic(url, *_words(next(_numbers))) for url in urls))
+    with _answering_at_once(run.folder.with_name("floor.sock")) as nobody:
+        floor, cached, *theirs = medians(
+            CACHED_ROUNDS, *(partial(run.classic, url, *_words()) for url in (nobody, *urls))
+        )
+    return [
+        beside("build_uncached_ms", new, "docker", their_new),
+        beside("build_cached_ms", cached, "docker", theirs),
+        beside("build_cached_floor_ms", floor, "docker", theirs),
+    ]
+
+
+def _by_api(peers: list[Peer]) -> Figure:
+    archive = layer(_FILES)
+
+    def build(peer: Peer) -> float:
+        begin = time.perf_counter()
+        peer.client.build(archive)
+        return (time.perf_counter() - begin) * 1000
+
+    for peer in peers:
+        build(peer)
+    ours, *theirs = medians(CACHED_ROUNDS, *(partial(build, peer) for peer in peers))
+    return beside("build_cached_api_ms", ours, "docker", theirs)
+
+
+def _buildx(run: Clients, peers: list[Peer]) -> list[Figure]:
+    url = peers[0].url
+    builds = [partial(run.shoal, url, *_words()), *(partial(run.docker, peer.url, *_words()) for peer in peers)]
+    for build in builds:
+        build()
+    floor, own, cached, *theirs = medians(CACHED_ROUNDS, partial(run.docker, url, "buildx", "version"), *builds)
+    return [
+        beside("buildx_cached_ms", cached, "BuildKit", theirs),
+        beside("buildx_cached_floor_ms", floor, "BuildKit", theirs),
+        beside("shoal_build_cached_ms", own, "BuildKit", theirs),
+    ]
+
+
+class _AtOnce(BaseHTTPRequestHandler):
+    """Reads a context, and names an image."""
+
+    protocol_version = "HTTP/1.1"
+
+    def do_HEAD(self) -> None:
+        self._answer(b"")
+
+    def do_POST(self) -> None:
+        while size := int(self.rfile.readline(), 16):
+            self.rfile.read(size + 2)
+        self.rfile.readline()
+        self._answer(b'{"stream": "sha256:%b\\n"}\n' % (b"0" * 64))
+
+    def _answer(self, body: bytes) -> None:
+        self.wfile.write(b"HTTP/1.1 200 OK\r\nApi-Version: 1.45\r\nContent-Length: %d\r\n\r\n%b" % (len(body), body))
 
 
 @contextmanager
-def _context() -> Iterator[Path]:
-    with tempfile.TemporaryDirectory() as folder:
-        path = Path(folder)
-        steps = "RUN true\n" * _STEPS
-        (path / "Dockerfile").write_text(f"FROM busybox\nARG number\nCOPY file /\n{steps}")
-        (path / "file").write_text("content")
-        yield path
-
-
-def _measure(peer: Peer, folder: Path, *, anew: bool) -> Callable[[], float]:
-    return lambda: _build(peer, folder, str(next(_numbers)) if anew else "warm")
-
-
-def _build(peer: Peer, folder: Path, number: str) -> float:
-    """Milliseconds; another `number` is another build."""
-    command = ["docker", "-H", peer.url, "build", "-q", "--build-arg", f"number={number}", str(folder)]
-    environment = {**PLAIN, "DOCKER_BUILDKIT": "0", "PATH": os.environ["PATH"]}
-    begin = time.perf_counter()
-    subprocess.run(command, check=True, env=environment, capture_output=True)
-    return (time.perf_counter() - begin) * 1000
+def _answering_at_once(socket: Path) -> Iterator[str]:
+    with socketserver.ThreadingUnixStreamServer(str(socket), _AtOnce) as server:
+        threading.Thread(target=server.serve_forever).start()
+        try:
+            yield f"unix://{socket}"
+        finally:
+            server.shutdown()

@@ -36,6 +36,12 @@ class Client:
     def load(self, archive: Path) -> None:
         self._request("POST", "/images/load?quiet=1", archive.read_bytes(), "application/x-tar")
 
+    def build(self, context: bytes) -> None:
+        """By the classic endpoint, of a tar archive."""
+        told = self._request("POST", "/build?q=1", context, "application/x-tar")
+        if b'"error"' in told:
+            raise RuntimeError(f"POST /build: {told[-300:]!r}")
+
     def _json(self, method: str, path: str, body: Any = None) -> Any:
         data = self._request(method, path, None if body is None else json.dumps(body).encode(), "application/json")
         return json.loads(data) if data else None

@@ -37,6 +37,8 @@ NAMES = (
     "changes",
     "mesh",
     "build",
+    "context",
+    "up",
     "web",
     "cp",
 )
