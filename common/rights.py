@@ -208,6 +208,7 @@ POST   /shoal/v1/cluster/volumes/{name}/move                             manager
 GET    /shoal/v1/cluster/watch                       deploy view         managers
 
 GET    /shoal/v1/address
+POST   /shoal/v1/build
 POST   /shoal/v1/build/agent
 POST   /shoal/v1/checkup                                    view
 GET    /shoal/v1/containers                          deploy view         lists

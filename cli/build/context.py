@@ -35,10 +35,12 @@ _MAX_DOCKERFILE = 16 << 20
 
 
 class BuildContext(NamedTuple):
-    """`body` is the archive, `dockerfile` the name of the Dockerfile in it."""
+    """`body` is the archive, `dockerfile` the name of the Dockerfile in it; `folder`: what it is made of, where that is one of the user's
+    and nothing else."""
 
     body: Iterator[bytes]
     dockerfile: str
+    folder: Folder | None = None
 
 
 def open_context(
@@ -57,7 +59,8 @@ def open_context(
     if dockerfile == "-":
         text = _stdin("Dockerfile").read(_MAX_DOCKERFILE)
     if os.path.isdir(place):
-        return _folder(Folder(place, "" if text is not None else dockerfile, text), further)
+        folder = Folder(place, "" if text is not None else dockerfile, text)
+        return _folder(folder, further)._replace(folder=None if further else folder)
     if top := repository(place, stack):
         return _folder(Folder(str(top), _inside(top, dockerfile) if text is None else "", text), further)
     if text is not None or further:

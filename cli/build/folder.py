@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import io
 import os
-import posixpath
 import tarfile
 from collections.abc import Iterator
 
@@ -32,7 +31,7 @@ class Folder:
     """
 
     def __init__(self, path: str, dockerfile: str | None = "", text: bytes | None = None) -> None:
-        self._top = os.path.realpath(path)
+        self.top = os.path.realpath(path)
         self._added = text
         self.name = f".dockerfile.{os.urandom(8).hex()}"
         if dockerfile is None:
@@ -40,7 +39,7 @@ class Folder:
         elif text is None:
             self._place(dockerfile)
         try:
-            self._ignore_text = read_ignore(self._top, dockerfile or os.path.join(self._top, self.name))
+            self._ignore_text = read_ignore(self.top, dockerfile or os.path.join(self.top, self.name))
             self._ignore = Ignore(read_lines(self._ignore_text))
         except InvalidArgument as error:
             raise CliError(error.message) from None
@@ -50,7 +49,7 @@ class Folder:
         if not os.path.isfile(path):
             raise NoDockerfile(path)
         inside = os.path.relpath(
-            os.path.join(os.path.realpath(os.path.dirname(path)), os.path.basename(path)), self._top
+            os.path.join(os.path.realpath(os.path.dirname(path)), os.path.basename(path)), self.top
         )
         if inside.startswith("../"):
             self._added = _read(path)
@@ -59,7 +58,7 @@ class Folder:
 
     def _default(self) -> str:
         """Docker takes a lower-case name too, where there is no other."""
-        found = [os.path.join(self._top, name) for name in ("Dockerfile", "dockerfile")]
+        found = [os.path.join(self.top, name) for name in ("Dockerfile", "dockerfile")]
         return next((path for path in found if os.path.isfile(path)), found[0])
 
     def members(self, below: str = "") -> Iterator[bytes]:
@@ -71,11 +70,29 @@ class Folder:
                 yield _file(IGNORE, ignore.encode(errors="surrogateescape"))
             if below:
                 yield _folder(below)
-            for path, name in self._walk(self._top, ""):
+            for path, name in self.walk():
                 try:
                     yield from member(archive, path, below + name, owner=False)
                 except OSError as error:
                     raise CliError(f"cannot read {path}: {error.strerror or error}") from None
+
+    def dockerfile(self) -> bytes:
+        """Its content. Raises CliError."""
+        return _read(os.path.join(self.top, self.name)) if self._added is None else self._added
+
+    def walk(self) -> Iterator[tuple[str, str]]:
+        """(path, name) of what goes along. An excluded folder does not, even where something in it does. Raises CliError."""
+        return self._walk(self.top, "")
+
+    def unseen(self) -> list[str]:
+        """Names of what goes along for the builder alone: it reads the folder's own .dockerignore, and hides them. Raises CliError."""
+        path = os.path.join(self.top, IGNORE)
+        if self._added is not None or not os.path.isfile(path):
+            return []
+        try:
+            return [*filter(Ignore(read_lines(decoded(_read(path)))).excludes, (self.name, IGNORE))]
+        except InvalidArgument as error:
+            raise CliError(error.message) from None
 
     def _walk(self, folder: str, below: str) -> Iterator[tuple[str, str]]:
         """(path, name) of what goes along, folders before what is in them."""
@@ -85,12 +102,12 @@ class Folder:
         except OSError as error:
             raise CliError(f"cannot read {folder}: {error.strerror or error}") from None
         for entry in entries:
-            name = posixpath.join(below, entry.name)
+            name = below + entry.name
             kept = self._keeps(name)
             if kept:
                 yield entry.path, name
             if entry.is_dir(follow_symlinks=False) and (kept or self._may_keep_below(name)):
-                yield from self._walk(entry.path, name)
+                yield from self._walk(entry.path, f"{name}/")
 
     def _keeps(self, name: str) -> bool:
         """The Dockerfile and the .dockerignore always go along: the builder reads them."""

@@ -42,6 +42,7 @@ def building(
     from cli.build.agents import offered
     from cli.build.context import open_context
     from cli.build.further import open_further
+    from cli.build.listed import Listed
 
     headers = {
         "X-Registry-Config": header(Accounts().every()),
@@ -57,8 +58,11 @@ def building(
         if sources.agents:
             query |= {"buildid": os.urandom(16).hex(), "ssh": [id for id, _ in sources.agents]}
             stack.enter_context(offered(client, query["buildid"], sources.agents))
-        body = _compressed(context.body) if compress else context.body
-        answer = client.stream("POST", "/build", query=query, body=body, kind="application/x-tar", headers=headers)
+        listed = Listed(context.folder) if context.folder and not compress else None
+        answer = listed.post(client, query, headers) if listed and listed.is_large else None
+        if answer is None:
+            body = _compressed(context.body) if compress else context.body
+            answer = client.stream("POST", "/build", query=query, body=body, kind="application/x-tar", headers=headers)
         yield stack.enter_context(answer).documents()
 
 

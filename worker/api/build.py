@@ -5,15 +5,16 @@ from __future__ import annotations
 import base64
 import binascii
 from asyncio import StreamReader, StreamWriter
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, aclosing
+from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 import msgspec
 from aiohttp import web
 
-from common import http
+from common import http, listing
 from common.errors import InvalidArgument, ShoalError, Unsupported
 from common.filters import Filters
 from common.gitsource import parse_git
@@ -31,6 +32,7 @@ from worker.node.node import Engine
 
 if TYPE_CHECKING:
     from worker.api.buildstream import ClassicStream, EventStream, TraceStream
+    from worker.build.archives import Archives
     from worker.build.helpers import Helpers
     from worker.build.leftovers import Leftovers
     from worker.buildkit.exports import Export
@@ -48,7 +50,7 @@ _IGNORED = ("version", "session", "buildid", "isolation")
 _KNOWN = {
     "dockerfile", "t", "extrahosts", "remote", "q", "nocache", "nocachefilter", "cachefrom", "pull", "cpusetcpus", "cpusetmems",
     "buildargs", "shmsize", "squash", "labels", "networkmode", "platform", "target", "outputs", "ulimits",
-    "cgroupparent", "securityopt", "contexts", "ssh", "rm", "forcerm", *_NUMBERS, *_IGNORED,
+    "cgroupparent", "securityopt", "contexts", "folder", "ssh", "rm", "forcerm", *_NUMBERS, *_IGNORED,
 }  # fmt: skip
 
 
@@ -57,11 +59,26 @@ class Output(msgspec.Struct, frozen=True, rename="pascal"):
     attrs: dict[str, str] = {}
 
 
+class _Means(NamedTuple):
+    """With which a build's context is had: `folder` is the build's own, and `stack` ends with the build."""
+
+    client: BuildClient
+    folder: Path
+    board: Board | None
+    helpers: Helpers
+    stack: AsyncExitStack
+
+
+Loaded = tuple[BuildRequest, BuildContext]  # the request with its Dockerfile
+Load = Callable[[web.Request, BuildRequest, _Means], Awaitable[Loaded]]
+
+
 def routes(engine: Engine) -> list[web.RouteDef]:
     buildkit = BuildKit(engine)
     handlers = _Builds(engine, buildkit)
     return [
         web.post("/build", handlers.build),
+        web.post(listing.PATH, handlers.build_listed),
         web.post("/build/cancel", handlers.cancel),
         web.post("/build/prune", handlers.prune),
         web.post(AGENT, handlers.agents.offer),
@@ -82,9 +99,21 @@ class _Builds:
         if kind == UPLOAD:
             await self._ids.offer(id, request)
             return http.empty(200)
+        return await self._answer(request, self._fetched)
+
+    async def build_listed(self, request: web.Request) -> web.StreamResponse:
+        """The same of a folder that is kept here from build to build. 409 names the files whose contents must come along."""
+        from worker.build.mirrors import Lacking
+
+        try:
+            return await self._answer(request, self._listed)
+        except Lacking as lacking:
+            return http.answer({"message": lacking.message, "Wanted": lacking.numbers}, lacking.status)
+
+    async def _answer(self, request: web.Request, load: Load) -> web.StreamResponse:
         wanted = _request(request)
         client = await self._client(request)
-        lines = self._lines(request, wanted, client)
+        lines = self._lines(request, wanted, client, load)
         async with aclosing(lines):
             async with http.while_connected(request):
                 first = await anext(lines, b"")
@@ -103,7 +132,7 @@ class _Builds:
         return _HeaderClient(request, _secrets(request), self.agents)
 
     async def _lines(
-        self, request: web.Request, wanted: BuildRequest, client: BuildClient
+        self, request: web.Request, wanted: BuildRequest, client: BuildClient, load: Load
     ) -> AsyncGenerator[bytes, None]:
         from worker.distribution.progress import told
 
@@ -111,15 +140,10 @@ class _Builds:
             helpers = await stack.enter_async_context(self._engine.builder.helpers())
             folder = await stack.enter_async_context(self._engine.builder.workspace())
             board = _board(request)
-            if request.query.get("remote") == SESSION:
-                wanted, folder = await self._from_session(wanted, client, folder, board, helpers, stack)
-            elif request.query.get("remote") == UPLOAD:
-                async with self._ids.offered(request.query.get("buildid", "")) as other:
-                    wanted, folder = await self._take(other, wanted, folder, helpers, client)
-            else:
-                wanted, folder = await self._take(request, wanted, folder, helpers, client)
+            wanted, context = await load(request, wanted, _Means(client, folder, board, helpers, stack))
             if further := _json(request.query.get("contexts"), dict[str, str], {}):
-                wanted = await self._with(further, wanted, folder, client, helpers, stack)
+                sent = folder if context.identity else context.folder  # nothing is taken out of a folder that is kept
+                wanted = await self._with(further, wanted, sent, client, helpers, stack)
             files = [export for export in _exports(request) if export.kind != "moby"]
             if files:  # instead of an image with a name
                 wanted = msgspec.structs.replace(wanted, tags=())
@@ -130,9 +154,7 @@ class _Builds:
             async def work(progress: Progress) -> None:
                 watch = _watch(request, progress, board, leftovers, quiet=quiet)
                 async with self._ids.running(request.query.get("buildid", "")):
-                    image = await self._engine.builder.build(
-                        wanted, BuildContext(folder=folder), watch, client, helpers, leftovers
-                    )
+                    image = await self._engine.builder.build(wanted, context, watch, client, helpers, leftovers)
                 for export in files:
                     await self._buildkit.send_files(client, board, export, image)
                 watch.built(image, wanted.tags)
@@ -153,22 +175,48 @@ class _Builds:
         succeeded = not (every or http.flag(request, "rm", default=True))
         return Leftovers(self._engine.containers, succeeded=succeeded, failed=not every)
 
-    async def _take(
-        self, request: web.Request, wanted: BuildRequest, folder: Path, helpers: Helpers, client: BuildClient
-    ) -> tuple[BuildRequest, Path]:
-        """Fetch or unpack the context, and read the Dockerfile in it; the context's folder, too."""
+    async def _fetched(self, request: web.Request, wanted: BuildRequest, means: _Means) -> Loaded:
+        """The context from where `remote` says it is."""
+        if request.query.get("remote") == SESSION:
+            return await self._from_session(wanted, means)
+        if request.query.get("remote") == UPLOAD:
+            async with self._ids.offered(request.query.get("buildid", "")) as other:
+                return await self._take(other, wanted, means)
+        return await self._take(request, wanted, means)
+
+    async def _listed(self, request: web.Request, wanted: BuildRequest, means: _Means) -> Loaded:
+        """Raises Lacking."""
+        from worker.build.contexts import leading_dockerfile
+        from worker.build.mirrors import update
+
+        if not (name := request.query.get("folder")):
+            raise InvalidArgument("the name of the client's folder is missing: give it as folder=…")
+        text, transfer = await leading_dockerfile(upload(request), wanted.dockerfile_name)
+        folder = await means.stack.enter_async_context(self._engine.builder.kept_folder(name))
+        return msgspec.structs.replace(wanted, dockerfile=text), await update(means.helpers, folder, "shoal", transfer)
+
+    async def _take(self, request: web.Request, wanted: BuildRequest, means: _Means) -> Loaded:
+        """Fetch or unpack the context, and read the Dockerfile in it."""
         from worker.build.contexts import fetch_remote, read_dockerfile, take
         from worker.build.gitclone import clone
 
-        remote = request.query.get("remote", "")
+        remote, folder = request.query.get("remote", ""), means.folder
+        name, room = wanted.dockerfile_name, self._engine.images.parts.layout.free_bytes()
+        body = fetch_remote(remote) if remote else upload(request)
         if source := parse_git(remote):
-            folder = await clone(source, folder, client)
-            text = read_dockerfile(folder, wanted.dockerfile_name)
+            context = BuildContext(folder=await clone(source, folder, means.client))
+            text = read_dockerfile(context.folder, name)
+        elif request.query.get("contexts"):  # their folders are taken out of the archive's
+            text, context = await take(body, folder, name, means.helpers, room), BuildContext(folder=folder)
         else:
-            room = self._engine.images.parts.layout.free_bytes()
-            body = fetch_remote(remote) if remote else upload(request)
-            text = await take(body, folder, wanted.dockerfile_name, helpers, room)
-        return msgspec.structs.replace(wanted, dockerfile=text), folder
+            text, context = await self._archives.take(body, folder, name, means.helpers, room)
+        return msgspec.structs.replace(wanted, dockerfile=text), context
+
+    @cached_property
+    def _archives(self) -> Archives:
+        from worker.build.archives import Archives
+
+        return Archives()
 
     async def _with(
         self,
@@ -187,20 +235,13 @@ class _Builds:
         contexts = await further(given, sent, apart, client, helpers, room)
         return msgspec.structs.replace(wanted, contexts=contexts)
 
-    async def _from_session(
-        self,
-        wanted: BuildRequest,
-        client: BuildClient,
-        folder: Path,
-        board: Board | None,
-        helpers: Helpers,
-        stack: AsyncExitStack,
-    ) -> tuple[BuildRequest, Path]:
+    async def _from_session(self, wanted: BuildRequest, means: _Means) -> Loaded:
         """The same from the client's directories."""
         from worker.buildkit.attributes import Wishes
         from worker.buildkit.session import BuildSession
         from worker.buildkit.sources import Sources
 
+        client, folder, board, helpers, stack = means
         if board is None or not isinstance(client, BuildSession):
             raise InvalidArgument(f"remote={SESSION} needs version=2, and session=ID of a session that is open")
 
@@ -209,8 +250,7 @@ class _Builds:
 
         room = self._engine.images.parts.layout.free_bytes()
         wishes = Wishes(request=wanted, filename=wanted.dockerfile_name)
-        wanted, context = await Sources(client, folder, kept, board, helpers, room).load(wishes)
-        return wanted, context.folder
+        return await Sources(client, folder, kept, board, helpers, room).load(wishes)
 
     async def prune(self, request: web.Request) -> web.Response:
         from worker.build.pruning import FILTERS

@@ -6,7 +6,7 @@ Both frontends (the classic POST /build and BuildKit's) stand on this. Nothing h
 from __future__ import annotations
 
 from asyncio import StreamReader, StreamWriter
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AbstractAsyncContextManager
 from datetime import datetime
 from pathlib import Path
@@ -37,11 +37,14 @@ class BuildContext(msgspec.Struct, frozen=True, kw_only=True):
     """A folder that COPY, ADD and `--mount=type=bind` may read; symbolic links in it lead nowhere outside.
 
     It stays its maker's and must not change while a build reads it: take it from `Builder.workspace()`. `ignore`: the lines of a
-    .dockerignore, to be applied here; None where the client has applied its own.
+    .dockerignore, to be applied here; None where the client has applied its own. `identity`: the same in two builds only where the
+    files are; empty where nobody knows. `fill`: to be awaited before the folder is read, which may be empty until then.
     """
 
     folder: Path
     ignore: tuple[str, ...] | None = None
+    identity: str = ""
+    fill: Callable[[], Awaitable[None]] | None = None
 
 
 class BuildRequest(msgspec.Struct, frozen=True, kw_only=True):

@@ -123,7 +123,7 @@ class LocalBuilder:
     @asynccontextmanager
     async def kept_folder(self, name: str) -> AsyncIterator[Path]:
         """Nothing syncs it: after a power cut its files may lack their content, so it counts for this boot alone."""
-        id = f"{name} ({self._tools.snapshots.boot[:8]})"
+        id = f"{name} (boot {self._tools.snapshots.boot[:8]})"
         async with self._tools.caches.take(id, "private", (0, 0), 0o700, SOURCE) as (folder, _):
             yield folder
 

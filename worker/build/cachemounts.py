@@ -68,9 +68,9 @@ class CacheMounts:
         del self._all[name]
         return grave
 
-    def uncounted(self) -> list[str]:
-        """Names of those that were used since their size was last counted."""
-        return [name for name in self._used if name in self._all]
+    def uncounted(self) -> list[CacheMount]:
+        """Those that were used since their size was last counted."""
+        return [self._all[name] for name in self._used if name in self._all]
 
     def counted(self, name: str, size: int) -> None:
         self._used.discard(name)

@@ -48,7 +48,7 @@ async def unpack(body: AsyncIterator[bytes], folder: Path, helpers: Helpers, roo
         raise InvalidArgument("the build context is empty: send a tar archive with a Dockerfile in it")
     if not detect(start) and not _is_tar(start):
         return await _lone(start, body)
-    await helpers.run("unpack", _chained(start, body), folder=str(folder), max_bytes=room)
+    await helpers.run("unpack", chained(start, body), folder=str(folder), max_bytes=room)
     return None
 
 
@@ -59,6 +59,23 @@ def read_dockerfile(folder: Path, name: str) -> str:
         data = _read(folder, "dockerfile")
     if data is None:
         raise InvalidArgument(f"Cannot locate specified Dockerfile: {name}")
+    return _text(data, name)
+
+
+async def leading_dockerfile(body: AsyncIterator[bytes], name: str) -> tuple[str, AsyncIterator[bytes]]:
+    """The text of the record (common/listing.py) that the body begins with, and what follows it. Raises InvalidArgument."""
+    start = b""
+    async for chunk in body:
+        start += chunk
+        size = int.from_bytes(start[:4], "big")
+        if size > _MAX_FILE:
+            raise InvalidArgument(f"{name} is larger than {_MAX_FILE} bytes")
+        if len(start) >= 4 + size:
+            return _text(start[4 : 4 + size], name), chained(start[4 + size :], body)
+    raise InvalidArgument(f"the request ends before {name} does")
+
+
+def _text(data: bytes, name: str) -> str:
     try:
         return decode(data, "replace")
     except ValueError as error:
@@ -92,7 +109,7 @@ async def _lone(start: bytes, rest: AsyncIterator[bytes]) -> str:
         raise InvalidArgument("the build context is neither a tar archive nor a Dockerfile") from None
 
 
-async def _chained(start: bytes, rest: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+async def chained(start: bytes, rest: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
     yield start
     async for chunk in rest:
         yield chunk

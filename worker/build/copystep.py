@@ -75,9 +75,10 @@ class _Step:
         """What the sources are worth; of files that never change it is known after the first time."""
         known, key = self._stage.build.tools.digests, ""
         one = self._one
-        if not one.heredocs and (identity := await origin_identity(self._stage, one.origin, self._running)):
-            patterns = [self._stage.state.expand(text) for text in one.sources]
-            key = cache_key("digest", identity, patterns, self._exclude, one.parents, self._owner)
+        patterns = [] if one.heredocs else [self._stage.state.expand(text) for text in one.sources]
+        fetched = any(is_url(text) or (one.adds and _repository(text, "", keep_git=False)) for text in patterns)
+        if patterns and not fetched and (identity := await origin_identity(self._stage, one.origin, self._running)):
+            key = cache_key("digest", identity, patterns, self._exclude, one.parents, self._owner, bool(one.origin))
             if key in known:
                 return known[key]
         found: dict[str, Any] = await self._stage.build.helpers.run("digest", **await self._opened())
@@ -169,20 +170,28 @@ def _repository(address: str, checksum: str, *, keep_git: bool) -> GitSource | N
 @asynccontextmanager
 async def origin_folder(build: Build, stage: int, origin: str, running: Running) -> AsyncIterator[Path]:
     """The folder that `--from` means: the context, a further one, another stage's files or an image's."""
-    named: BuildContext | str | None = build.request.contexts.get(origin) if origin else build.context
+    named = context_of(build, origin)
     if not origin and named is None:
         raise InvalidArgument("there is no build context to copy from: it was not sent")
     if isinstance(named, BuildContext):
+        if named.fill:
+            await named.fill()
         yield named.folder
         return
     async with build.tools.bench.open(await origin_stack(build, stage, origin, named, running)) as bench:
         yield bench.root
 
 
+def context_of(build: Build, origin: str) -> BuildContext | str | None:
+    """The context that `--from` means; None for a stage or an image."""
+    return build.request.contexts.get(origin) if origin else build.context
+
+
 async def origin_identity(stage: StageRun, origin: str, running: Running) -> str:
-    """What stands for the files of another stage or an image; empty for all else."""
-    if not origin or origin in stage.build.request.contexts:
-        return ""
+    """What stands for the files of another stage, an image or a context; empty where nothing does."""
+    named = context_of(stage.build, origin)
+    if named is not None or not origin:
+        return named.identity if isinstance(named, BuildContext) else ""
     stack = await origin_stack(stage.build, stage.stage.number, origin, None, running)
     return (stack.snapshots or stack.base or ("",))[-1]
 

@@ -55,6 +55,8 @@ async def _layers(build: Build, stack: Stack) -> list[Layer]:
             await locks.enter_async_context(tools.steps[id])
         changed = [tools.snapshots[id] for id in stack.snapshots if not tools.snapshots[id].empty]
         build.hold.add(*(snapshot.chain for snapshot in changed if snapshot.chain))
+        if all(snapshot.chain for snapshot in changed):
+            return [*layers, *(known.get(snapshot.chain) for snapshot in changed)]
         folder = await locks.enter_async_context(tools.bench.folder())
         made = await _pack(build, [snapshot for snapshot in changed if not snapshot.chain], folder)
         for snapshot in changed:
@@ -70,8 +72,6 @@ async def _layers(build: Build, stack: Stack) -> list[Layer]:
 
 
 async def _pack(build: Build, snapshots: Sequence[Snapshot], folder: Path) -> dict[str, dict[str, Any]]:
-    if not snapshots:
-        return {}
     layout = build.tools.layout
     jobs = (build.helpers.run("pack", upper=str(layout.diff(one.id)), blob=str(folder / one.id)) for one in snapshots)
     made, _ = await both(every(jobs), asyncio.to_thread(sync, layout.snapshots))

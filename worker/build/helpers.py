@@ -63,12 +63,6 @@ class Helpers:
         self._turns = asyncio.Semaphore(max(2, os.cpu_count() or 1))
 
     async def __aenter__(self) -> Helpers:
-        """One is started at once: it is up when the first job comes."""
-        if (kept := self._spare.take()) is None:
-            kept = await self._start()
-        else:
-            self._all.append(kept)
-        self._idle.append(kept)
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -103,7 +97,8 @@ class Helpers:
             self._idle.append(process)
 
     async def _start(self) -> Process:
-        process = await asyncio.create_subprocess_exec(
+        """Not before a job needs it: a build from the cache may have none."""
+        process = self._spare.take() or await asyncio.create_subprocess_exec(
             sys.executable, "-m", "worker.build.files.helper", json.dumps({"parent": os.getpid()}),
             stdin=PIPE, stdout=PIPE, limit=_LINE_LIMIT, env=child_environment(), cwd="/",
         )  # fmt: skip

@@ -25,6 +25,7 @@ from worker.images.layout import remove_tree
 log = structlog.get_logger()
 FILTERS = ("until", "unused-for", "id", "parent", "type", "description", "inuse", "shared", "private")
 _KEPT = {MOUNT: "cached mount", SOURCE: "local source"}
+_LATER = 0.2  # seconds: after a build from the cache there are only uses to note, and its answer goes first
 _SHARE = 10  # a tenth of the disk is the cache's, unless a prune says otherwise
 
 
@@ -157,6 +158,8 @@ class CacheStore:
         """After builds: count, make durable, keep within the limit. Until cancelled."""
         while True:
             await self._wake.wait()
+            if not self._tools.snapshots.has_new():
+                await asyncio.sleep(_LATER)
             self._wake.clear()
             try:
                 await self.settle()
@@ -172,9 +175,10 @@ class CacheStore:
             async with Helpers(self._tools.spare) as helpers:
                 for snapshot in unknown:
                     await self._count(helpers, snapshot, sizes)
-                for name in mounts:
-                    size = await helpers.run("usage", folder=str(self._tools.caches.folder(name)))
-                    self._tools.caches.counted(name, size)
+                for mount in mounts:
+                    job = "mirrored" if mount.kind == SOURCE else "usage"
+                    size = await helpers.run(job, folder=str(self._tools.caches.folder(mount.name)))
+                    self._tools.caches.counted(mount.name, size)
         await self._tools.snapshots.seal(sizes)
         limit = self._limit()
         if sum(row.size for row in self.rows() if not row.shared) > limit:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from common.errors import InvalidArgument, NotFound
-from worker.build.copystep import origin_folder, origin_identity
+from worker.build.copystep import context_of, origin_folder, origin_identity
 from worker.build.dockerfile.instructions import RunMount
 from worker.build.reporter import Running
 from worker.build.sshmount import agent_socket
@@ -61,8 +61,8 @@ class RunMounts:
         identity = await origin_identity(self._stage, one.origin, running)
         if not identity:
             return await self._digest(one, running)
-        if not one.source.strip("/"):
-            return identity
+        if not one.source.strip("/") and context_of(self._stage.build, one.origin) is None:
+            return identity  # a context's changes with its files' times, too
         known, key = self._stage.build.tools.digests, cache_key("mounted", identity, one.source)
         if key not in known:
             known[key] = {"digest": await self._digest(one, running)}

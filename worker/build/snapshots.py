@@ -179,10 +179,16 @@ class Snapshots:
         names = self.short_names(stack)
         return (self._layout.links / names[0]).resolve() if names else None
 
+    def has_new(self) -> bool:
+        """Whether a power cut would take some."""
+        return any(self._all[id].boot for id in self._unsealed)
+
     async def seal(self, sizes: dict[str, int]) -> None:
         """Make all new snapshots outlive a power cut, and note their sizes."""
         pending = [*self._unsealed]
-        await asyncio.to_thread(sync, self._layout.snapshots)
+        # A sync writes out all that any program has on this disk: a build from the cache has only used what is sealed.
+        if self.has_new():
+            await asyncio.to_thread(sync, self._layout.snapshots)
         for id in pending:
             if (found := self._all.get(id)) is not None:
                 self._all[id] = found = msgspec.structs.replace(found, boot="", size=sizes.get(id, found.size))

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import stat
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
 from pathlib import Path
@@ -20,6 +21,7 @@ from worker.images.overlay import Mounter, mounts_below, take_off
 from worker.images.rootfs import INIT_LINK
 from worker.node.users import Users
 
+_FEW, _LITTLE = 40, 1 << 20  # files, and their bytes, that are removed in about a millisecond
 Layers = AbstractAsyncContextManager[list[str]]  # short names, highest first, which hold as long as the block lasts
 
 
@@ -125,9 +127,28 @@ class Workbench:
 
 
 async def _clear(folder: Path) -> None:
-    """A step's folder is all but empty at its end, which needs no process."""
-    try:
-        for name in ("merged", "work/work", "work", ""):
-            (folder / name).rmdir()
-    except OSError:
+    """Most hold a few files at their end. Starting a process for them would take as long as the rest of a build from the cache."""
+    if not _remove_few(folder):
         await remove_tree(folder)
+
+
+def _remove_few(top: Path) -> bool:
+    """False where there is more than the event loop has time for, or something is mounted in it."""
+    folders, files, size = [str(top)], list[str](), 0
+    try:
+        device = top.lstat().st_dev
+        for folder in folders:
+            with os.scandir(folder) as entries:
+                for entry in entries:
+                    status = entry.stat(follow_symlinks=False)
+                    size += status.st_size
+                    (folders if stat.S_ISDIR(status.st_mode) else files).append(entry.path)
+                    if status.st_dev != device or len(folders) + len(files) > _FEW or size > _LITTLE:
+                        return False
+        for file in files:
+            os.unlink(file)
+        for folder in reversed(folders):
+            os.rmdir(folder)
+    except OSError:
+        return False
+    return True

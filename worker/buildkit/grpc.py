@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import base64
 import inspect
+import struct
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from contextlib import aclosing, asynccontextmanager
 from dataclasses import dataclass
@@ -24,6 +25,7 @@ Q = TypeVar("Q", bound=Message)
 A = TypeVar("A", bound=Message)
 OK, UNKNOWN, NOT_FOUND, UNIMPLEMENTED, INTERNAL = 0, 2, 5, 12, 13
 _MAX_MESSAGE = 16 << 20
+_PREFIX = struct.Struct(">?I")  # of a message: whether it is compressed, its length
 _TYPE = ("content-type", "application/grpc")
 
 log = structlog.get_logger()
@@ -56,20 +58,24 @@ class Pipe(Generic[Q, A]):
 
     async def send(self, *messages: Q) -> None:
         encoded = [encode(message) for message in messages]
-        await self.stream.send(b"".join(b"\0" + len(data).to_bytes(4, "big") + data for data in encoded))
+        await self.stream.send(b"".join(_PREFIX.pack(False, len(data)) + data for data in encoded))
 
     async def end(self) -> None:
         await self.stream.end()
 
     async def receive(self) -> list[A]:
         """All messages that have arrived, at least one; none at the end. Raises StreamLost, CallFailed."""
+        return [decode(data, self._receives) for data in await self.receive_encoded()]
+
+    async def receive_encoded(self) -> list[bytes]:
+        """The same for who need not look into each."""
         while not (whole := self._whole()):
             data = await self.stream.some()
             if not data:
                 _check_status(self.stream.headers)
                 return []
             self._buffer += data
-        return [decode(data, self._receives) for data in whole]
+        return whole
 
     async def one(self) -> A:
         """The first message; what follows it is not expected."""
@@ -79,15 +85,15 @@ class Pipe(Generic[Q, A]):
         return found[0]
 
     def _whole(self) -> list[bytes]:
-        found, at = [], 0
-        while len(self._buffer) - at >= 5:
-            length = int.from_bytes(self._buffer[at + 1 : at + 5], "big")
-            if self._buffer[at] or length > _MAX_MESSAGE:
+        found, at, data = [], 0, bytes(self._buffer)
+        while len(data) - at >= _PREFIX.size:
+            compressed, length = _PREFIX.unpack_from(data, at)
+            if compressed or length > _MAX_MESSAGE:
                 raise TooLarge(f"a gRPC message of {length} bytes, or a compressed one, is not taken")
-            if len(self._buffer) - at < 5 + length:
+            if (end := at + _PREFIX.size + length) > len(data):
                 break
-            found.append(bytes(self._buffer[at + 5 : at + 5 + length]))
-            at += 5 + length
+            found.append(data[end - length : end])
+            at = end
         del self._buffer[:at]
         return found
 

@@ -27,6 +27,8 @@ from h2.events import (
 from h2.exceptions import ProtocolError
 from h2.settings import SettingCodes
 
+from worker.buildkit.frames import Frames
+
 Headers = list[tuple[str, str]]
 
 
@@ -126,6 +128,7 @@ class Link:
         self._wire = wire
         self._serve = serve
         self._h2 = H2Connection(H2Configuration(client_side=serve is None, header_encoding="utf-8"))
+        self._frames = Frames(at_server=serve is not None)
         self._streams: dict[int, Stream] = {}
         self._tasks: dict[int, asyncio.Task[None]] = {}
         self._room = asyncio.Event()
@@ -151,7 +154,7 @@ class Link:
 
     async def _read(self, group: asyncio.TaskGroup) -> None:
         while data := await self._wire.read():
-            for event in self._h2.receive_data(data):
+            for event in self._h2.receive_data(self._frames.joined(data)):
                 self._take(event, group)
                 if isinstance(event, ConnectionTerminated):
                     return

@@ -8,7 +8,7 @@ Fields that a class does not name are skipped, as the format demands; values at 
 from __future__ import annotations
 
 import types
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import cache
@@ -17,9 +17,9 @@ from typing import Annotated, Any, TypeVar, Union, get_args, get_origin, get_typ
 import msgspec
 
 from common.errors import InvalidArgument
+from common.protowire import BYTES, VARINT, signed, split, varint
 
 M = TypeVar("M", bound="Message")
-_VARINT, _FIXED64, _BYTES, _FIXED32 = 0, 1, 2, 5
 
 
 class Message(msgspec.Struct, frozen=True, kw_only=True):
@@ -67,7 +67,7 @@ def decode(data: bytes, kind: type[M]) -> M:
     fields = _numbered(kind)
     values: dict[str, Any] = {}
     try:
-        for number, wire, raw in _split(data):
+        for number, wire, raw in split(data):
             field = fields.get(number)
             if field is None:
                 continue
@@ -90,10 +90,8 @@ def _keep(values: dict[str, Any], field: _Field, raw: Any) -> None:
 
 
 def _pair(kinds: tuple[_Kind, _Kind], raw: bytes) -> tuple[Any, Any]:
-    found = {number: value for number, _, value in _split(raw)}
-    return tuple(
-        kind.read(found.get(number, b"" if kind.wire == _BYTES else 0)) for number, kind in enumerate(kinds, 1)
-    )
+    found = {number: value for number, _, value in split(raw)}
+    return tuple(kind.read(found.get(number, b"" if kind.wire == BYTES else 0)) for number, kind in enumerate(kinds, 1))
 
 
 def _entry(field: _Field, key: Any, value: Any) -> bytes:
@@ -103,55 +101,8 @@ def _entry(field: _Field, key: Any, value: Any) -> bytes:
 
 def _tagged(number: int, kind: _Kind, value: Any) -> bytes:
     data = kind.write(value)
-    length = _varint(len(data)) if kind.wire == _BYTES else b""
-    return _varint(number << 3 | kind.wire) + length + data
-
-
-def _varint(value: int) -> bytes:
-    value &= (1 << 64) - 1  # negative numbers are written in two's complement
-    out = bytearray()
-    while value > 0x7F:
-        out.append(value & 0x7F | 0x80)
-        value >>= 7
-    out.append(value)
-    return bytes(out)
-
-
-def _split(data: bytes) -> Iterator[tuple[int, int, Any]]:
-    """(number, wire type, value) of each field: an int, or bytes."""
-    at = 0
-    while at < len(data):
-        tag, at = _read_varint(data, at)
-        wire = tag & 7
-        if wire == _VARINT:
-            value, at = _read_varint(data, at)
-            yield tag >> 3, wire, value
-            continue
-        if wire == _BYTES:
-            length, at = _read_varint(data, at)
-        elif wire in (_FIXED64, _FIXED32):
-            length = 8 if wire == _FIXED64 else 4
-        else:
-            raise ValueError(f"wire type {wire} is unknown")
-        if at + length > len(data):
-            raise ValueError("it ends in the middle of a field")
-        yield tag >> 3, wire, data[at : at + length]
-        at += length
-
-
-def _read_varint(data: bytes, at: int) -> tuple[int, int]:
-    result = 0
-    for shift in range(0, 70, 7):
-        byte = data[at]
-        at += 1
-        result |= (byte & 0x7F) << shift
-        if byte < 0x80:
-            return result, at
-    raise ValueError("a number is longer than ten bytes")
-
-
-def _signed(value: int) -> int:
-    return value - (1 << 64) if value >> 63 else value
+    length = varint(len(data)) if kind.wire == BYTES else b""
+    return varint(number << 3 | kind.wire) + length + data
 
 
 def _write_moment(moment: datetime) -> bytes:
@@ -163,13 +114,13 @@ def _read_moment(data: bytes) -> datetime:
     return datetime.fromtimestamp(stamp.seconds, UTC).replace(microsecond=stamp.nanos // 1000)
 
 
-_BLOB = _Kind(_BYTES, bytes, bytes)
+_BLOB = _Kind(BYTES, bytes, bytes)
 _KINDS: dict[Any, _Kind] = {
-    str: _Kind(_BYTES, str.encode, lambda raw: raw.decode("utf-8", "surrogateescape")),
+    str: _Kind(BYTES, str.encode, lambda raw: raw.decode("utf-8", "surrogateescape")),
     bytes: _BLOB,
-    int: _Kind(_VARINT, _varint, _signed),
-    bool: _Kind(_VARINT, lambda value: _varint(int(value)), bool),
-    datetime: _Kind(_BYTES, _write_moment, _read_moment),
+    int: _Kind(VARINT, varint, signed),
+    bool: _Kind(VARINT, lambda value: varint(int(value)), bool),
+    datetime: _Kind(BYTES, _write_moment, _read_moment),
 }
 
 
@@ -198,4 +149,4 @@ def _field(name: str, hint: Any, number: int) -> _Field:
 def _kind(hint: Any) -> _Kind:
     if found := _KINDS.get(hint):
         return found
-    return _Kind(_BYTES, encode, lambda raw: decode(raw, hint))
+    return _Kind(BYTES, encode, lambda raw: decode(raw, hint))

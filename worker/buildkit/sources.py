@@ -59,16 +59,17 @@ class Sources:
             text = read_dockerfile(beside, wishes.filename)
             ignore = read_ignore(beside, f"{wishes.filename}{_IGNORE}")
         if wishes.context:
-            context, lone = await self._remote(wishes.context)
-            text = text if text is not None else lone or read_dockerfile(context, wishes.filename)
+            folder, lone = await self._remote(wishes.context)
+            context = BuildContext(folder=folder)
+            text = text if text is not None else lone or read_dockerfile(folder, wishes.filename)
         else:
             context = await self._context(wishes.context_name, ignore)
         if text is None:
-            text = read_dockerfile(context, wishes.filename)
+            text = read_dockerfile(context.folder, wishes.filename)
         self._board.read(wishes.filename, text)
         contexts = {name: await self._further(name, source) for name, source in wishes.contexts.items()}
         request = replace(wishes.request, dockerfile=text, dockerfile_name=wishes.filename, contexts=contexts)
-        return request, BuildContext(folder=context)
+        return request, context
 
     async def fetch(self, place: Place) -> Path:
         """The folder with a place's files. Raises ShoalError."""
@@ -91,20 +92,17 @@ class Sources:
         folder = self._made("dockerfile")
         async with self._step(f"[internal] load build definition from {wishes.filename}", "dockerfile") as advance:
             wanted = (wishes.filename, f"{wishes.filename}{_IGNORE}", wishes.filename.lower())
-            await self._fetch(wishes.dockerfile_from, folder, only=wanted, advance=advance)
-        return folder
+            return (await self._fetch(wishes.dockerfile_from, folder, only=wanted, advance=advance)).folder
 
-    async def _context(self, name: str, ignore: str | None) -> Path:
+    async def _context(self, name: str, ignore: str | None) -> BuildContext:
         """`ignore`: the text of the Dockerfile's own .dockerignore, which goes before the context's."""
         if ignore is None:
             async with self._step(f"[internal] load {_IGNORE}", "context") as advance:
-                folder = self._made("ignore")
-                await self._fetch(name, folder, only=(_IGNORE,), advance=advance)
-            ignore = read_ignore(folder)
+                found = await self._fetch(name, self._made("ignore"), only=(_IGNORE,), advance=advance)
+            ignore = read_ignore(found.folder)
         folder = await self._updated(name)
         async with self._step("[internal] load build context", "context") as advance:
-            await self._fetch(name, folder, exclude=_patterns(ignore), advance=advance)
-        return folder
+            return await self._fetch(name, folder, exclude=_patterns(ignore), advance=advance)
 
     async def _remote(self, address: str) -> tuple[Path, str | None]:
         """The context's folder; and the Dockerfile, where the address has nothing else."""
@@ -130,13 +128,12 @@ class Sources:
             )
         async with self._step(f"[context {name}] load from client", name) as advance:
             ignored, folder = self._made(f"ignore-{place}"), await self._updated(place)
-            await self._fetch(place, ignored, only=(_IGNORE,), advance=advance)
-            await self._fetch(place, folder, exclude=_patterns(read_ignore(ignored)), advance=advance)
-        return BuildContext(folder=folder)
+            found = await self._fetch(place, ignored, only=(_IGNORE,), advance=advance)
+            return await self._fetch(place, folder, exclude=_patterns(read_ignore(found.folder)), advance=advance)
 
-    async def _fetch(self, name: str, folder: Path, **how: object) -> None:
+    async def _fetch(self, name: str, folder: Path, **how: object) -> BuildContext:
         try:
-            await files.fetch(self.session.caller, name, folder, **how)  # type: ignore[arg-type]
+            return await files.fetch(self.session.caller, name, folder, self.helpers, **how)  # type: ignore[arg-type]
         except (CallFailed, StreamLost) as error:
             raise InvalidArgument(f"the client's files cannot be had: {error}") from None
 

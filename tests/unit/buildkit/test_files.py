@@ -2,64 +2,124 @@
 
 import asyncio
 import os
+import time
+from collections.abc import AsyncIterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from common.errors import InvalidArgument
 from tests.unit.buildkit.wires import Files, calling
+from worker.build.helpers import Helpers, Spare
 from worker.buildkit.files import fetch
 from worker.buildkit.session_messages import Stat
 
 _FOLDER, _LINK = 1 << 31 | 0o755, 1 << 27 | 0o777
+_LONG_AGO = 1_700_000_000_123_456_789
 
 
-async def test_a_tree_arrives(tmp_path: Path) -> None:
+class Mirror:
+    """`fetched`: bytes of the last transfer, `identity`: what it ended with."""
+
+    def __init__(self, folder: Path, helpers: Helpers) -> None:
+        folder.mkdir()
+        self.files = folder / "files"
+        self._helpers = helpers
+        self.fetched, self.identity = 0, ""
+
+    async def of(self, client: Files, **how: Any) -> Path:
+        counted: list[int] = []
+        async with calling(client.serve) as caller:
+            fetching = fetch(caller, "context", self.files.parent, self._helpers, advance=counted.append, **how)
+            try:
+                context = await asyncio.wait_for(fetching, 60)
+            except InvalidArgument as error:
+                refused = error
+            else:
+                self.fetched, self.identity = sum(counted), context.identity
+                return context.folder
+        raise refused
+
+
+@pytest.fixture
+async def mirror(tmp_path: Path) -> AsyncIterator[Mirror]:
+    spare = Spare()
+    async with Helpers(spare) as helpers:
+        yield Mirror(tmp_path / "mirror", helpers)
+    await spare.end()
+
+
+async def test_a_tree_arrives(mirror: Mirror) -> None:
     tree = {"a": b"x" * 100_000, "d": None, "d/e": None, "d/e/f": b"", "l": "d/e", "ä b": b"umlaut"}
-    counted: list[int] = []
-    async with calling(Files({"context": tree}).serve) as caller:
-        await fetch(caller, "context", tmp_path, advance=counted.append)
-    found = {str(path.relative_to(tmp_path)) for path in tmp_path.rglob("*")}
-    assert found == set(tree)
-    assert (tmp_path / "a").read_bytes() == tree["a"]
-    assert os.readlink(tmp_path / "l") == "d/e"
-    stat = (tmp_path / "a").stat()
+    folder = await mirror.of(Files({"context": tree}))
+    assert {str(path.relative_to(folder)) for path in folder.rglob("*")} == set(tree)
+    assert (folder / "a").read_bytes() == tree["a"]
+    assert os.readlink(folder / "l") == "d/e"
+    stat = (folder / "a").stat()
     assert (stat.st_mode & 0o7777, stat.st_mtime_ns) == (0o640, 1_700_000_000_000_000_000)
-    assert sum(counted) == 100_006
+    assert mirror.fetched == 100_006
 
 
-async def test_more_files_than_are_asked_for_at_once(tmp_path: Path) -> None:
-    tree = {f"f{n:03}": b"%d" % n for n in range(150)}
-    async with calling(Files({"context": tree}).serve) as caller:
-        await asyncio.wait_for(fetch(caller, "context", tmp_path), 10)
-    assert {path.name: path.read_bytes() for path in tmp_path.iterdir()} == tree
+async def test_more_files_than_are_asked_for_at_once(mirror: Mirror) -> None:
+    tree = {f"f{n:03}": b"%d" % n for n in range(600)}
+    folder = await mirror.of(Files({"context": tree}))
+    assert {path.name: path.read_bytes() for path in folder.iterdir()} == tree
 
 
-async def test_the_second_time_only_changes_are_fetched(tmp_path: Path) -> None:
+async def test_the_second_time_only_changes_are_fetched(mirror: Mirror, tmp_path: Path) -> None:
     """What the client no longer has goes, and nothing behind a link that stands where a folder was."""
-    outside, folder = tmp_path / "outside", tmp_path / "folder"
-    for path in (outside, folder):
-        path.mkdir()
+    outside = tmp_path / "outside"
+    outside.mkdir()
     (outside / "f").touch()
     first = {"a": b"1", "b": b"same", "d": None, "d/f": b"", "gone": None, "gone/f": b"", "kept": None, "kept/f": b"2"}
     second = {"a": b"22", "b": b"same", "d": str(outside), "kept": None, "kept/f": b"2", "kept/new": b"new"}
+    identities = []
     for tree, fetched in ((first, 6), (second, 5), (second, 0)):
-        counted: list[int] = []
-        async with calling(Files({"context": tree}).serve) as caller:
-            await fetch(caller, "context", folder, advance=counted.append)
-        assert sum(counted) == fetched
-        found = {
-            str(path.relative_to(folder)) for path in folder.rglob("*") if path.parent != folder / "d" or tree is first
-        }
-        assert found == set(tree)
-    assert (folder / "a").read_bytes() == b"22"
+        folder = await mirror.of(Files({"context": {"in": None} | {f"in/{name}": one for name, one in tree.items()}}))
+        assert mirror.fetched == fetched
+        assert {str(path.relative_to(folder / "in")) for path in (folder / "in").rglob("*")} == set(tree)
+        identities.append(mirror.identity)
+    assert (folder / "in/a").read_bytes() == b"22"
     assert (outside / "f").exists()
+    assert identities[0] != identities[1] == identities[2]
 
 
-async def test_the_client_is_told_what_is_wanted(tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("name", "age", "folder_changes"),
+    [
+        pytest.param("top", None, False, id="in the topmost folder"),
+        pytest.param("d/f", None, True, id="another took its place"),
+        pytest.param("d/f", -60, False, id="its time had not passed"),
+        pytest.param("d/f", 40 * 365 * 86400, False, id="its time is made up"),
+    ],
+)
+async def test_another_content_of_the_same_size_and_time(
+    mirror: Mirror, name: str, age: int | None, folder_changes: bool
+) -> None:
+    moment = _LONG_AGO if age is None else time.time_ns() - age * 10**9
+    identities = []
+    for number, content in enumerate((b"one", b"two", b"two")):
+        folder = Stat(path="d", mode=_FOLDER, mod_time=_LONG_AGO + (folder_changes and number > 0))
+        stats = [folder, Stat(path=name, mode=0o644, size=3, mod_time=moment)]
+        await mirror.of(Files({"context": {name: content}}, stats=stats))
+        assert (mirror.files / name).read_bytes() == content
+        assert (mirror.files / name).stat().st_mtime_ns == moment
+        identities.append(mirror.identity)
+    assert identities[0] != identities[1] == identities[2]
+
+
+async def test_a_file_that_the_client_could_not_read_is_asked_for_again(mirror: Mirror) -> None:
+    """Such a client sends it as empty."""
+    stats = [Stat(path="d", mode=_FOLDER), Stat(path="d/f", mode=0o644, size=3, mod_time=_LONG_AGO)]
+    for content in (b"", b"all"):
+        await mirror.of(Files({"context": {"d/f": content}}, stats=stats))
+    assert (mirror.files / "d/f").read_bytes() == b"all"
+
+
+async def test_the_client_is_told_what_is_wanted(mirror: Mirror) -> None:
     files = Files({"context": {}})
-    async with calling(files.serve) as caller:
-        await fetch(caller, "context", tmp_path, exclude=("über*",))
+    await mirror.of(files, exclude=("über*",))
     assert files.asked[0]["exclude-patterns"] == "%C3%BCber%2A"
     assert files.asked[0]["exclude-patterns-encoded"] == "1"
 
@@ -71,32 +131,32 @@ async def test_the_client_is_told_what_is_wanted(tmp_path: Path) -> None:
         [Stat(path="/out", mode=0o644)],
         [Stat(path="a/..", mode=_FOLDER)],
         [Stat(path="missing/file", mode=0o644)],
-        [Stat(path="link", mode=_LINK, linkname="/etc"), Stat(path="link/passwd", mode=0o644)],
-        [Stat(path="hard", mode=0o644, linkname="../../etc/passwd")],
+        [Stat(path="link", mode=_LINK, linkname="elsewhere"), Stat(path="link/file", mode=0o644)],
+        [Stat(path="twice", mode=_FOLDER), Stat(path="twice", mode=_LINK, linkname="..")],
+        [Stat(path="hard", mode=0o644, linkname="../../out")],
         [Stat(path="nul\0", mode=0o644)],
         [Stat(path="", mode=0o644)],
     ],
     ids=lambda stats: stats[-1].path or "empty",
 )
-async def test_nothing_leaves_the_folder(tmp_path: Path, stats: list[Stat]) -> None:
-    below = tmp_path / "below"
-    below.mkdir()
-    async with calling(Files(stats=stats).serve) as caller:
-        with pytest.raises(InvalidArgument, match="client sent"):
-            await asyncio.wait_for(fetch(caller, "context", below), 5)
-    assert os.listdir(tmp_path) == ["below"]
+async def test_nothing_leaves_the_folder(mirror: Mirror, tmp_path: Path, stats: list[Stat]) -> None:
+    with pytest.raises(InvalidArgument, match="client sent"):
+        await mirror.of(Files(stats=stats))
+    assert [path.name for path in tmp_path.rglob("*")] == ["mirror"]
 
 
-async def test_modes_and_hard_links(tmp_path: Path) -> None:
+async def test_modes_hard_links_and_attributes(mirror: Mirror) -> None:
     stats = [
-        Stat(path="d", mode=1 << 31 | 1 << 20 | 0o777),
+        Stat(path="d", mode=1 << 31 | 1 << 20 | 0o777, xattrs={"user.a": b"1"}),
         Stat(path="s", mode=1 << 23 | 0o755),
         Stat(path="z", mode=1 << 23 | 0o755, linkname="s"),
         Stat(path="zz", mode=1 << 25 | 0o600),
     ]
-    async with calling(Files(stats=stats).serve) as caller:
-        await fetch(caller, "context", tmp_path)
-    assert (tmp_path / "d").stat().st_mode & 0o7777 == 0o1777
-    assert (tmp_path / "s").stat().st_mode & 0o7777 == 0o4755
-    assert (tmp_path / "z").samefile(tmp_path / "s")
-    assert (tmp_path / "zz").is_fifo()
+    folder = await mirror.of(Files(stats=stats))
+    assert (folder / "d").stat().st_mode & 0o7777 == 0o1777
+    assert os.getxattr(folder / "d", "user.a") == b"1"
+    assert (folder / "s").stat().st_mode & 0o7777 == 0o4755
+    assert (folder / "z").samefile(folder / "s")
+    assert (folder / "zz").is_fifo()
+    await mirror.of(Files(stats=[Stat(path="d", mode=_FOLDER)]))
+    assert "user.a" not in os.listxattr(folder / "d")

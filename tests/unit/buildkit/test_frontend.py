@@ -30,6 +30,7 @@ from worker.build.base import (
     Started,
     Step,
 )
+from worker.build.helpers import Helpers, Spare
 from worker.buildkit.frontend import Frontend
 from worker.buildkit.grpc import A, Caller, CallFailed
 from worker.buildkit.http2 import Link, Stream
@@ -77,9 +78,14 @@ class _Builder:
     async def workspace(self) -> AsyncIterator[Path]:
         yield self._folder
 
-    def helpers(self) -> _NoHelpers:
-        """No child processes: these sources need none."""
-        return _NoHelpers()
+    @asynccontextmanager
+    async def helpers(self) -> AsyncIterator[Helpers]:
+        spare = Spare()
+        try:
+            async with Helpers(spare) as helpers:
+                yield helpers
+        finally:
+            await spare.end()
 
     async def build(
         self,
@@ -173,13 +179,6 @@ class _Buildx:
 @pytest.fixture
 def builder(tmp_path: Path) -> _Builder:
     return _Builder(tmp_path)
-
-
-class _NoHelpers:
-    async def __aenter__(self) -> _NoHelpers:
-        return self
-
-    async def __aexit__(self, *_: object) -> None: ...
 
 
 def _frontend(builder: _Builder) -> Frontend:

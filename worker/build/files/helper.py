@@ -1,7 +1,8 @@
 """The child process that does a build's file work: `python -m worker.build.files.helper '{"parent": pid}'`.
 
 One job a line on standard input, one answer a line on standard output, as worker/images/child.py answers; it ends with its
-input and dies with the daemon. The job "unpack" is followed by an archive in frames: four bytes of length and the data, none at its end.
+input and dies with the daemon. The jobs "unpack" and "mirror" are followed by bytes in frames: four bytes of length and the data,
+none at their end.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from typing import Any, BinaryIO
 
 from common.dockerignore import Ignore
 from common.errors import ShoalError
-from worker.build.files import copying, selection, stubs, targets
+from worker.build.files import copying, mirror, selection, stubs, targets
 from worker.images.child import failure
 from worker.images.differences import disk_usage
 from worker.images.layerwork import first_bytes, pack_layer
@@ -34,8 +35,7 @@ Job = dict[str, Any]
 _FOLDER = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
-def _unpack(job: Job, stdin: BinaryIO) -> None:
-    chunks = _frames(stdin)
+def _unpack(job: Job, chunks: Iterator[bytes]) -> None:
     root = os.open(job["folder"], _FOLDER)
     try:
         with Applier(root, Options(whiteouts=False, max_bytes=job["max_bytes"])) as applier:
@@ -44,7 +44,6 @@ def _unpack(job: Job, stdin: BinaryIO) -> None:
             applier.finish()
     finally:
         os.close(root)
-        deque(chunks, maxlen=0)  # the rest of an archive that is refused
 
 
 def _contained(entry: Entry) -> Entry:
@@ -124,17 +123,20 @@ _JOBS: dict[str, Callable[[Job], Any]] = {
     "pack": _pack,
     "merge": _merge,
     "usage": lambda job: disk_usage(Path(job["folder"])),
+    "mirrored": mirror.size,
 }
+_FED: dict[str, Callable[[Job, Iterator[bytes]], Any]] = {"unpack": _unpack, "mirror": mirror.update}
 
 
 def _answer(job: Job, stdin: BinaryIO) -> Job:
+    fed = _FED.get(job["do"])
+    chunks = _frames(stdin) if fed else iter(())
     try:
-        if job["do"] == "unpack":
-            _unpack(job, stdin)
-            return {"ok": None}
-        return {"ok": _JOBS[job["do"]](job)}
+        return {"ok": fed(job, chunks) if fed else _JOBS[job["do"]](job)}
     except (ShoalError, OSError) as error:
         return failure(error)
+    finally:
+        deque(chunks, maxlen=0)  # the rest of what is refused
 
 
 def main() -> int:

@@ -1,0 +1,57 @@
+"""The fields of Protocol Buffers' wire format, without their meaning. Child processes import this: nothing heavy."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+VARINT, _FIXED64, BYTES, _FIXED32 = 0, 1, 2, 5
+
+
+def varint(value: int) -> bytes:
+    value &= (1 << 64) - 1  # negative numbers are written in two's complement
+    out = bytearray()
+    while value > 0x7F:
+        out.append(value & 0x7F | 0x80)
+        value >>= 7
+    out.append(value)
+    return bytes(out)
+
+
+def split(data: bytes) -> Iterator[tuple[int, int, Any]]:
+    """(number, wire type, value) of each field: an int, or bytes. Raises ValueError, IndexError."""
+    at = 0
+    while at < len(data):
+        tag, at = _read_varint(data, at)
+        wire = tag & 7
+        if wire == VARINT:
+            value, at = _read_varint(data, at)
+            yield tag >> 3, wire, value
+            continue
+        if wire == BYTES:
+            length, at = _read_varint(data, at)
+        elif wire in (_FIXED64, _FIXED32):
+            length = 8 if wire == _FIXED64 else 4
+        else:
+            raise ValueError(f"wire type {wire} is unknown")
+        if at + length > len(data):
+            raise ValueError("it ends in the middle of a field")
+        yield tag >> 3, wire, data[at : at + length]
+        at += length
+
+
+def _read_varint(data: bytes, at: int) -> tuple[int, int]:
+    if data[at] < 0x80:  # all tags and most lengths
+        return data[at], at + 1
+    result = 0
+    for shift in range(0, 70, 7):
+        byte = data[at]
+        at += 1
+        result |= (byte & 0x7F) << shift
+        if byte < 0x80:
+            return result, at
+    raise ValueError("a number is longer than ten bytes")
+
+
+def signed(value: int) -> int:
+    return value - (1 << 64) if value >> 63 else value

@@ -1,0 +1,137 @@
+"""Folders that a daemon keeps from build to build, with `shoal build` and with buildx: a build never sees an earlier state."""
+
+import os
+import subprocess
+import sys
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+from tests.harness.daemon import REPO, Daemon, daemon
+from tests.harness.images import busybox_archive
+from tests.harness.plugins import Client, needs
+from tests.harness.wait import until
+
+Build = Callable[..., str]
+_SHOW = "cd /c; for f in $(find d -type f -o -type l | sort); do echo $f $(stat -c '%a %h' $f) $(readlink $f || cat $f); done"
+
+
+@pytest.fixture
+def context(tmp_path: Path) -> Path:
+    """Too many files for an archive."""
+    top = tmp_path / f"context-{os.urandom(4).hex()}"
+    for folder in ("d", "many"):
+        (top / folder).mkdir(parents=True)
+    for number in range(250):
+        (top / f"many/{number}").write_text(str(number))
+    (top / "Dockerfile").write_text("FROM busybox\nCOPY . /c\n")
+    for name in "ab":
+        _write(top / "d" / name, name * 3)
+    return top
+
+
+@pytest.fixture(params=["shoal", pytest.param("buildx", marks=needs("buildx"))])
+def build(request: pytest.FixtureRequest, shoald: Daemon, context: Path, tmp_path: Path) -> Build:
+    run = shoald.shoal if request.param == "shoal" else Client(shoald, tmp_path).run
+
+    def build(*flags: str) -> str:
+        done = run("build", "-q", *flags, str(context))
+        assert done.returncode == 0, done.stderr
+        return done.stdout.strip()
+
+    return build
+
+
+def _write(path: Path, text: str) -> None:
+    """All have one time."""
+    path.write_text(text)
+    path.chmod(0o644)
+    os.utime(path, ns=(1_700_000_000_500_000_000,) * 2)
+
+
+def _shown(shoald: Daemon, image: str, script: str = _SHOW) -> list[str]:
+    return shoald.docker("run", "--rm", "--network", "none", image, "sh", "-c", script).splitlines()
+
+
+def test_each_change_is_seen(shoald: Daemon, build: Build, context: Path) -> None:
+    d, first = context / "d", build()
+    assert build() == first
+    for old, new in (("a", "c"), ("b", "a"), ("c", "b")):
+        (d / old).rename(d / new)
+    assert _shown(shoald, build()) == ["d/a 644 1 bbb", "d/b 644 1 aaa"]
+    (d / "a").chmod(0o755)
+    os.link(d / "b", d / "hard")
+    (d / "soft").symlink_to("a")
+    assert _shown(shoald, build()) == ["d/a 755 1 bbb", "d/b 644 2 aaa", "d/hard 644 2 aaa", "d/soft 777 1 a"]
+    (d / "hard").write_text("new")
+    (context / ".dockerignore").write_text("d/[bs]*\nDockerfile\n")
+    assert _shown(shoald, build(), f"{_SHOW}; ls") == ["d/a 755 1 bbb", "d/hard 644 1 new", "d", "many"]
+    for path in (context / ".dockerignore", *d.iterdir()):
+        path.unlink()
+    for name in "ab":
+        _write(d / name, name * 3)
+    assert build() == first
+
+
+def test_a_mounted_context_counts_by_its_content(shoald: Daemon, build: Build, context: Path) -> None:
+    (context / "Dockerfile").write_text(
+        "FROM busybox\nRUN --mount=target=/m,rw cp /m/d/a /a && echo x > /m/d/b\nCOPY d/b /\n"
+    )
+    first = build()
+    os.utime(context / "d/a")
+    assert build() == first
+    (context / "d/a").write_text("new")
+    assert _shown(shoald, build(), "cat /a /b") == ["newbbb"]
+
+
+def test_builds_at_once_and_a_prune(shoald: Daemon, build: Build, context: Path) -> None:
+    with ThreadPoolExecutor() as pool:
+        assert len({*pool.map(lambda _: build(), range(3))}) == 1
+        (context / "d/a").write_text("new")
+        (image,) = {*pool.map(lambda _: build(), range(2))}
+    assert _shown(shoald, image, "cat /c/d/a") == ["new"]
+
+    def sizes() -> list[int]:
+        rows = shoald.ask("/system/df", type="build-cache")["BuildCache"] or []
+        return [row["Size"] for row in rows if context.name in row["Description"]]
+
+    until(lambda: sizes() and min(sizes()) > 600, "the kept folders are counted")
+    until(lambda: shoald.ask("/build/prune", "POST") and not sizes(), "they are pruned")
+    assert build() == image
+
+
+def test_shoal_sees_a_change_whose_time_was_set_back(shoald: Daemon, context: Path) -> None:
+    for text in ("one", "two"):
+        _write(context / "d/a", text)
+        assert _shown(shoald, shoald.shoal("build", "-q", str(context)).stdout.strip(), "cat /c/d/a") == [text]
+
+
+def test_a_listing_gives_the_image_of_an_archive(shoald: Daemon, context: Path, tmp_path: Path) -> None:
+    (tmp_path / "Elsewhere").write_text("FROM scratch\nCOPY . /\n")
+    (context / ".dockerignore").write_text("d\n!d/a\n")
+    ways = (
+        shoald.shoal("build", "-q", "-f", str(tmp_path / "Elsewhere"), *how, str(context))
+        for how in ([], ["--compress"])
+    )
+    listed, packed = (done.stdout for done in ways)
+    assert listed == packed != ""
+
+
+def test_a_daemon_that_is_killed_during_a_transfer(context: Path) -> None:
+    with daemon() as own:
+        own.docker("load", "-i", str(busybox_archive()))
+        first = own.shoal("build", "-q", str(context)).stdout
+        (context / "d/a").rename(context / "away")
+        with (context / "d/large").open("wb") as file:
+            file.truncate(2 << 30)
+        command = [sys.executable, "-m", "shoal", "-H", own.url, "build", "-q", str(context)]
+        with subprocess.Popen(command, cwd=REPO, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as client:
+            until(lambda: any(own.root.glob("build/caches/*/data/files/d/large")), "the transfer has begun")
+            own.kill()
+        assert client.returncode
+        (context / "d/large").unlink()
+        (context / "away").rename(context / "d/a")
+        own.start()
+        assert own.shoal("build", "-q", str(context)).stdout == first != ""

@@ -1,0 +1,201 @@
+"""A mirror of a client's folder, brought up to date by a transfer (common/listing.py). Runs in child processes.
+
+    files/   what the client has
+    items    how the client described each of them
+    state    the digest of that listing, and what else a transfer of the same one needs
+
+An unchanged folder costs one digest of its listing, and a changed one no system call for a file that is the same: `items` says what
+is in `files`, which nobody else writes. `state` is removed before the first change and written after the last, and a mirror without it
+begins anew, so one that was broken off is never believed.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import marshal
+import os
+import struct
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack
+from itertools import islice
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from common.errors import InvalidArgument, TooLarge
+from common.listing import MAX_LISTING, PIECE, is_settled
+from worker.build.files.items import Item, read_listing
+from worker.build.files.mirrored import Contents, rearrange, settle
+from worker.images.differences import disk_usage
+from worker.images.tar.tarread import Source
+
+_MADE_UP = (
+    946_684_800 * 10**9
+)  # times before 2000 are not of a change: npm, Nix and zip files give all files the same one
+_MOVED, _SMALL = (
+    1000,
+    256 << 10,
+)  # how many files are compared because others may have taken their places, and of how many bytes
+
+Numbered = dict[int, Item]
+
+
+class _State(NamedTuple):
+    """`identity` changes with the files. `doubted`: those whose descriptions might stay when they change; `on_top`: see `_movable`."""
+
+    listing: bytes = b""
+    identity: str = ""
+    size: int = 0
+    doubted: Numbered = {}
+    on_top: Numbered = {}
+
+
+class _Plan(NamedTuple):
+    """`new`: files that are written, `again`: those that are compared. `before` and `after` are None where the listing is the last one."""
+
+    new: Numbered
+    again: Numbered
+    before: dict[str, Item] | None = None
+    after: dict[bytes, Item] | None = None
+
+
+def update(job: dict[str, Any], chunks: Iterator[bytes]) -> dict[str, Any]:
+    """{"files", "identity"} of the mirror in job["folder"]; {"wanted": numbers}, and no change, where the transfer lacks contents."""
+    folder, source, now = Path(job["folder"]), Source(chunks), time.time_ns()
+    listing, offered = _record(source), _numbers(_record(source))
+    digest, state = hashlib.sha256(job["client"].encode() + listing).digest(), _load_state(folder)
+    if digest == state.listing:
+        plan = _Plan({}, state.doubted | state.on_top)
+    else:
+        known = _load_items(folder) if state.listing else {}
+        plan = _plan(known, read_listing(listing, job["client"], known), state)
+    wanted = plan.new.keys() | plan.again.keys()
+    if not wanted <= offered:
+        return {"wanted": sorted(wanted)}
+    if wanted or plan.after is not None:
+        state = _apply(folder, plan, state, _pieces(source, offered), now)._replace(listing=digest)
+        _save_state(folder, state)
+    return {"files": str(folder / "files"), "identity": state.identity}
+
+
+def size(job: dict[str, Any]) -> int:
+    """Bytes of the mirror in job["folder"]."""
+    folder = Path(job["folder"])
+    return _load_state(folder).size or disk_usage(folder)
+
+
+def _plan(known: Mapping[bytes, Item], after: dict[bytes, Item], state: _State) -> _Plan:
+    before = {item.path: item for item in known.values()}
+    doubted = {item.path for item in state.doubted.values()}
+    changed, new, same = {""}, {}, {}
+    for number, item in enumerate(after.values()):
+        if before.get(item.path) != item:
+            changed.add(item.path)
+            if item.has_content:
+                new[number] = item
+        elif item.has_content and not item.stamp:
+            same[number] = item
+    again = {number: item for number, item in same.items() if item.path in doubted}
+    return _Plan(new, again | _movable(same, changed), before, after)
+
+
+def _movable(files: Numbered, folders: set[str]) -> Numbered:
+    """Small files directly in these folders. BuildKit's clients tell of a file that took another's place, with its size and time, only
+    by the time of the folder, and nothing of the topmost one. Files of one checkout or archive often have the same time."""
+    small = (one for one in files.items() if one[1].size <= _SMALL and one[1].path.rpartition("/")[0] in folders)
+    return dict(islice(small, _MOVED))
+
+
+def _apply(folder: Path, plan: _Plan, state: _State, pieces: Iterator[tuple[int, bytes]], now: int) -> _State:
+    (folder / "state").unlink(missing_ok=True)
+    with ExitStack() as stack:
+        root = _opened(folder / "files", empty=not state.listing)
+        stack.callback(os.close, root)
+        contents = stack.enter_context(Contents(root, plan.new, plan.again))
+        if plan.before is None or plan.after is None:
+            contents.take(pieces)
+        else:
+            rearrange(root, plan.before, plan.after.values())
+            contents.take(pieces)
+            settle(root, plan.after.values())
+            state = _listed(folder, plan.after)
+    fetched = (plan.new | plan.again).items()
+    doubted = {number: item for number, item in fetched if number in contents.odd or _is_doubted(item, now)}
+    identity = state.identity if state.identity and not contents.differed else os.urandom(16).hex()
+    return state._replace(identity=identity, doubted=doubted)
+
+
+def _listed(folder: Path, items: dict[bytes, Item]) -> _State:
+    (folder / "items").write_bytes(marshal.dumps(_plain(items)))
+    files = {number: item for number, item in enumerate(items.values()) if item.has_content}
+    unstamped = {number: item for number, item in files.items() if not item.stamp}
+    return _State(size=sum(item.size for item in files.values()), on_top=_movable(unstamped, {""}))
+
+
+def _is_doubted(item: Item, now: int) -> bool:
+    """`now`: of before its content was read."""
+    return not item.stamp and (item.mtime < _MADE_UP or not is_settled(item.mtime, now))
+
+
+def _opened(files: Path, *, empty: bool) -> int:
+    if empty:
+        if files.exists():
+            from shutil import rmtree  # rare, and slow to import
+
+            rmtree(files)
+        files.mkdir(mode=0o755)
+    return os.open(files, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+
+
+def _exactly(source: Source, count: int) -> bytes:
+    if count > MAX_LISTING:
+        raise TooLarge("the build context has too many files: leave some out by a .dockerignore")
+    data = source.read(count)
+    if len(data) < count:
+        raise InvalidArgument("the client ended the transfer of its files before they were complete")
+    return data
+
+
+def _record(source: Source) -> bytes:
+    return _exactly(source, int.from_bytes(_exactly(source, 4), "big"))
+
+
+def _numbers(data: bytes) -> set[int]:
+    return set(struct.unpack_from(f">{len(data) // 4}I", data))
+
+
+def _pieces(source: Source, numbers: set[int]) -> Iterator[tuple[int, bytes]]:
+    """Until all these files have ended."""
+    left = set(numbers)
+    while left:
+        number, length = PIECE.unpack(_exactly(source, PIECE.size))
+        if number not in left:
+            raise InvalidArgument("the client sent the content of a file that it was not asked for")
+        if not length:
+            left.remove(number)
+        yield number, _exactly(source, length) if length else b""
+
+
+def _plain(items: Mapping[Any, Item]) -> dict[Any, tuple[Any, ...]]:
+    """As marshal takes them, which reads 50,000 ten times as fast as their descriptions are read."""
+    return {key: tuple(item) for key, item in items.items()}
+
+
+def _items(plain: dict[Any, tuple[Any, ...]]) -> dict[Any, Item]:
+    return dict(zip(plain, map(Item._make, plain.values()), strict=True))
+
+
+def _load_items(folder: Path) -> dict[bytes, Item]:
+    return _items(marshal.loads((folder / "items").read_bytes()))
+
+
+def _load_state(folder: Path) -> _State:
+    try:
+        listing, identity, size, doubted, on_top = marshal.loads((folder / "state").read_bytes())
+        return _State(listing, identity, size, _items(doubted), _items(on_top))
+    except (FileNotFoundError, EOFError, ValueError, TypeError):  # none, or a part of one
+        return _State()
+
+
+def _save_state(folder: Path, state: _State) -> None:
+    (folder / "state").write_bytes(marshal.dumps((*state[:3], _plain(state.doubted), _plain(state.on_top))))
