@@ -3,7 +3,8 @@
 A blob that nobody has is fetched from the upstream by the first node that asks; each later one gets the newest of those that
 receive it as its parent, and streams from it while it still arrives: a chain. A node keeps its place in the chain as long as
 it receives, and only nodes before it can be its parents, so there are no circles, whoever dies. Nodes that have all of it
-are taken first where nobody fetches from them. A chain branches after SEGMENT nodes, so that it does not grow too long.
+are taken first where nobody fetches from them. One of these may have just removed it and ask for it itself: it is not sent to those that
+were sent to it. A chain branches after SEGMENT nodes, so that it does not grow too long.
 """
 
 from __future__ import annotations
@@ -85,9 +86,22 @@ class _Blob:
         if not self.receivers:
             self.count = 0
 
+    def follows(self, node: str, other: str) -> bool:
+        """Whether `node` waits for `other`, at once or through more nodes."""
+        while self.children[other] and (receiver := self.receivers.get(node)) is not None:
+            if (node := receiver.parent) == other:
+                return True
+        return False
+
     def join(self, receiver: _Receiver, parent: str) -> None:
         receiver.parent = parent
         self.children[parent] += 1
+
+    def orphan(self, parent: str) -> None:
+        """Nobody fetches from it any more."""
+        for receiver in self.receivers.values() if self.children[parent] else ():
+            if receiver.parent == parent:
+                self.part(receiver)
 
     def part(self, receiver: _Receiver) -> None:
         """It fetches from its parent no more."""
@@ -171,6 +185,8 @@ class Index:
         blob.holders.pop(node, None)
         receiver = blob.receivers.get(node)
         if receiver is not None:
+            if not upstream and not receiver.parent:  # it has just failed there, and has sent its followers away
+                blob.orphan(node)
             blob.part(receiver)
             if not upstream:  # others may reach it: they must not wait for this one
                 blob.leave(node)
@@ -195,7 +211,7 @@ class Index:
         if best and not blob.children[best]:
             return best
         for before in self._before(blob, receiver, now):
-            if fits(before.node, before.public):
+            if fits(before.node, before.public) and not blob.follows(before.node, node):
                 busy = blob.children[before.node]
                 return best if best and blob.children[best] < busy else before.node
         return best

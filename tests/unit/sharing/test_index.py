@@ -2,6 +2,7 @@
 
 import random
 from collections.abc import Iterator
+from graphlib import TopologicalSorter
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -40,6 +41,7 @@ def validate(index: Index) -> None:
         assert blob.children == {parent: children.count(parent) for parent in children}
         assert not blob.holders.keys() & blob.receivers.keys()
         assert len(blob.holders) <= HOLDERS
+        TopologicalSorter({receiver.node: [receiver.parent] for receiver in chain}).prepare()  # no circle
 
 
 def _chain(receiver: object) -> Iterator[object]:
@@ -245,3 +247,20 @@ def test_whoever_dies_all_others_get_the_blob_and_the_upstream_is_asked_once_per
                 validate(world.index)
     assert all(done[node] == size for node in nodes if node not in world.dead)
     assert fetches <= 1 + deaths
+
+
+def test_who_was_taken_for_a_holder_is_not_sent_to_those_that_wait_for_it() -> None:
+    """All remove an image and pull it again at once, before the leader has heard of the removal."""
+    world = World()
+    world.index.gained("old", A, public=True)
+    assert world.ask("first") == Choice(node="old")
+    assert world.ask("second") == Choice(node="first")
+    assert world.ask("old") == UPSTREAM
+
+
+def test_without_an_upstream_a_node_does_not_go_behind_its_own_followers() -> None:
+    world = World()
+    world.index.gained("holder", A, public=True)
+    assert world.ask("first", upstream=False) == Choice(node="holder")
+    assert world.ask("second") == Choice(node="first")
+    assert world.ask("first", upstream=False, avoid=["holder"]) == NOBODY
