@@ -1,6 +1,7 @@
 """How long 200 MB of an image take to five hosts at once over links of 200 Mbit/s each way, beside one host alone.
 
 The upstream is a docker-registry that has such a link, too: without nodes that pass on what arrives it would be five times as long.
+All hosts share this machine's processors, so the work for each byte decides on a slow one: `taskset -c 0 bench/run fanout` imitates that.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from examples.lab.layout import BRIDGE, OUTSIDE
 from tests.harness.images import layer
 from tests.harness.lab import lab
 from tests.harness.upstream import UPSTREAM, Upstream, upstream
+from worker.runtime.cgroup_stats import used
 
 HOSTS, RATE, BYTES, LAYERS, ROUNDS = 5, "200mbit", 200_000_000, 4, 2
 
@@ -23,10 +25,11 @@ def main() -> list[Figure]:
     with lab(3, HOSTS - 3, "--insecure-registries", OUTSIDE, disk=2 << 30) as made, upstream(made) as registry:
         _shape(made)
         rounds = [_round(made, registry, number) for number in range(ROUNDS)]
-    alone, all_hosts, read = (min(values) for values in zip(*rounds, strict=True))
+    alone, all_hosts, read, work = (min(values) for values in zip(*rounds, strict=True))
     return [
         Figure(name="five_hosts", value=all_hosts, unit="s", peer="one host alone", peer_value=alone),
         Figure(name="five_hosts_read_upstream", value=read, unit="MB", peer="size", peer_value=BYTES / 1e6),
+        Figure(name="five_hosts_cpu_per_gb", value=work / (HOSTS * BYTES / 1e9), unit="s"),
     ]
 
 
@@ -42,18 +45,23 @@ def _limit(device: str) -> Sequence[str]:
     return ("qdisc", "replace", "dev", device, "root", "tbf", "rate", RATE, "burst", "512kb", "latency", "100ms")
 
 
-def _round(made: Lab, registry: Upstream, number: int) -> tuple[float, float, float]:
-    """Seconds that one host takes and that all of them take, and what these read of the upstream, in MB."""
-    times, read = [], 0.0
+def _round(made: Lab, registry: Upstream, number: int) -> tuple[float, float, float, float]:
+    """Seconds that one host takes and that all of them take, what these read of the upstream, in MB, and their CPU seconds."""
+    times, read, work = [], 0.0, 0.0
     for hosts in (made.hosts[-1:], made.hosts):
         name = f"round{number}:{len(hosts)}"
         registry.push(name, [layer({f"f{n}": os.urandom(BYTES // LAYERS)}) for n in range(LAYERS)])
-        begin = time.perf_counter()
+        begin, before = time.perf_counter(), _work(hosts)
         made.each(lambda host, name=name: _pull(host, name), hosts)  # type: ignore[misc]
         times.append(time.perf_counter() - begin)
-        read = registry.bytes() / 1e6
+        read, work = registry.bytes() / 1e6, _work(hosts) - before
         made.each(lambda host, name=name: host.docker("rmi", f"{UPSTREAM}/{name}"), hosts)  # type: ignore[misc]
-    return times[0], times[1], read
+    return times[0], times[1], read, work
+
+
+def _work(hosts: Sequence[Host]) -> float:
+    """CPU seconds of all their processes so far."""
+    return sum(used(host.group.cgroup).cpu for host in hosts) / 1e9
 
 
 def _pull(host: Host, name: str) -> None:

@@ -311,6 +311,13 @@ async def test_a_blob_is_passed_on_while_it_arrives(world: World) -> None:
     assert upstream.opened == 1
 
 
+async def test_a_blob_that_waits_for_its_turn_is_not_offered(world: World) -> None:
+    one, other = await world.node("a"), await world.node("b")
+    world.index.gained("a", raw(DIGEST), public=True)  # it has removed the blob since, and wants it again
+    with one.sharing.arrivals.receive(DIGEST, len(DATA), public=True):
+        assert await asyncio.wait_for(other.bring(Source()), 60) == DATA
+
+
 async def test_without_a_size_or_an_upstream_it_comes_from_who_has_all_of_it(world: World) -> None:
     one, other = await world.node("a"), await world.node("b")
     with pytest.raises(NotFound, match="no other node can give the blob"):

@@ -111,6 +111,14 @@ def test_all_hosts_pull_at_once_and_the_upstream_sees_each_blob_once(lab: Formed
     assert not registry.fetched(), "another node has it all"
 
 
+def test_all_hosts_remove_an_image_and_pull_it_again_at_once(lab: Formed, registry: Upstream) -> None:
+    registry.push("again:1", [random_layer(f"f{n}", MEGABYTE // 4) for n in range(5)])
+    lab.each(lambda host: pull(host, "again:1"))
+    lab.each(lambda host: host.docker("rmi", f"{UPSTREAM}/again:1"))
+    lab.each(lambda host: pull(host, "again:1"))
+    assert all(has(host, "again:1") for host in lab.hosts)
+
+
 def test_the_chains_second_host_dies_in_the_middle(lab: Formed, registry: Upstream) -> None:
     registry.push("killed:1", [random_layer("f", 12 * MEGABYTE)])
     lab.slow("all", "all", 6_000_000)

@@ -18,6 +18,7 @@ from worker.distribution.transport import Transport
 from worker.images.config import INDEX_TYPE, MANIFEST_TYPE, Descriptor
 from worker.images.parts import Parts
 from worker.images.pins import Hold
+from worker.sharing.body import Body
 from worker.sharing.part import Stream
 from worker.sharing.sharing import Sharing
 from worker.sharing.supply import ClusterSupply, Upstream, Want
@@ -136,7 +137,7 @@ class _RegistryBlob:
         self._attempts = self._attempts or Attempts(repository.endpoint.host, reached=True)
         headers = {"Range": f"bytes={offset}-"} if offset else {}
         async with await repository.send("GET", f"{repository.base}/blobs/{digest}", headers=headers) as answer:
-            yield Stream(_start(answer, offset), answer.content.iter_any())
+            yield Stream(_start(answer, offset), Body(answer))
 
     async def failed(self, error: Exception, *, progressed: bool) -> None:
         if self._attempts is None:

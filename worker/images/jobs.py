@@ -21,6 +21,8 @@ from common import errors
 _PACKAGES = str(Path(__file__).resolve().parents[2])
 _CHUNK = 1 << 18
 _LINE_LIMIT = 64 << 20  # bytes of an answer: the index of an archive with 100,000 members fits
+# glibc would give the memory of each piece back to the kernel, and get it again page by page for the next one.
+_KEEP_PIECES = {"MALLOC_MMAP_THRESHOLD_": str(2 << 20), "MALLOC_TRIM_THRESHOLD_": str(4 << 20)}
 _ERRORS = {
     kind.code: kind
     for kind in (errors.InvalidArgument, errors.NotFound, errors.TooLarge, errors.NoSpace, errors.Forbidden)
@@ -82,7 +84,7 @@ async def _start(job: dict[str, Any], source: Source) -> Process:
 async def _spawn(job: dict[str, Any], stdin: int) -> Process:
     return await asyncio.create_subprocess_exec(
         sys.executable, "-m", "worker.images.child", json.dumps({**job, "parent": os.getpid()}),
-        stdin=stdin, stdout=PIPE, limit=_CHUNK, env=child_environment(), cwd="/",
+        stdin=stdin, stdout=PIPE, limit=_CHUNK, env=child_environment() | _KEEP_PIECES, cwd="/",
     )  # fmt: skip
 
 

@@ -28,6 +28,7 @@ from worker.node.refusal import Refusal
 from worker.registry import manifest, names
 from worker.registry.content import Content, Holders
 from worker.registry.directory import Directory
+from worker.sharing.body import Body
 from worker.sharing.part import Stream
 
 FRESH = 60.0  # seconds for which a tag is not asked for again
@@ -185,7 +186,7 @@ class Caches:
             self._open(cached) as repository,
             await repository.send("GET", f"{repository.base}/blobs/{digest}", headers=headers) as answer,
         ):
-            yield Stream(offset if answer.status == 206 else 0, answer.content.iter_any())
+            yield Stream(offset if answer.status == 206 else 0, Body(answer))
         self.fetched(cached, digest)
 
 

@@ -6,7 +6,7 @@ import asyncio
 import hashlib
 import os
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
-from contextlib import AbstractAsyncContextManager, aclosing
+from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol, TypeVar
 
@@ -16,16 +16,19 @@ from common.errors import NoSpace, ShoalError
 from worker.images.layout import disk_errors
 from worker.node.refusal import Refusal
 
-CHUNK = 1 << 18  # bytes that are written, and sent on, at a time
+CHUNK = 1 << 18  # bytes that are sent on at a time
 _READ = 1 << 20
-DELAY = 0.2  # seconds that what has come waits to be written
+_STEP = 1 << 20  # bytes that are worth waking the child that follows the file
 BROKEN = (aiohttp.ClientError, TimeoutError, ConnectionError)  # how a connection ends that may be another time
 Told = Callable[[int], None]
 T = TypeVar("T")
 
 
 class Stream(NamedTuple):
-    """A blob's bytes from `start` on. `upstream`: from its registry, not from another node."""
+    """A blob's bytes from `start` on, best in large pieces (body.py): each is written by itself.
+
+    `upstream`: from its registry, not from another node.
+    """
 
     start: int
     chunks: AsyncIterator[bytes]
@@ -46,7 +49,8 @@ class Supply(Protocol):
 class Part:
     """`done` of `size` bytes are in the file at `path`. Nothing of it is verified: who follows it does that.
 
-    `public`: anybody in the cluster may have it. `leads`: it comes from the upstream now, and from here to other nodes.
+    `public`: anybody in the cluster may have it. `leads`: it comes from the upstream now, and from here to other nodes. `sought`:
+    its fetching has begun.
     """
 
     def __init__(self, path: Path, digest: str, size: int, *, public: bool = False) -> None:
@@ -60,9 +64,10 @@ class Part:
             os.ftruncate(self._file, 0)
             self.done = 0
         self.resumed = self.done > 0
-        self.leads = False
+        self.leads = self.sought = False
         self._life = 0  # another one after each restart: who follows must begin anew, too
         self._grown = asyncio.Event()
+        self._latest = b""  # what was written last: who keeps up needs neither a thread nor a copy to read it
 
     def close(self) -> None:
         """Who follows it goes on to its end where all is there."""
@@ -73,7 +78,7 @@ class Part:
     def restart(self) -> None:
         """Forget what is there: it was not the right thing."""
         os.ftruncate(self._file, 0)
-        self.done, self.resumed = 0, False
+        self.done, self.resumed, self._latest = 0, False, b""
         self.disown()
 
     def disown(self) -> None:
@@ -82,10 +87,10 @@ class Part:
         self._grown.set()
 
     async def announcements(self) -> AsyncIterator[bytes]:
-        """How much there is, a line at each growth, until all is there: for the child that follows the file."""
+        """How much there is, a line now and then, until all is there: for the child that follows the file."""
         told = -1
         while told < self.size:
-            if told < self.done:
+            if self.done >= min(told + (_STEP if told > 0 else 1), self.size):
                 told = self.done
                 yield b"%d\n" % told
             else:
@@ -101,7 +106,9 @@ class Part:
                 if position >= self.done:
                     await self._growth()
                     continue
-                data = await to_its_end(os.pread, file, min(CHUNK, self.done - position), position)
+                data = self._latest
+                if position != self.done - len(data):
+                    data = await to_its_end(os.pread, file, min(_READ, self.done - position), position)
                 position += len(data)
                 yield data
         finally:
@@ -117,6 +124,7 @@ class Part:
 
     async def fetch(self, supply: Supply, told: Told = lambda done: None) -> None:
         """Get what is missing. Raises what the supply raises in the end, and NoSpace."""
+        self.sought = True
         while self.done < self.size:
             before = self.done
             try:
@@ -137,25 +145,13 @@ class Part:
                     self.disown()
 
     async def _write_all(self, chunks: AsyncIterator[bytes], skip: int, told: Told) -> None:
-        """Without its first `skip` bytes; what has come is not kept waiting long for more."""
-        pending = bytearray()
-        try:
-            async with aclosing(_patient(chunks, DELAY)) as steps:
-                async for chunk in steps:
-                    dropped = min(skip, len(chunk))
-                    skip -= dropped
-                    pending += memoryview(chunk)[dropped:]
-                    if len(pending) >= CHUNK or not chunk:
-                        await self._flush(pending, told)
-                    if self.done + len(pending) >= self.size:
-                        return
-        finally:
-            await self._flush(pending, told)
-
-    async def _flush(self, pending: bytearray, told: Told) -> None:
-        data = bytes(pending)
-        pending.clear()
-        await self._write(data, told)
+        """Without its first `skip` bytes."""
+        async for chunk in chunks:
+            dropped = min(skip, len(chunk))
+            skip -= dropped
+            await self._write(chunk[dropped:], told)
+            if self.done >= self.size:
+                return
 
     async def _write(self, data: bytes, told: Told) -> None:
         data = data[: self.size - self.done]
@@ -163,41 +159,15 @@ class Part:
             return
         with disk_errors("the image"):
             await to_its_end(_write_at, self._file, data, self.done)
-        self.done += len(data)
+        self.done, self._latest = self.done + len(data), data
         self._grown.set()
         told(self.done)
-
-
-async def _patient(chunks: AsyncIterator[bytes], delay: float) -> AsyncGenerator[bytes, None]:
-    """The chunks, with an empty one whenever none came for so many seconds after another, and at the end."""
-    step: asyncio.Future[bytes] | None = None
-    patience: float | None = None
-    try:
-        while True:
-            step = step or asyncio.ensure_future(anext(chunks))
-            await asyncio.wait([step], timeout=patience)
-            if not step.done():
-                patience = None
-                yield b""
-                continue
-            try:
-                chunk = step.result()
-            except StopAsyncIteration:
-                step = None
-                yield b""
-                return
-            step, patience = None, delay
-            yield chunk
-    finally:
-        if step is not None:
-            step.cancel()
-            await asyncio.gather(step, return_exceptions=True)
 
 
 async def to_its_end(work: Callable[..., T], *arguments: Any) -> T:
     """Run it in a thread, and wait for it even when cancelled: it works on a descriptor, whose number may be another file's
     after it was closed."""
-    running = asyncio.ensure_future(asyncio.to_thread(work, *arguments))
+    running = asyncio.get_running_loop().run_in_executor(None, work, *arguments)
     try:
         return await asyncio.shield(running)
     except asyncio.CancelledError:

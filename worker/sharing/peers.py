@@ -14,6 +14,7 @@ import msgspec
 from common.errors import Unavailable, error_of
 from common.wire import BlobSourceReply
 from worker.node.pool import Pool
+from worker.sharing.body import Body
 from worker.sharing.part import Stream
 
 BLOBS = "/shoal/v1/blobs/"
@@ -55,11 +56,11 @@ class Peers(Pool):
         self, answer: aiohttp.ClientResponse, source: BlobSourceReply, digest: str, position: int
     ) -> AsyncIterator[bytes]:
         """Raises TimeoutError or Unavailable where the node does not send what it has; it may wait for more itself."""
-        behind = False
+        body, behind = Body(answer), False
         while True:
             try:
                 async with asyncio.timeout(STALL):
-                    chunk = await answer.content.readany()
+                    chunk = await anext(body, b"")
             except TimeoutError:
                 done, _ = await self.how_far(source, digest)
                 if behind and done > position:

@@ -144,9 +144,10 @@ class BlobQuestions:
             self._told, self._anew = {}, False
         now = await self._inventory.look()
         gained = [digest for digest, public in now.items() if self._told.get(digest) != public]
-        lost = [*self._gone, *(digest for digest in self._told if digest not in now)]
-        self._gone.clear()
         receiving = self._inventory.receiving()
+        again = {arriving.digest for arriving in receiving}  # to say that these are lost would cost them their places
+        lost = [*self._gone, *(digest for digest in self._told if digest not in now and digest not in again)]
+        self._gone.clear()
         self._told = now
         for digests in _chunks(lost):
             await send(wire.Holds(lost=digests))

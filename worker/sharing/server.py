@@ -146,8 +146,9 @@ class Server:
         try:
             async with aclosing(chunks):
                 async for chunk in chunks:
-                    for at in range(0, len(chunk), CHUNK):
-                        await response.write(chunk[at : at + CHUNK])
+                    view = memoryview(chunk)
+                    for at in range(0, len(view), CHUNK):
+                        await response.write(view[at : at + CHUNK])
         except ConnectionAbortedError:  # it arrives here no more
             if request.transport is not None:
                 request.transport.abort()
@@ -176,7 +177,8 @@ class Server:
 
     def _offer(self, digest: str) -> Offer:
         part = self._arrivals.get(digest)
-        if part is not None:
+        # One that waits for its turn is not offered: who waited for it might hold the turn of what this node waits for.
+        if part is not None and part.sought:
             return Offer(part.size, part.done, part.public, whole=False)
         try:
             size = self._blobs.path(digest).stat().st_size
