@@ -68,7 +68,8 @@ class Backend(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
 
 class ServiceEndpoint(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     """A service on one network: its names, VIP (empty for dnsrr) and backends. On the ingress network `ports` are published, and `web`
-    are its web addresses; on all others, `exposed` are those that its tasks are known to have."""
+    are its web addresses; on all others, `exposed` are those that its tasks are known to have. `wakes`: a request to a web
+    address brings a task where there is none, and waits for it."""
 
     service_id: str
     service_name: str
@@ -78,6 +79,7 @@ class ServiceEndpoint(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=T
     ports: list[PortConfig] = []
     exposed: list[PortConfig] = []
     web: list[WebAddress] = []
+    wakes: bool = False
     backends: list[Backend] = []
 
     @property
@@ -300,21 +302,25 @@ class NumberRequest(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=Tru
 
 
 class LoadRequest(Message, frozen=True, kw_only=True):
-    """Ask what these tasks use, by their ids, and for numbers by any keys."""
+    """Ask what these tasks use, by their ids, and for numbers by any keys. `visits`: services of which to tell when their web
+    addresses were last asked."""
 
     id: str = ""
     tasks: list[str] = []
     numbers: dict[str, NumberRequest] = {}
+    visits: list[str] = []
 
 
 class LoadReport(Message, frozen=True, kw_only=True):
     """Of those that run: nanoseconds of processors since the container's start, and bytes of memory. `at`: seconds on the node's own
-    steady clock. `numbers`: those that were asked for, or why there is none."""
+    steady clock. `numbers`: those that were asked for, or why there is none. `idle`: seconds since the last request to each service in
+    `visits`, infinite where there was none; without those of which that is not known."""
 
     id: str
     at: float
     tasks: dict[str, tuple[int, int]] = {}
     numbers: dict[str, float | str] = {}
+    idle: dict[str, float] = {}
 
 
 class Welcome(Message, frozen=True, kw_only=True):

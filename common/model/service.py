@@ -328,7 +328,8 @@ class Autoscale(Spec, frozen=True, kw_only=True):
     """From `min` to `max` tasks, as many as the load needs (manager/autoscale). `cpu` and `memory`: percent of what each task reserves, or
     else of its limit, or else of one processor, that they should use on average; 0 says nothing. `url`: says a number, for each
     `per_task` of which there should be a task; it is an HTTP address on the service's own networks, or of each task itself (localhost).
-    `metric`: which one for Prometheus it is. `down_after`: for so long must fewer tasks be enough before some end, in nanoseconds."""
+    `metric`: which one for Prometheus it is. `down_after`: for so long must fewer tasks be enough before some end, in nanoseconds.
+    With `min` 0, a request to one of the service's web addresses brings a task, too."""
 
     min: Unsigned = 1
     max: Unsigned = 1

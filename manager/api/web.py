@@ -17,6 +17,8 @@ from manager.api import web_facts
 from manager.api.context import Endpoints
 from manager.state.health import health
 from manager.state.lookup import node_name, told
+from manager.state.scale import wakes
+from manager.state.slots import at_once
 from manager.store.base import View
 
 PATH = "/shoal/v1/cluster/web"
@@ -87,10 +89,11 @@ def _port(view: View, service: Service) -> int:
 
 def _troubles(view: View, service: Service, address: WebAddress, certificate: WebCertificate | None) -> Iterator[str]:
     runs = [task for task in view.find(Task, "service", service.id) if task.status.state is TaskState.RUNNING]
-    if not runs and not address.redirect:
+    sleeps = wakes(service.spec) and not service.stopped and not at_once(service.spec.mode)
+    if not (runs or sleeps or address.redirect):
         why = health(view, service).why
         yield f"no task is ready: {why}" if why else "no task runs"
-    elif not (address.port or _port(view, service) or address.redirect):
+    elif not (address.port or _port(view, service) or address.redirect or sleeps):
         yield f"its image exposes no TCP port, or several: name one, as {address.host}:8000{address.path}"
     if address.raw:
         refusals = (node.description.raw_refusals.get(address.at) for node in view.all(Node))

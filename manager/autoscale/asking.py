@@ -15,6 +15,7 @@ from manager.state.slots import by_slot, live
 from manager.store.base import View
 
 START = timedelta(minutes=1)
+LATELY = 15.0  # seconds: a little more than lie between two looks
 
 
 def followed(view: View) -> Iterator[Service]:
@@ -38,6 +39,19 @@ def knows(view: View, node_id: str) -> bool:
     """Whether the node is of a release that says what its tasks use."""
     node = view.get(Node, node_id)
     return node is not None and AUTOSCALE in node.description.task_fields
+
+
+def proxies(view: View) -> list[str]:
+    """Ids of the nodes at which people may ask for web addresses."""
+    return [node.id for node in view.all(Node) if node.status.state == "ready" and knows(view, node.id)]
+
+
+def visited(service: Service, nodes: Iterable[str], reports: Mapping[str, LoadReport]) -> bool | None:
+    """Whether somebody asked for its web addresses at one of `nodes` of late; None where one that does not say may know of it."""
+    idle = [reports[id].idle.get(service.id) if id in reports else None for id in nodes]
+    if any(seconds is not None and seconds <= LATELY for seconds in idle):
+        return True
+    return None if None in idle else False
 
 
 def numbers(view: View, service: Service, tasks: Sequence[Task]) -> Iterator[tuple[str, str, NumberRequest]]:

@@ -57,6 +57,16 @@ def wished(rule: Autoscale, count: int, loads: Sequence[Load], now: float, numbe
     return most
 
 
+def woken(rule: Autoscale, count: int, wish: Wish | None, visited: bool | None, now: float) -> Wish | None:
+    """The same for a service that has a task only while people ask for its web addresses, or its rule's address says a number.
+    `visited`: whether people do, None where that is not known."""
+    if visited:
+        return wish if wish and wish.tasks else Wish(now, max(1, 0 if wish else count), "a request to its web address")
+    if visited is None:
+        return wish if wish and wish.tasks else None
+    return wish if rule.url else Wish(now, 0, "no requests to its web address")
+
+
 def _why(rule: Autoscale, name: str, average: float, target: float) -> str:
     if name == NUMBER:
         return f"{rule.metric or rule.url} at {average:g} for each task, wanted {target:g}"

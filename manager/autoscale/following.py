@@ -11,9 +11,9 @@ from msgspec.structs import replace
 from common.model import Service, Task
 from common.model.service import Scaling
 from common.wire import LoadReport, LoadRequest, NumberRequest
-from manager.autoscale.asking import followed, knows, numbers, present, ready, trouble
-from manager.autoscale.deciding import CPU, MEMORY, NUMBER, Load, Wish, decided, wished
-from manager.state.scale import whole, with_number
+from manager.autoscale.asking import followed, knows, numbers, present, proxies, ready, trouble, visited
+from manager.autoscale.deciding import CPU, MEMORY, NUMBER, Load, Wish, decided, wished, woken
+from manager.state.scale import wakes, whole, with_number
 from manager.state.slots import at_once
 from manager.state.specs import template
 from manager.store.base import View
@@ -39,6 +39,7 @@ class Following:
         self._wishes: dict[str, deque[Wish]] = {}  # by services' ids
         self._vain: defaultdict[str, int] = defaultdict(int)  # looks, by the same
         self._counted: dict[str, Counted] = {}  # by tasks' ids, at the last look
+        self._proxies: list[str] = []  # nodes that were asked who came to web addresses
 
     def requests(self, view: View) -> dict[str, LoadRequest]:
         """By the nodes that are to be asked."""
@@ -50,7 +51,12 @@ class Following:
                 tasks[task.node_id].append(task.id)
             for node_id, key, number in numbers(view, service, there):
                 asked[node_id][key] = number
-        return {node_id: LoadRequest(tasks=tasks[node_id], numbers=asked[node_id]) for node_id in {*tasks, *asked}}
+        visits = [service.id for service in followed(view) if wakes(service.spec)]
+        self._proxies = proxies(view) if visits else []
+        return {
+            node_id: LoadRequest(tasks=tasks[node_id], numbers=asked[node_id], visits=visits)
+            for node_id in {*tasks, *asked, *self._proxies}
+        }
 
     def changes(self, view: View, reports: Reports, now: float) -> Iterator[Service]:
         """`now`: seconds of a steady clock."""
@@ -62,7 +68,7 @@ class Following:
             loads = [self._load(view, service, task, reports, said, before.get(task.id)) for task in tasks]
             why = trouble(view, service, tasks, reports, said)
             scaling = replace(service.scaling or Scaling(), trouble=self._lasting(service, why))
-            if (found := self._next(service, loads, said.get(service.id), now)) is not None:
+            if (found := self._next(service, loads, said.get(service.id), reports, now)) is not None:
                 scaling = replace(scaling, at=view.now, before=at_once(service.spec.mode) or 0, why=found.why)
                 spec = with_number(service.spec, found.tasks)
                 yield replace(service, spec=spec, scaled_at=service.version.index, scaling=scaling)
@@ -92,12 +98,16 @@ class Following:
             found[NUMBER] = number
         return Load(ready=True, used=found)
 
-    def _next(self, service: Service, loads: Sequence[Load], number: float | str | None, now: float) -> Wish | None:
+    def _next(
+        self, service: Service, loads: Sequence[Load], number: float | str | None, reports: Reports, now: float
+    ) -> Wish | None:
         """Another number of tasks than there are wanted now."""
         rule, count = service.spec.autoscale, at_once(service.spec.mode) or 0
         assert rule is not None
         wishes = self._wishes.setdefault(service.id, deque([Wish(now, count)]))
         wish = wished(rule, count, loads, now, number if isinstance(number, float) else None)
+        if wakes(service.spec):
+            wish = woken(rule, count, wish, visited(service, self._proxies, reports), now)
         if wish is None:
             return None
         wishes.append(wish)

@@ -11,6 +11,7 @@ from common.compose.unhealthy import goes_on
 from common.model import Network, Node, Service, Task, TaskState
 from common.webaddresses import addresses
 from common.wire import Backend, ServiceEndpoint
+from manager.state.scale import wakes
 from manager.state.slots import lost
 from manager.store.base import View
 from manager.store.indices import networks_of_service
@@ -45,6 +46,7 @@ def endpoint(view: View, id: str) -> ServiceEndpoint | None:
         ports=ports,
         exposed=[] if network.spec.ingress else list(service.endpoint.ports),
         web=web,
+        wakes=bool(web) and wakes(service.spec) and not service.stopped,
         backends=list(_backends(view, service, network_id)),
     )
 

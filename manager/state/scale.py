@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from common.model import Autoscale, ServiceMode, ServiceSpec, TaskSpec
 from common.model.service import Limit, Replicated, Reservation, ResourceRequirements
+from common.webaddresses import addresses
 from manager.state.slots import at_once
 
 PROCESSOR = 10**9  # as NanoCPUs
@@ -30,6 +31,11 @@ def kept(before: ServiceSpec, spec: ServiceSpec) -> ServiceSpec:
 def asks_tasks(rule: Autoscale) -> bool:
     """Whether each task says a number of its own."""
     return urlsplit(rule.url).hostname == "localhost"
+
+
+def wakes(spec: ServiceSpec) -> bool:
+    """Whether it may have no task, and gets one when somebody asks for one of its web addresses."""
+    return spec.autoscale is not None and not spec.autoscale.min and bool(addresses(spec))
 
 
 def whole(template: TaskSpec) -> tuple[int, int]:

@@ -6,7 +6,9 @@ from urllib.parse import urlsplit
 
 from common.errors import Conflict, InvalidArgument
 from common.model import Autoscale, Service, ServiceSpec
+from common.model.web import THROUGH
 from common.notation.samples import parse_selector
+from common.webaddresses import named
 from manager.state.scale import asks_tasks, whole
 from manager.state.slots import at_once
 
@@ -26,11 +28,12 @@ def check_autoscale(spec: ServiceSpec) -> None:
         raise InvalidArgument(
             f"invalid autoscale: from {rule.min} to {rule.max} tasks: max is at least 1, and no less than min"
         )
-    if not (rule.cpu or rule.memory or rule.url):
+    if not (rule.cpu or rule.memory or rule.url or (rule.min, rule.max) == (0, 1)):
         raise InvalidArgument(
             "invalid autoscale: say what tasks should use on average, as cpu=70% or memory=80%, or give a url"
         )
     _check_number(spec, rule)
+    _check_waking(spec, rule)
     if max(rule.cpu, rule.memory) > MOST:
         raise InvalidArgument(f"invalid autoscale: {max(rule.cpu, rule.memory)}% is more than {MOST}%")
     if rule.memory and not whole(spec.task_template)[1]:
@@ -39,14 +42,21 @@ def check_autoscale(spec: ServiceSpec) -> None:
         )
 
 
+def _check_waking(spec: ServiceSpec, rule: Autoscale) -> None:
+    if rule.min:
+        return
+    if not (rule.url or named(spec)):
+        raise InvalidArgument(
+            "invalid autoscale: without tasks, only a url or a web address can say when one is needed: set min to 1"
+        )
+    if any(address.tls == THROUGH for address in named(spec)):
+        raise InvalidArgument("invalid autoscale: connections with tls=passthrough bring no task back: set min to 1")
+
+
 def _check_number(spec: ServiceSpec, rule: Autoscale) -> None:
     if not rule.url:
         if rule.metric or rule.per_task:
             raise InvalidArgument("invalid autoscale: a metric, or a number per task, needs the url that says it")
-        if not rule.min:
-            raise InvalidArgument(
-                "invalid autoscale: without tasks, only a url can say when one is needed: set min to 1"
-            )
         return
     host = _host(rule)
     if rule.per_task <= 0:

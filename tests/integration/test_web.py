@@ -124,3 +124,21 @@ def test_an_update_and_other_numbers_of_tasks_cost_no_request(shoald: Daemon, se
         asking.terminate()
         asking.wait()
     assert {*codes.read_text().split("\n")[:-1]} == {"200"}
+
+
+def test_a_request_brings_a_task_to_a_service_that_has_none(shoald: Daemon, services: Services) -> None:
+    """It waits for that task. A client that is refused wakes nobody."""
+    asleep = {"Mode": {"Replicated": {"Replicas": 0}}, "Autoscale": {"Min": 0, "Max": 1}}
+    health = {"Test": ["CMD", "wget", "-qO/dev/null", "localhost"], "Interval": 10**8}
+    closed = {"Host": "closed.example.com", "Port": 80, "Allow": ["192.0.2.0/24"]}
+    for name, address in (("closed", closed), ("shop", SHOP)):
+        services.create_of({"Command": [*WEB], "Healthcheck": health}, Name=name, Web=[address], **asleep)
+    until(lambda: "308" in curl(shoald, "http://shop.example.com/", "-i"), shoald.tail)
+    assert "no task" not in shoald.shoal("web", "ls").stdout, "that is no fault"
+    assert "403" in curl(shoald, "https://closed.example.com/")
+    answer = curl(shoald, "https://shop.example.com/", "--location", "--max-time", "90")
+    assert services.inspect("shop")["Spec"]["Mode"]["Replicated"]["Replicas"] == 1, answer
+    (task,) = services.until_running("shop", 1)
+    assert task["Status"]["ContainerStatus"]["ContainerID"][:12] in answer
+    assert services.inspect("shop")["Scaling"]["Why"] == "a request to its web address"
+    assert services.inspect("closed")["Spec"]["Mode"]["Replicated"]["Replicas"] == 0

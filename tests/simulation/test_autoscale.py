@@ -1,15 +1,15 @@
 """Services that follow their load, through hours of it: the real loops, and nodes that say what their tasks use."""
 
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from itertools import pairwise
-from math import ceil, pi, sin
+from math import ceil, inf, pi, sin
 from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
 
-from common.model import Autoscale, Network, NetworkSpec, Node, ServiceMode, ServiceSpec
+from common.model import Autoscale, Network, NetworkSpec, Node, ServiceMode, ServiceSpec, WebAddress
 from common.model.service import NetworkAttachmentConfig, Replicated, Reservation, ResourceRequirements
 from common.wire import LoadReport, LoadRequest
 from manager.autoscale.following import Following
@@ -19,6 +19,7 @@ from tests.simulation.cluster import Simulation, template
 
 LOOK, MINUTE, HOUR = 10, 60, 3600
 RULE = Autoscale(min=2, max=12, cpu=50)
+SHOP = [WebAddress(host="shop.example.com", port=80)]
 RECORDED = Path(__file__).parents[1] / "data" / "loads"
 Curve = Callable[[float], float]  # seconds → processors that all of the work needs
 
@@ -26,12 +27,13 @@ Curve = Callable[[float], float]  # seconds → processors that all of the work 
 class World:
     """Tasks have one processor each, and share the work."""
 
-    def __init__(self, curve: Curve, rule: Autoscale = RULE) -> None:
+    def __init__(self, curve: Curve, rule: Autoscale = RULE, web: Sequence[WebAddress] = ()) -> None:
         self.cluster = Simulation()
         self.curve = curve
         self.time = 0
         self.silent: set[str] = set()  # nodes that do not answer
         self.queue: float | str = "no answer"  # what the address says that the rule names
+        self.visits: dict[str, float] = {}  # when each node was last asked for a web address
         self.numbers: list[int] = []  # of tasks, after each look
         self.short = 0  # looks at which there was more work than processors
         self._spent: defaultdict[str, int] = defaultdict(int)
@@ -42,7 +44,7 @@ class World:
         mode = ServiceMode(replicated=Replicated(replicas=rule.min))
         task = replace(task, networks=[NetworkAttachmentConfig(target="work")])
         self.cluster.commit(Put(Network(id="work", spec=NetworkSpec(name="work", driver="overlay"))))
-        self.cluster.create("web", ServiceSpec(name="web", task_template=task, mode=mode, autoscale=rule))
+        self.cluster.create("web", ServiceSpec(name="web", task_template=task, mode=mode, autoscale=rule, web=[*web]))
         self.cluster.create("queue", ServiceSpec(name="queue", task_template=task))
 
     def elect(self) -> None:
@@ -57,7 +59,11 @@ class World:
             self._work()
             reports = {
                 node: LoadReport(
-                    id="", at=self.time, tasks=self._used(asked), numbers=dict.fromkeys(asked.numbers, self.queue)
+                    id="",
+                    at=self.time,
+                    tasks=self._used(asked),
+                    numbers=dict.fromkeys(asked.numbers, self.queue),
+                    idle=dict.fromkeys(asked.visits, self.time - self.visits.get(node, -inf)),
                 )
                 for node, asked in self.following.requests(self.cluster.view).items()
                 if node not in self.silent
@@ -217,6 +223,39 @@ def test_without_work_there_are_no_tasks_and_another_service_says_when_there_is_
     scaling = world.cluster.service("web").scaling
     assert scaling
     assert (world.number, scaling.trouble) == (1, "http://queue/length: no answer within 3 seconds")
+
+
+def test_people_at_any_node_wake_a_service_that_then_follows_its_load_until_they_stay_away() -> None:
+    world = World(lambda time: 0.0, replace(RULE, min=0), SHOP)
+    world.play(MINUTE)
+    assert world.number == 0
+    world.visits["node2"] = world.time
+    world.play(LOOK)
+    assert world.number == 1
+    world.curve, world.visits["node1"] = lambda time: 2.0, world.time + 2 * MINUTE
+    world.play(2 * MINUTE)
+    assert world.number == 4
+    world.curve = lambda time: 0.01
+    world.play(4 * MINUTE)
+    assert world.number == 4
+    world.silent = {"node0"}
+    world.play(10 * MINUTE)
+    assert world.number >= 1, "people may be at a node that does not say"
+    world.silent.clear()
+    world.play(6 * MINUTE)
+    assert world.number == 0
+
+
+def test_a_number_keeps_the_tasks_of_a_service_that_nobody_visits_and_the_other_way_round() -> None:
+    world = World(lambda time: 0.0, Autoscale(min=0, max=8, url="http://queue/length", per_task=10), SHOP)
+    world.queue = 30.0
+    world.play(10 * MINUTE)
+    assert world.number == 3
+    world.queue, world.visits["node0"] = 0.0, world.time + 10 * MINUTE
+    world.play(10 * MINUTE)
+    assert world.number == 1
+    world.play(6 * MINUTE)
+    assert world.number == 0
 
 
 def test_tasks_that_are_unhealthy_for_too_much_work_get_help() -> None:

@@ -55,7 +55,9 @@ class UsageReports:
         counted = await of_tasks(self._engine, frozenset(request.tasks))
         found = {task: (used.cpu, used.memory) for task, used in counted.items()}
         numbers = dict(zip(request.numbers, answers, strict=True))
-        return wire.LoadReport(id=request.id, at=time.monotonic(), tasks=found, numbers=numbers)
+        at = time.monotonic()
+        idle = await self._engine.networks.web.idle(request.visits) if request.visits else {}
+        return wire.LoadReport(id=request.id, at=at, tasks=found, numbers=numbers, idle=idle)
 
     async def serve(self, send: Callable[[wire.Message], Awaitable[None]]) -> None:
         while True:

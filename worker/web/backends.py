@@ -31,6 +31,7 @@ def backend(plan: Plan, site: Site, servers: Mapping[tuple[str, str], Server]) -
             f"backend {site.name}",
             *_scheme(address),
             *_refused(plan, address),
+            *_waiting(site),
             *_changed(address),
             *_answers(plan, address),
             *_ways(address),
@@ -121,6 +122,14 @@ def _login(plan: Plan, url: str) -> tuple[str, str]:
     if any(parts.hostname == site.address.host for site in plan.http):
         return urlunsplit(parts._replace(scheme="http")), f"unix@/{LOGIN}"
     return url, "-"
+
+
+def _waiting(site: Site) -> Iterator[str]:
+    """For the task that the request brings. A process that another one has followed hears of none any more: its clients ask again."""
+    if site.wakes and not site.address.redirect:
+        none = f"{{ nbsrv({site.name}) eq 0 }}"
+        yield f"  http-request lua.wait {site.name} if {none}"
+        yield f"  http-request redirect prefix %[var(txn.scheme)]://%[req.hdr(host)] code 307 if {none} {{ stopping }}"
 
 
 def _changed(address: WebAddress) -> Iterator[str]:

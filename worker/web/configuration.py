@@ -61,7 +61,7 @@ def files(plan: Plan, servers: Mapping[tuple[str, str], Server]) -> dict[str, by
 
 def shape(plan: Plan) -> bytes:
     """A first line for CONFIG, which differs where HAProxy cannot change to the plan while it runs."""
-    own = [site for site in plan.sites if not is_plain(site.address)]
+    own = [site for site in plan.sites if site.wakes or not is_plain(site.address)]
     sticky = {site.name: plan.servers.get(site.name, []) for site in own if site.address.sticky}
     made = _fixed(plan) | {CONFIG: _text(replace(plan, servers=sticky), {}, (*own, ANY))}
     digest = hashlib.sha256()
@@ -124,8 +124,8 @@ def _fixed(plan: Plan) -> dict[str, bytes]:
 
 
 def _needs_lua(plan: Plan) -> bool:
-    addresses = [site.address for site in plan.http]
-    return any(one.login or one.max_body for one in addresses) or any(map(is_of_lua, plan.accounts.values()))
+    asks = any(site.wakes or site.address.login or site.address.max_body for site in plan.http)
+    return asks or any(map(is_of_lua, plan.accounts.values()))
 
 
 def _lua(plan: Plan) -> dict[str, bytes]:

@@ -10,6 +10,7 @@ import asyncio
 import shutil
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
+from math import inf
 from pathlib import Path
 
 import msgspec
@@ -38,6 +39,7 @@ from worker.web.configuration import (
 )
 from worker.web.plan import Needs, Plan, is_local, names
 from worker.web.process import PROGRAM, Processes
+from worker.web.runtime import WHOLE
 from worker.web.sites import Site, Tasks, sites, tasks
 from worker.web.slots import Servers, arrange, changes, gone
 from worker.web.sockets import Sockets
@@ -141,6 +143,21 @@ class WebProxy:
         rows = await self.processes.runtime(self.processes.id).counters()
         services = ((self._names.get(row["svname"].rpartition(".")[0], ""), row) for row in rows)
         return [(service, row) for service, row in services if service]
+
+    async def idle(self, services: Iterable[str]) -> dict[str, float]:
+        """Seconds since a request last went on to each one, by its id; 0 while one goes on or waits. Nothing without HAProxy's word."""
+        try:
+            rows = await self.processes.runtime(self.processes.id).counters(WHOLE) if self.processes.id else []
+        except Unavailable:
+            return {}
+        found = dict.fromkeys(services, inf)
+        pools = {site.name: site.pools for site in (self._wanted.sites if self._wanted else ())}
+        for row in rows:
+            seconds = 0 if int(row["scur"]) else int(row["lastsess"] or -1)
+            for pool in pools.get(row["pxname"], ()) if seconds >= 0 else ():
+                if pool.service in found:
+                    found[pool.service] = min(found[pool.service], seconds)
+        return found
 
     def give_way(self, port: int) -> bool:
         """Whether somebody else can have the port now: what only this machine asks for comes last."""

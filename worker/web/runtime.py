@@ -12,6 +12,7 @@ from worker.web.configuration import SHOWN
 from worker.web.slots import FREE, Server, Servers
 
 ANSWER = 5.0  # seconds that it may take to answer
+WHOLE, SERVERS = 2, 4  # what has counters: backends as a whole, and their servers
 _LINE = 8192  # bytes; it takes 16 kB
 _EXPECTED = (
     *("IP changed", "no need to change", "port changed", "nothing changed"),
@@ -45,9 +46,9 @@ class Runtime:
         rows = [line.split() for line in said.splitlines() if line.count(" ") > 18 and not line.startswith("#")]
         return {(row[1], row[3]): _server(row) for row in rows if "." in row[3]}
 
-    async def counters(self) -> list[dict[str, str]]:
-        """Of each server, by the names of the management guide, 9.1."""
-        said = await self.ask("show stat -1 4 -1")
+    async def counters(self, of: int = SERVERS) -> list[dict[str, str]]:
+        """Of each server or backend, by the names of the management guide, 9.1."""
+        said = await self.ask(f"show stat -1 {of} -1")
         return [*csv.DictReader(said.removeprefix("# ").strip().splitlines())]
 
     async def show(self, certificate: str, pem: bytes, host: str = "") -> None:

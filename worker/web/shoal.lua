@@ -1,5 +1,5 @@
--- What HAProxy's own words cannot do for web addresses: sign-in by another service, htpasswd's own hashes, and a limit for bodies whose
--- length nobody tells beforehand. Loaded where an address asks for one of these.
+-- What HAProxy's own words cannot do for web addresses: sign-in by another service, htpasswd's own hashes, waiting for a task, and a limit
+-- for bodies whose length nobody tells beforehand. Loaded where an address asks for one of these.
 
 local ITOA64 = "./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
 local ORDER = {{0, 6, 12}, {1, 7, 13}, {2, 8, 14}, {3, 9, 15}, {4, 10, 5}}
@@ -120,6 +120,14 @@ core.register_action("login", { "http-req" }, function(txn, url, way)
   reply:set_body(status >= 300 and answer.body or "The service for signing in does not answer.\n")
   txn:done(reply)
 end, 2)
+
+-- Keep a request until the backend has a task, for a minute at most: the managers hear of it meanwhile, and start one.
+core.register_action("wait", { "http-req" }, function(txn, backend)
+  for _ = 1, 600 do
+    if txn.f:nbsrv(backend) > 0 or txn.sf:stopping() == "1" then return end
+    core.msleep(100)
+  end
+end, 1)
 
 -- Say 413 once the body is here: clients of HTTP/2 hear no answer that comes before. Nobody has to send more than this many bytes.
 local PATIENCE = 16 << 20

@@ -17,10 +17,11 @@ Tasks = dict[tuple[str, str], dict[str, int]]  # by site and service: "10.0.0.5:
 
 
 class Pool(msgspec.Struct, frozen=True):
-    """A service at an address, as it wants that."""
+    """A service at an address, as it wants that. `wakes`: as of its ServiceEndpoint."""
 
     service: str  # its id
     address: WebAddress
+    wakes: bool = False
 
 
 class Site(msgspec.Struct, frozen=True):
@@ -33,13 +34,17 @@ class Site(msgspec.Struct, frozen=True):
     def address(self) -> WebAddress:
         return self.pools[0].address
 
+    @property
+    def wakes(self) -> bool:
+        return any(pool.wakes for pool in self.pools)
+
 
 def sites(endpoints: Iterable[ServiceEndpoint]) -> tuple[Site, ...]:
     """Services share an address only where all of them want that; else the first one that had it keeps it."""
     found: defaultdict[str, list[Pool]] = defaultdict(list)
     for endpoint in sorted(endpoints, key=lambda endpoint: endpoint.service_id):
         for address in endpoint.web:
-            found[address.at].append(Pool(endpoint.service_id, address))
+            found[address.at].append(Pool(endpoint.service_id, address, endpoint.wakes))
     return tuple(Site(_name(at), _sharing(found[at])) for at in sorted(found))
 
 

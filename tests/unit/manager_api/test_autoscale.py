@@ -36,7 +36,11 @@ async def grow(manager: Api, id: str, tasks: int) -> None:
     ("change", "sentence"),
     [
         ({"Autoscale": {**RULE, "Max": 1}}, "from 2 to 1 tasks"),
-        ({"Autoscale": {**RULE, "Min": 0}}, "without tasks, only a url can say"),
+        ({"Autoscale": {**RULE, "Min": 0}}, "without tasks, only a url or a web address can say"),
+        (
+            {"Autoscale": {"Min": 0}, "Web": [{"Host": "a.example.com", "Port": 443, "Tls": "passthrough"}]},
+            "bring no task back",
+        ),
         ({"Autoscale": {"Max": 3, "CPU": 5, "Metric": "jobs"}}, "needs the url that says it"),
         ({"Autoscale": {"Max": 3, "URL": "http://queue/n"}}, "for how much of the number"),
         ({"Autoscale": {"Max": 3, "URL": "ftp://queue/n", "PerTask": 1}}, "is no address"),

@@ -106,7 +106,7 @@ _ADDRESSES = st.builds(
 def test_what_users_write_stays_text(addresses: list[WebAddress], account: str, page: str) -> None:
     """HAProxy takes all of it, and no line begins with a word of theirs."""
     told = WebSettings(accounts={"a1": f"{account}:{page}\n".encode()}, pages={"p1": page.encode()}, thumbprint=account)
-    sites = [Site(f"site{number}", (Pool("s1", address),)) for number, address in enumerate(addresses)]
+    sites = [Site(f"site{number}", (Pool("s1", address, number % 2 == 1),)) for number, address in enumerate(addresses)]
     wanted = plan(*sites, settings=told)
     with tempfile.TemporaryDirectory(dir="/dev/shm") as folder:
         assert complaints(wanted, {}, Path(folder)) == ""
