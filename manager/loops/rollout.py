@@ -222,7 +222,8 @@ class Rollout:
         old = [task for task in alive if self._is_old(task)]
         since = min(self._began, self._trial.since) if self._trial else self._began
         recent = [t for t in tasks if t.created_at >= since and t.spec_version == self._service.spec_version]
-        failures = [task for task in recent if task.created_at >= self._began and self._failed(task)]
+        judged = (task for task in recent if task.created_at >= self._began and not self._given_up(task, recent))
+        failures = [task for task in judged if self._failed(task)]
         new = [task for task in alive if task not in old]
         return Slot(tasks[0].slot, old, new, recent, failures, self._homeless_since(new))
 
@@ -231,6 +232,14 @@ class Rollout:
         if status is None or not status.err or status.state.order >= TaskState.ASSIGNED.order:
             return None
         return max(new[-1].created_at, self._quiet_since) if self._quiet_since else None
+
+    def _given_up(self, task: Task, recent: list[Task]) -> bool:
+        """A canary that was replaced before it ended, as when its node was lost: how it ended says nothing of its version."""
+        if self._trial is None or live(task):
+            return False
+        later = (other for other in recent if other.created_at > task.created_at)
+        successor = min(later, key=lambda other: other.created_at, default=None)
+        return successor is not None and not successor.tries
 
     def _failed(self, task: Task) -> bool:
         """It ended by itself or became unhealthy, before it settled or while it was still watched."""

@@ -179,6 +179,18 @@ def test_tasks_that_come_meanwhile_have_the_old_version(cluster: Simulation) -> 
     assert images(cluster) == ["web:2"] * 6
 
 
+def test_a_canary_that_was_lost_with_its_node_is_no_failure_when_the_node_is_back(cluster: Simulation) -> None:
+    started(cluster, spec("web:1"), spec("web:2", quiet=QUIET, failure_action="rollback"))
+    lost = canary(cluster)
+    cluster.set_node(lost.node_id, state="down")
+    cluster.advance(30)
+    (known,) = (task for task in cluster.tasks("web") if task.id == lost.id)
+    cluster.report(known, TaskState.FAILED)  # as a node does after a power cut
+    cluster.set_node(lost.node_id, state="ready")
+    cluster.advance(330)
+    assert (images(cluster), state(cluster)) == (["web:2"] * 3, "completed")
+
+
 def test_a_scale_makes_no_while_longer(cluster: Simulation) -> None:
     started(cluster, spec("web:1"), spec("web:2", quiet=QUIET))
     cluster.advance(200)
