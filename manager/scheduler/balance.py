@@ -1,7 +1,8 @@
 """Which tasks would run better elsewhere, since nodes have joined or come back: a pure function of the view.
 
 A task moves by the scheduler's own order (manager/scheduler/placement.py): where its service is spread better, then where nodes have fewer
-tasks. Each move makes the difference between two places smaller, by at least one task, so moving comes to an end.
+tasks. Each move makes the difference between two places smaller, by at least one task, so moving comes to an end. All services are spread
+first: that changes how many tasks nodes have, and a task that had moved for these numbers would have to move back.
 """
 
 from __future__ import annotations
@@ -44,15 +45,20 @@ def moves(
     services = sorted(view.all(Service), key=lambda service: service.spec.name)
     free = [service for service in services if service.id not in but and not why_stays(service)]
     found: list[Move] = []
-    while True:
-        before = len(found)
-        for service in free:
-            own = _parallel(service) if at_once else 0
-            found += islice(_of_service(view, service, board, {move.task.id for move in found}), own or limit)
-            if len(found) >= limit:
-                return found[:limit]
-        if at_once or len(found) == before:
-            return found
+    for evens in (False, True):
+        while True:
+            before = len(found)
+            for service in free:
+                own = _parallel(service) if at_once else 0
+                moved = {move.task.id for move in found}
+                found += islice(_of_service(view, service, board, moved, evens), own or limit)
+                if len(found) >= limit:
+                    return found[:limit]
+            if at_once and found:
+                return found
+            if len(found) == before:
+                break
+    return found
 
 
 def why_stays(service: Service) -> str:
@@ -136,24 +142,24 @@ class Spread:
             for depth in range(1, len(branch) + 1):
                 self._counts[branch[:depth]] += load.services[self._id]
 
-    def gains(self, source: Load, target: Load) -> bool:
-        """Whether a task is better off on `target`."""
+    def gains(self, source: Load, target: Load, evens: bool) -> bool:
+        """Whether a task is better off on `target`. `evens`: also where only the nodes' numbers of all tasks are more alike then."""
         one, other = self.branch(source), self.branch(target)
         if one != other:
             depth = next(depth for depth in count(1) if one[:depth] != other[:depth])
             return self._counts[one[:depth]] - self._counts[other[:depth]] > 1
         difference = source.services[self._id] - target.services[self._id]
-        return difference > 1 or (difference == 1 and source.tasks - target.tasks > 1)
+        return difference > 1 or (evens and difference == 1 and source.tasks - target.tasks > 1)
 
     def branch(self, load: Load) -> tuple[str, ...]:
         """The node's values of the labels; () where none is named."""
         return tuple(label_of(load.node, label) for label in self._labels)
 
 
-def _of_service(view: View, service: Service, board: Board, moved: Collection[str]) -> Iterator[Move]:
+def _of_service(view: View, service: Service, board: Board, moved: Collection[str], evens: bool) -> Iterator[Move]:
     steady = (task for task in view.find(Task, "service", service.id) if _is_steady(service, task))
     tasks = {task.id: task for task in steady if task.id not in moved}
-    while found := _best(service, board, tasks.values()):
+    while found := _best(service, board, tasks.values(), evens):
         board.move(found.task, board.loads[found.node_id], reservation(service.spec.task_template))
         del tasks[found.task.id]
         yield found
@@ -165,7 +171,7 @@ def _is_steady(service: Service, task: Task) -> bool:
     return runs and task.desired_state is TaskState.RUNNING and task.spec_version == service.spec_version
 
 
-def _best(service: Service, board: Board, tasks: Iterable[Task]) -> Move | None:
+def _best(service: Service, board: Board, tasks: Iterable[Task], evens: bool) -> Move | None:
     """From the fullest node to the emptiest one that takes the task."""
     spread, template = Spread(service, board), service.spec.task_template
     by_node = {task.node_id: task for task in sorted(tasks, key=attrgetter("slot"))}
@@ -178,7 +184,7 @@ def _best(service: Service, board: Board, tasks: Iterable[Task]) -> Move | None:
         for target in board.targets(service.id):
             if (branch := spread.branch(target)) in done:
                 continue
-            if not spread.gains(source, target):
+            if not spread.gains(source, target, evens):
                 done.add(branch)  # nor is the task better off on those that follow in it
                 if not branch:
                     break

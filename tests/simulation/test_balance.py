@@ -117,6 +117,17 @@ def test_tasks_move_to_a_new_node_while_all_replicas_serve(sim: Simulation) -> N
     assert (min(most), max(most)) == (6, 8), "no more at a time than in an update"
 
 
+def test_no_task_moves_to_fill_a_node_that_the_spread_of_other_services_fills(sim: Simulation) -> None:
+    sim.create("app", service("app", 2))
+    sim.create("web", service("web", 9))
+    sim.advance(5)
+    sim.add_node("node2")
+    rebalance(sim)
+    until_rest(sim)
+    assert spread(sim) == [3, 4, 4]
+    assert [task.service_id for task in sim.view.all(Task) if task.replaces] == ["web"] * 3
+
+
 def test_they_do_so_by_themselves_once_a_node_has_come_back(sim: Simulation) -> None:
     sim.commit(Put(replace(cluster_of(sim), rebalances=True)))
     sim.create("web", service())
