@@ -3,11 +3,35 @@
 from __future__ import annotations
 
 from collections.abc import Collection
+from operator import attrgetter
 from typing import Any, NamedTuple
 
 from common.errors import Conflict
-from common.model import BackupTarget, Node, Receiver, RegistryAccount, Stack, User, VolumeHome, WebCertificate
-from common.model.beyond import ACCOUNTS, CONTAINER, HOMES, RECEIVERS, TARGETS, USERS, WEB
+from common.model import (
+    BackupTarget,
+    Cluster,
+    Node,
+    Receiver,
+    RegistryAccount,
+    Service,
+    Stack,
+    User,
+    VolumeHome,
+    WebCertificate,
+)
+from common.model.beyond import (
+    ACCOUNTS,
+    AUTOSCALE,
+    CANARY,
+    CONTAINER,
+    HOMES,
+    REBALANCING,
+    RECEIVERS,
+    SCHEDULES,
+    TARGETS,
+    USERS,
+    WEB,
+)
 from common.version import NODE_VERSION
 from manager.state.lookup import several
 from manager.store.base import Event, View
@@ -30,6 +54,11 @@ LATER = (
     Later(BackupTarget, TARGETS, "targets of backups"),
     Later(RegistryAccount, ACCOUNTS, "accounts for registries"),
     Later(WebCertificate, WEB, "certificates of web addresses"),
+)
+_OF_SERVICES = (
+    (SCHEDULES, "schedules", attrgetter("schedule")),
+    (AUTOSCALE, "services that follow the load", attrgetter("autoscale")),
+    (CANARY, "updates with a canary", attrgetter("canary")),
 )
 
 
@@ -59,6 +88,17 @@ def unreadable(view: View, known: Collection[str]) -> str:
     return " and ".join(found)
 
 
+def unheeded(view: View, known: Collection[str]) -> str:
+    """The same of what such a manager could read, and would pass over: "schedules (backup)"."""
+    found = []
+    for field, what, has in _OF_SERVICES:
+        if field not in known and (names := [one.spec.name for one in view.all(Service) if has(one.spec)]):
+            found.append(f"{what} ({several(names)})")
+    if REBALANCING not in known and any(one.rebalances or one.rebalancing for one in view.all(Cluster)):
+        found.append("rebalancing (swarm update --rebalance)")
+    return " and ".join(found)
+
+
 def left_nothing(view: View, event: Event) -> bool:
     """Whether the last object of such a kind has gone: only the log's entries still have some."""
     gone: set[Any] = {type(changed.before) for changed in event.changes if changed.after is None}
@@ -66,6 +106,6 @@ def left_nothing(view: View, event: Event) -> bool:
 
 
 def check_new_manager(view: View, who: str, known: Collection[str]) -> None:
-    """Raises Conflict where it could not read the state."""
-    if text := unreadable(view, known):
+    """Raises Conflict where it could not read the state, or as the leader would do something else than services ask for."""
+    if text := " and ".join(filter(None, (unreadable(view, known), unheeded(view, known)))):
         raise Conflict(f"{who} is of an earlier release, which knows no {text}: upgrade it first, or remove them")

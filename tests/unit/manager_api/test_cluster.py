@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from common.errors import Unavailable
 from common.model import (
+    Autoscale,
     Cluster,
     Config,
     Network,
@@ -23,6 +24,7 @@ from common.model import (
     RegistryTag,
     Secret,
     Service,
+    ServiceSpec,
     Stack,
     Task,
     Volume,
@@ -33,6 +35,7 @@ from common.model import (
 )
 from common.model.beyond import KNOWN, RECEIVERS
 from common.model.node import EngineDescription, ManagerStatus, NodeStatus
+from common.model.service import Canary, Schedule
 from common.model.stack import StackSpec
 from manager.api.events import described
 from manager.api.forgetting import PATH as FORGET
@@ -341,6 +344,30 @@ async def test_no_node_becomes_a_manager_that_could_not_read_the_state(manager: 
     text = "node old is of an earlier release, which knows no receivers of messages (r0, r1, r2, r3, r4 and 2 more): "
     assert (status, said["message"]) == (409, text + "upgrade it first, or remove them")
     assert (await promote("new"))[0] == 200
+
+
+@pytest.mark.parametrize(
+    ("field", "spec", "what"),
+    [
+        ("schedules", ServiceSpec(name="s", schedule=Schedule(cron="@daily")), "schedules (s)"),
+        ("autoscale", ServiceSpec(name="s", autoscale=Autoscale(cpu=50)), "services that follow the load (s)"),
+        ("canary", ServiceSpec(name="s", canary=Canary(tasks=1)), "updates with a canary (s)"),
+        ("rebalancing", ServiceSpec(name="s"), "rebalancing (swarm update --rebalance)"),
+    ],
+)
+async def test_nor_one_that_would_pass_over_what_is_in_use(
+    manager: Api, field: str, spec: ServiceSpec, what: str
+) -> None:
+    known = [one for one in KNOWN if one != field]
+    old = Node(
+        id="old",
+        description=NodeDescription(hostname="old", engine=EngineDescription(engine_version="1"), task_fields=known),
+    )
+    await manager.store.commit([Put(old), Put(Service(id="s", spec=spec))])
+    await manager.call("POST", "/shoal/v1/cluster/balance", {"Always": True})
+    version = str((await manager.get("/nodes/old"))["Version"]["Index"])
+    said = f"node old is of an earlier release, which knows no {what}: upgrade it first, or remove them"
+    assert await manager.refused("POST", "/nodes/old/update", {"Role": "manager"}, version=version) == (409, said)
 
 
 async def test_what_older_versions_do_not_know_is_forgotten_or_named(manager: Api) -> None:
