@@ -135,3 +135,26 @@ def test_a_daemon_that_is_killed_during_a_transfer(context: Path) -> None:
         (context / "away").rename(context / "d/a")
         own.start()
         assert own.shoal("build", "-q", str(context)).stdout == first != ""
+
+
+@needs("buildx")
+def test_buildx_sends_what_the_dockerfile_reads(shoald: Daemon, context: Path, tmp_path: Path) -> None:
+    """And the rest for a link, and for the triggers of a base image."""
+    buildx = Client(shoald, tmp_path)
+
+    def built(dockerfile: str, *flags: str) -> str:
+        (context / "Dockerfile").write_text(dockerfile)
+        done = buildx.run("build", "-q", *flags, str(context))
+        assert done.returncode == 0, done.stderr
+        return done.stdout.strip()
+
+    (context / "d/unread").touch()
+    (context / "link").symlink_to("d")
+    (context / ".dockerignore").write_text("many/1?\n!many/11\n")
+    image = built("FROM busybox\nCOPY d/a many/1? *ignore /c/\n")
+    assert _shown(shoald, image, "ls -A /c") == [".dockerignore", "11", "a"]
+    assert not any(shoald.root.glob("build/caches/*/data/files/d/unread"))
+    assert _shown(shoald, built("FROM busybox\nCOPY link/a link/b /c/\n"), "cat /c/*") == ["aaabbb"]
+    built("FROM busybox\nONBUILD COPY d/b /c/\n", "-t", "with-trigger")
+    for lines, shown in (("", "bbb"), ("COPY d/a /c/\n", "aaabbb")):
+        assert _shown(shoald, built(f"FROM with-trigger\n{lines}"), "cat /c/*") == [shown]

@@ -39,12 +39,14 @@ class BuildContext(msgspec.Struct, frozen=True, kw_only=True):
     It stays its maker's and must not change while a build reads it: take it from `Builder.workspace()`. `ignore`: the lines of a
     .dockerignore, to be applied here; None where the client has applied its own. `identity`: the same in two builds only where the
     files are; empty where nobody knows. `fill`: to be awaited before the folder is read, which may be empty until then.
+    `whole`: gives all of it, where this one has only what the Dockerfile itself reads (reach.py).
     """
 
     folder: Path
     ignore: tuple[str, ...] | None = None
     identity: str = ""
     fill: Callable[[], Awaitable[None]] | None = None
+    whole: Callable[[], Awaitable[BuildContext]] | None = None
 
 
 class BuildRequest(msgspec.Struct, frozen=True, kw_only=True):

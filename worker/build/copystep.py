@@ -122,15 +122,14 @@ async def workdir(stage: StageRun, running: Running, one: ins.Workdir) -> None:
 
 async def _sources(stage: StageRun, running: Running, one: ins.Copy, stack: AsyncExitStack) -> list[dict[str, str]]:
     """The job's sources: those of the origin, downloads, and files that stand in the Dockerfile."""
-    state, documents = stage.state, {document.name: document for document in one.heredocs}
+    state = stage.state
     origin: Path | None = None
     sources: list[dict[str, str]] = []
     for word in one.sources:
-        name = word.lstrip("<-").strip("'\"") if word.startswith("<<") else ""
-        text = word if name in documents else state.expand(word)
-        if name in documents:
-            inside = await stack.enter_async_context(stage.build.tools.bench.folder())
-            document = documents[name]
+        document = one.heredoc(word)
+        text = word if document else state.expand(word)
+        if document:
+            inside, name = await stack.enter_async_context(stage.build.tools.bench.folder()), document.name
             data = document.content
             if document.expand:
                 data = expand_body(data, state.variables(), state.escape)
@@ -150,9 +149,7 @@ async def _sources(stage: StageRun, running: Running, one: ins.Copy, stack: Asyn
         else:
             if one.checksum:
                 raise InvalidArgument("checksum can't be specified for local sources")
-            origin = origin or await stack.enter_async_context(
-                origin_folder(stage.build, stage.stage.number, one.origin, running)
-            )
+            origin = origin or await stack.enter_async_context(origin_folder(stage, one.origin, running))
             sources.append({"root": str(origin), "pattern": text})
     return sources
 
@@ -168,9 +165,9 @@ def _repository(address: str, checksum: str, *, keep_git: bool) -> GitSource | N
 
 
 @asynccontextmanager
-async def origin_folder(build: Build, stage: int, origin: str, running: Running) -> AsyncIterator[Path]:
+async def origin_folder(stage: StageRun, origin: str, running: Running) -> AsyncIterator[Path]:
     """The folder that `--from` means: the context, a further one, another stage's files or an image's."""
-    named = context_of(build, origin)
+    build, named = stage.build, context_of(stage, origin)
     if not origin and named is None:
         raise InvalidArgument("there is no build context to copy from: it was not sent")
     if isinstance(named, BuildContext):
@@ -178,18 +175,18 @@ async def origin_folder(build: Build, stage: int, origin: str, running: Running)
             await named.fill()
         yield named.folder
         return
-    async with build.tools.bench.open(await origin_stack(build, stage, origin, named, running)) as bench:
+    async with build.tools.bench.open(await origin_stack(build, stage.stage.number, origin, named, running)) as bench:
         yield bench.root
 
 
-def context_of(build: Build, origin: str) -> BuildContext | str | None:
+def context_of(stage: StageRun, origin: str) -> BuildContext | str | None:
     """The context that `--from` means; None for a stage or an image."""
-    return build.request.contexts.get(origin) if origin else build.context
+    return stage.build.request.contexts.get(origin) if origin else stage.context
 
 
 async def origin_identity(stage: StageRun, origin: str, running: Running) -> str:
     """What stands for the files of another stage, an image or a context; empty where nothing does."""
-    named = context_of(stage.build, origin)
+    named = context_of(stage, origin)
     if named is not None or not origin:
         return named.identity if isinstance(named, BuildContext) else ""
     stack = await origin_stack(stage.build, stage.stage.number, origin, None, running)

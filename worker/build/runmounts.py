@@ -61,7 +61,7 @@ class RunMounts:
         identity = await origin_identity(self._stage, one.origin, running)
         if not identity:
             return await self._digest(one, running)
-        if not one.source.strip("/") and context_of(self._stage.build, one.origin) is None:
+        if not one.source.strip("/") and context_of(self._stage, one.origin) is None:
             return identity  # a context's changes with its files' times, too
         known, key = self._stage.build.tools.digests, cache_key("mounted", identity, one.source)
         if key not in known:
@@ -70,7 +70,7 @@ class RunMounts:
 
     async def _digest(self, one: RunMount, running: Running) -> str:
         build = self._stage.build
-        async with origin_folder(build, self._stage.stage.number, one.origin, running) as folder:
+        async with origin_folder(self._stage, one.origin, running) as folder:
             source = {"root": str(folder), "pattern": one.source or "/"}
             found = await build.helpers.run("digest", sources=[source], owners=True)
         return str(found["digest"])
@@ -94,7 +94,7 @@ class RunMounts:
         self, one: RunMount, folder: Path, number: int, running: Running, stack: AsyncExitStack, ready: Ready
     ) -> None:
         build = self._stage.build
-        root = await stack.enter_async_context(origin_folder(build, self._stage.stage.number, one.origin, running))
+        root = await stack.enter_async_context(origin_folder(self._stage, one.origin, running))
         if one.read_only is False:
             root = await stack.enter_async_context(build.tools.bench.over(root))
         self._place(one, root, folder, number, ready, read_only=one.read_only is not False)
@@ -107,7 +107,7 @@ class RunMounts:
         taken = caches.take(one.id or one.target, one.sharing, owner, int(one.mode or "755", 8))
         root, new = await stack.enter_async_context(taken)
         if new and one.origin:
-            async with origin_folder(build, self._stage.stage.number, one.origin, running) as start:
+            async with origin_folder(self._stage, one.origin, running) as start:
                 source = {"root": str(start), "pattern": one.source or "/"}
                 await build.helpers.run(
                     "copy", sources=[source], root=str(root), target="/", owner="", mode="", owners=True, unpack=False

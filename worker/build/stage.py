@@ -39,6 +39,7 @@ class StageRun:
         self.build = build
         self._start = start
         self.stage = stage
+        self.context = build.context
         self.stack = Stack()
         self.identity = SCRATCH
         self.state = StageState(ContainerConfig(), build.args, build.plan.args, build.plan.escape)
@@ -97,6 +98,8 @@ class StageRun:
         """ONBUILD of the base: each runs as if it stood behind FROM."""
         texts, reporter = self.state.config.on_build or [], self.build.reporter
         self.state.config = msgspec.structs.replace(self.state.config, on_build=None)
+        if texts and self.context and self.context.whole:
+            self.context = await self.context.whole()
         for text in texts:
             _, lines = read(text)
             for line in lines:

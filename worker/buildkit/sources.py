@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 import posixpath
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -17,6 +18,7 @@ from worker.build.base import BuildContext, BuildRequest, Transfer
 from worker.build.contexts import fetch_remote, read_dockerfile, read_ignore, unpack
 from worker.build.gitclone import clone
 from worker.build.helpers import Helpers
+from worker.build.reach import has_links, reach
 from worker.buildkit import files
 from worker.buildkit.attributes import Wishes
 from worker.buildkit.definitions import IMAGE, Place
@@ -28,6 +30,7 @@ from worker.buildkit.steps import step_of, told
 from worker.images.layout import disk_errors
 
 _UPLOAD = "http://buildkit-session"
+_CONTEXT = "[internal] load build context"
 _IGNORE = ".dockerignore"
 
 
@@ -63,7 +66,7 @@ class Sources:
             context = BuildContext(folder=folder)
             text = text if text is not None else lone or read_dockerfile(folder, wishes.filename)
         else:
-            context = await self._context(wishes.context_name, ignore)
+            context = await self._context(wishes.context_name, ignore, None if text is None else reach(text))
         if text is None:
             text = read_dockerfile(context.folder, wishes.filename)
         self._board.read(wishes.filename, text)
@@ -94,15 +97,32 @@ class Sources:
             wanted = (wishes.filename, f"{wishes.filename}{_IGNORE}", wishes.filename.lower())
             return (await self._fetch(wishes.dockerfile_from, folder, only=wanted, advance=advance)).folder
 
-    async def _context(self, name: str, ignore: str | None) -> BuildContext:
-        """`ignore`: the text of the Dockerfile's own .dockerignore, which goes before the context's."""
+    async def _context(self, name: str, ignore: str | None, paths: tuple[str, ...] | None) -> BuildContext:
+        """`ignore`: the text of the Dockerfile's own .dockerignore, which goes before the context's. `paths`: all that the Dockerfile
+        reads, where that is known."""
         if ignore is None:
             async with self._step(f"[internal] load {_IGNORE}", "context") as advance:
                 found = await self._fetch(name, self._made("ignore"), only=(_IGNORE,), advance=advance)
             ignore = read_ignore(found.folder)
-        folder = await self._updated(name)
-        async with self._step("[internal] load build context", "context") as advance:
-            return await self._fetch(name, folder, exclude=_patterns(ignore), advance=advance)
+        exclude, turn, fetched = _patterns(ignore), asyncio.Lock(), list[BuildContext]()
+
+        async def whole(step: str = "[internal] load the whole build context") -> BuildContext:
+            async with turn:
+                if not fetched:
+                    async with self._step(step, "context") as advance:
+                        fetched.append(
+                            await self._fetch(name, await self._updated(name), exclude=exclude, advance=advance)
+                        )
+            return fetched[0]
+
+        if paths is None:
+            return await whole(_CONTEXT)
+        if not paths:
+            return BuildContext(folder=self._made("nothing"), whole=whole)
+        folder = await self._updated(f"{' '.join(paths)} in {name}")
+        async with self._step(_CONTEXT, "context") as advance:
+            part = await self._fetch(name, folder, only=paths, exclude=exclude, advance=advance)
+        return await whole() if await asyncio.to_thread(has_links, part.folder, paths) else replace(part, whole=whole)
 
     async def _remote(self, address: str) -> tuple[Path, str | None]:
         """The context's folder; and the Dockerfile, where the address has nothing else."""

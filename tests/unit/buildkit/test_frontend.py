@@ -185,7 +185,7 @@ def _frontend(builder: _Builder) -> Frontend:
     return Frontend(builder, None, "n1")  # type: ignore[arg-type]  # no test here asks for the cache
 
 
-_TREE = {"Dockerfile": b"FROM x\nRUN it\n", "a": b"A", "b": b"B", ".dockerignore": b"b\n# no\n"}
+_TREE = {"Dockerfile": b"FROM x\nRUN it\nCOPY . /\n", "a": b"A", "b": b"B", ".dockerignore": b"b\n# no\n"}
 
 
 async def test_a_build(builder: _Builder) -> None:
@@ -207,7 +207,7 @@ async def test_a_build(builder: _Builder) -> None:
     assert answer["image.name"] == "docker.io/library/app:latest"
     request = builder.request
     assert request is not None
-    assert (request.dockerfile, request.target, request.tags) == ("FROM x\nRUN it\n", "t", ("app",))
+    assert (request.dockerfile, request.target, request.tags) == ("FROM x\nRUN it\nCOPY . /\n", "t", ("app",))
     assert (builder.secret, builder.user) == (b"geheim", "me")
     assert request.contexts["base"] == "alpine"
     assert isinstance(request.contexts["other"], BuildContext)
