@@ -1,48 +1,41 @@
-"""How long `COPY . /app` of 50,000 files (100 MB) takes, the first time and unchanged: by buildx and by `shoal build` beside buildx with
-dockerd's BuildKit, and by the classic endpoint beside dockerd's."""
+"""How long `COPY . /app` of 50,000 files (100 MB) takes, the first time and unchanged: by buildx, by `shoal build` and by the classic
+endpoint, each beside buildx with dockerd's BuildKit. dockerd's own classic builder would take minutes."""
 
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
 from bench.builds import beside, clients, has_plugin
 from bench.figure import Figure, medians
-from bench.peers import docker, shoal
+from bench.peers import Peer, docker, shoal
 
-FILES, ROUNDS = 50_000, 5
-_BUILD = ("build", "-q", ".")
+FILES, ROUNDS = 50_000, 3
 
 
 def main() -> list[Figure]:
     with clients() as run, shoal() as (ours, _), docker() as theirs:
         _fill(run.folder)
-        urls = [ours.url] + ([theirs.url] if theirs else [])
-        buildx = [partial(run.docker, url, *_BUILD) for url in urls if has_plugin("buildx")]
-        own = partial(run.shoal, ours.url, *_BUILD)
-        classic = [partial(run.classic, url, *_BUILD) for url in urls]
-        figures = []
-        for when, rounds in (("first", 0), ("unchanged", ROUNDS)):
-            mine, *others = _measure(run.folder, rounds, [own], buildx)
-            figures += [beside(f"context_buildx_{when}_ms", value, "BuildKit", others[1:]) for value in others[:1]]
-            figures.append(beside(f"context_shoal_{when}_ms", mine, "BuildKit", others[1:]))
-        for when, rounds in (("first", 0), ("unchanged", 1)):
-            mine, *others = _measure(run.folder, rounds, classic)
-            figures.append(beside(f"context_classic_{when}_ms", mine, "docker", others))
-    return figures
+        ways = {"shoal": _build(run.shoal, ours, "shoal"), "classic": _build(run.classic, ours, "classic")}
+        peer = []
+        if has_plugin("buildx"):
+            ways = {"buildx": _build(run.docker, ours, "buildx"), **ways}
+            peer = [_build(run.docker, theirs, "buildx")] if theirs else []
+        builds = [*ways.values(), *peer]
+        first = medians(1, *builds)
+        unchanged = medians(ROUNDS, *builds)
+    return [
+        beside(f"context_{way}_{when}_ms", value, "BuildKit", values[len(ways) :])
+        for when, values in (("first", first), ("unchanged", unchanged))
+        for way, value in zip(ways, values, strict=False)
+    ]
 
 
-def _measure(folder: Path, rounds: int, *ways: Sequence[Callable[[], float]]) -> list[float]:
-    """Without `rounds` each is taken once, and each way has a context that its daemons have not seen."""
-    if rounds:
-        return medians(rounds, *(build for way in ways for build in way))
-    found = []
-    for way in ways:
-        (folder / "salt").write_bytes(random.randbytes(16))
-        found += medians(1, *way)
-    return found
+def _build(client: Callable[..., float], peer: Peer, way: str) -> Callable[[], float]:
+    """Each way copies to a place of its own, so that it finds nothing of another one in the cache."""
+    return partial(client, peer.url, "build", "-q", "--build-arg", f"way={way}", ".")
 
 
 def _fill(top: Path) -> None:
@@ -53,4 +46,4 @@ def _fill(top: Path) -> None:
         if number % 20 == 0:
             folder.mkdir(parents=True)
         (folder / f"module-{number}.js").write_text(chance.randbytes(chance.randrange(50, 2000)).hex())
-    (top / "Dockerfile").write_text("FROM busybox\nCOPY . /app\n")
+    (top / "Dockerfile").write_text("FROM busybox\nARG way\nCOPY . /app/$way\n")

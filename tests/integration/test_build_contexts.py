@@ -5,10 +5,13 @@ import subprocess
 import sys
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+from common.listing import opening, record
+from tests.harness.builds import Builds
 from tests.harness.daemon import REPO, Daemon, daemon
 from tests.harness.images import busybox_archive
 from tests.harness.plugins import Client, needs
@@ -158,3 +161,31 @@ def test_buildx_sends_what_the_dockerfile_reads(shoald: Daemon, context: Path, t
     built("FROM busybox\nONBUILD COPY d/b /c/\n", "-t", "with-trigger")
     for lines, shown in (("", "bbb"), ("COPY d/a /c/\n", "aaabbb")):
         assert _shown(shoald, built(f"FROM with-trigger\n{lines}"), "cat /c/*") == [shown]
+
+
+@pytest.mark.parametrize("size", [10, 2 << 20], ids=["small", "large"])
+def test_an_archive_that_came_before(shoald: Daemon, size: int) -> None:
+    """Its files are there for two stages that are not in the cache, and one that differs in its last file is another."""
+    dockerfile = "FROM busybox AS one\nCOPY z /one\nFROM busybox\nCOPY z /two\nCOPY --from=one /one /\n"
+    with closing(Builds(shoald)) as builds:
+        files = {"padding": bytes(size), "z": b"1"}
+        first = builds.build(dockerfile, files)
+        assert builds.build(dockerfile, files).id == first.id
+        assert builds.run(builds.build(dockerfile, files, nocache=True), "cat /one /two") == "11"
+        assert builds.run(builds.build(dockerfile, files | {"z": b"2"}), "cat /one /two") == "22"
+
+
+@pytest.mark.parametrize(
+    ("query", "body", "told"),
+    [
+        ("", b"", "folder=…"),
+        ("?folder=x", b"\0\0\0\x09FROM", "ends before Dockerfile does"),
+        ("?folder=x", record(b"FROM scratch") + b"\0\0\0\x09", "before they were complete"),
+        ("?folder=x", record(b"FROM scratch") + opening(record(b"?"), ()), "cannot be read"),
+    ],
+)
+def test_a_listing_that_is_refused(shoald: Daemon, tmp_path: Path, query: str, body: bytes, told: str) -> None:
+    (tmp_path / "body").write_bytes(body)
+    answer = shoald.curl(f"/shoal/v1/build{query}", "--data-binary", f"@{tmp_path}/body", "-w", "%{http_code}")
+    assert told in answer
+    assert answer.endswith("400")

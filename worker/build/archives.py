@@ -1,21 +1,22 @@
-"""Small archives that came as contexts before: they are not unpacked again unless a step needs their files.
+"""Archives as contexts, known by the digests of their bytes: the files of one that came before need not be hashed again.
 
-Unpacking and hashing in another process, and removing the files, is half of a build from the cache. An archive is known by the digest of
-its bytes, so nothing can change unseen.
+A small one is not even unpacked unless a step needs its files. Unpacking and hashing in another process, and removing the files, would be
+a third of a build from the cache.
 """
 
 from __future__ import annotations
 
 import asyncio
 import hashlib
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 
+from common.listing import record
 from worker.build.base import BuildContext
 from worker.build.contexts import chained, take
 from worker.build.helpers import Helpers
 
-_SMALL = 1 << 20  # bytes that are held in memory, and hashed in a millisecond or two
+_SMALL = 1 << 20  # bytes that are held in memory
 _REMEMBERED, _SHORT = 200, 16 << 10  # archives, and characters of their Dockerfiles
 
 
@@ -27,12 +28,14 @@ class Archives:
         self, body: AsyncIterator[bytes], folder: Path, name: str, helpers: Helpers, room: int
     ) -> tuple[str, BuildContext]:
         """The text of the Dockerfile `name`, and the context in the empty `folder`. Raises InvalidArgument."""
-        start = bytearray()
+        start, digest = bytearray(), hashlib.sha256(record(name.encode(errors="surrogatepass")))
+        body = _heard(body, digest.update)
         async for chunk in body:
             start += chunk
             if len(start) > _SMALL:
-                return await take(chained(bytes(start), body), folder, name, helpers, room), BuildContext(folder=folder)
-        identity = f"{hashlib.sha256(start).hexdigest()} {name}"
+                text = await take(chained(bytes(start), body), folder, name, helpers, room)
+                return text, BuildContext(folder=folder, identity=digest.hexdigest())
+        identity = digest.hexdigest()
         turn, unpacked = asyncio.Lock(), ""
 
         async def fill() -> None:
@@ -48,3 +51,9 @@ class Archives:
         if len(self._dockerfiles) > _REMEMBERED:
             del self._dockerfiles[next(iter(self._dockerfiles))]
         return text, BuildContext(folder=folder, identity=identity, fill=fill)
+
+
+async def _heard(chunks: AsyncIterator[bytes], hear: Callable[[bytes], None]) -> AsyncIterator[bytes]:
+    async for chunk in chunks:
+        hear(chunk)
+        yield chunk

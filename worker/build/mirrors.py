@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Literal
@@ -23,7 +24,7 @@ async def update(
     helpers: Helpers, folder: Path, client: Literal["shoal", "buildkit"], transfer: AsyncIterator[bytes]
 ) -> BuildContext:
     """Make `folder` hold what the transfer (common/listing.py) tells of. Raises Lacking, InvalidArgument, TooLarge, NoSpace."""
-    answer = await helpers.run("mirror", transfer, folder=str(folder), client=client)
+    answer = await helpers.run("mirror", transfer, folder=str(folder), client=client, now=time.time_ns())
     if "wanted" in answer:
         raise Lacking(answer["wanted"])
     return BuildContext(folder=Path(answer["files"]), identity=answer["identity"])

@@ -1,7 +1,7 @@
 """HTTP/2's frames on their way to h2, with runs of small ones joined. Pure.
 
-gRPC gives each message a DATA frame of its own, and a client has one to three messages for each file of a context. h2 takes twenty times as
-long for a frame as this module does, whatever its size. Where DATA frames begin and end means nothing to their reader, nor to flow control.
+gRPC gives each message a DATA frame of its own, and a client has one to three messages for each file of a context. h2 takes many times as
+long for a small frame as this module does. Where DATA frames begin and end means nothing to their reader, nor to flow control.
 """
 
 from __future__ import annotations

@@ -106,6 +106,9 @@ class Stream:
 
 _WINDOW = 1 << 20  # bytes that a stream's peer may send ahead
 _MAX_STREAMS = 256  # of one peer at once
+# A client that walks a folder writes each file's description by itself. To take each as it comes would keep a processor busy, so after
+# so many reads without an answer, one of fewer bytes than this is followed by a pause of so many seconds.
+_TRICKLE, _LITTLE, _GATHER = 30, 16 << 10, 0.002
 
 
 class Wire(Protocol):
@@ -133,6 +136,7 @@ class Link:
         self._tasks: dict[int, asyncio.Task[None]] = {}
         self._room = asyncio.Event()
         self._over = ""
+        self._unanswered = 0  # reads since anything was sent
 
     async def run(self) -> None:
         """Until the peer is gone; then every stream is lost and every task of `serve` ended."""
@@ -159,6 +163,9 @@ class Link:
                 if isinstance(event, ConnectionTerminated):
                     return
             await self._flush()
+            self._unanswered += 1
+            if self._unanswered > _TRICKLE and len(data) < _LITTLE:
+                await asyncio.sleep(_GATHER)
 
     def _take(self, event: Event, group: asyncio.TaskGroup) -> None:
         if isinstance(event, RequestReceived) and self._serve and event.stream_id and event.headers:
@@ -264,4 +271,5 @@ class Link:
 
     async def _flush(self) -> None:
         if data := self._h2.data_to_send():
+            self._unanswered = 0
             await self._wire.send(data)

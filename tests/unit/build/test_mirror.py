@@ -39,7 +39,7 @@ class Daemon:
         data = b"".join(body)
         self.sent.append(len(data))
         transfer = data[4 + int.from_bytes(data[:4], "big") : len(data) - self.cut * (len(self.sent) > 1)]
-        answer = mirror.update({"folder": str(self.folder), "client": "shoal"}, iter([transfer]))
+        answer = mirror.update({"folder": str(self.folder), "client": "shoal", "now": 0}, iter([transfer]))
         if "wanted" in answer:
             self.meanwhile()
             raise ApiError(409, "lacking", answer={"Wanted": answer["wanted"]})
@@ -181,7 +181,7 @@ def test_one_that_was_broken_off_is_not_believed(source: Path, daemon: Daemon, f
 )
 def test_a_listing_that_is_none(daemon: Daemon, client: str, listing: bytes) -> None:
     with pytest.raises(InvalidArgument, match="cannot be read"):
-        mirror.update({"folder": str(daemon.folder), "client": client}, iter([opening(listing, ())]))
+        mirror.update({"folder": str(daemon.folder), "client": client, "now": 0}, iter([opening(listing, ())]))
 
 
 def test_a_time_tells_of_changes_once_its_tick_has_passed() -> None:
@@ -190,3 +190,11 @@ def test_a_time_tells_of_changes_once_its_tick_has_passed() -> None:
     assert is_settled(5 * second + 1, 6 * second)
     assert not is_settled(5 * second, 6 * second)
     assert is_settled(5 * second, 8 * second)
+
+
+def test_a_daemon_that_keeps_no_folders(source: Path) -> None:
+    class Older:
+        def stream(self, *_: str, **__: Any) -> None:
+            raise ApiError(404, "page not found")
+
+    assert Listed(Folder(str(source))).post(Older(), {}, {}) is None  # type: ignore[arg-type]

@@ -15,7 +15,6 @@ import hashlib
 import marshal
 import os
 import struct
-import time
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack
 from itertools import islice
@@ -60,8 +59,11 @@ class _Plan(NamedTuple):
 
 
 def update(job: dict[str, Any], chunks: Iterator[bytes]) -> dict[str, Any]:
-    """{"files", "identity"} of the mirror in job["folder"]; {"wanted": numbers}, and no change, where the transfer lacks contents."""
-    folder, source, now = Path(job["folder"]), Source(chunks), time.time_ns()
+    """{"files", "identity"} of the mirror in job["folder"]; {"wanted": numbers}, and no change, where the transfer lacks contents.
+
+    job["now"]: nanoseconds, of before the client was asked for any.
+    """
+    folder, source, now = Path(job["folder"]), Source(chunks), job["now"]
     listing, offered = _record(source), _numbers(_record(source))
     digest, state = hashlib.sha256(job["client"].encode() + listing).digest(), _load_state(folder)
     if digest == state.listing:
@@ -177,7 +179,7 @@ def _pieces(source: Source, numbers: set[int]) -> Iterator[tuple[int, bytes]]:
 
 
 def _plain(items: Mapping[Any, Item]) -> dict[Any, tuple[Any, ...]]:
-    """As marshal takes them, which reads 50,000 ten times as fast as their descriptions are read."""
+    """As marshal takes them, which reads them much faster than their descriptions are read."""
     return {key: tuple(item) for key, item in items.items()}
 
 
