@@ -69,7 +69,8 @@ class Listed:
 
     def post(self, client: Client, query: Mapping[str, Any], headers: Mapping[str, str]) -> Response | None:
         """Begin the build; None where the daemon keeps no folders. Raises CliError."""
-        query = {**query, "folder": f"{self._folder.top} on {os.uname().nodename}"}
+        name = f"{self._folder.top} on {os.uname().nodename}"
+        query = {**query, "folder": name.encode(errors="backslashreplace").decode()}
 
         def send(numbers: Collection[int]) -> Response:
             return client.stream("POST", PATH, query=query, body=self._body(numbers), headers=headers)

@@ -122,6 +122,12 @@ def test_a_listing_gives_the_image_of_an_archive(shoald: Daemon, context: Path, 
     assert listed == packed != ""
 
 
+def test_names_that_are_no_utf8(shoald: Daemon, context: Path) -> None:
+    (context / "d/caf\udce9").write_text("content")
+    done = shoald.shoal("build", "-q", str(context.rename(context.with_name("caf\udce9"))))
+    assert _shown(shoald, done.stdout.strip(), "cat /c/d/caf?") == ["content"]
+
+
 def test_a_daemon_that_is_killed_during_a_transfer(context: Path) -> None:
     with daemon() as own:
         own.docker("load", "-i", str(busybox_archive()))

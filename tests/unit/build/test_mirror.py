@@ -171,6 +171,7 @@ def test_one_that_was_broken_off_is_not_believed(source: Path, daemon: Daemon, f
         patch.setattr(*((daemon, "cut", 100) if fault == "cut" else (os, "pwrite", full)))
         with pytest.raises((InvalidArgument, OSError), match=r"before they were complete|full"):
             daemon.take(other)
+    assert not [*daemon.folder.iterdir()]
     before.post(daemon, {}, {})  # type: ignore[arg-type]
     assert _tree(daemon.files) == _tree(source)
 

@@ -75,8 +75,12 @@ def update(job: dict[str, Any], chunks: Iterator[bytes]) -> dict[str, Any]:
     if not wanted <= offered:
         return {"wanted": sorted(wanted)}
     if wanted or plan.after is not None:
-        state = _apply(folder, plan, state, _pieces(source, offered), now)._replace(listing=digest)
-        _save_state(folder, state)
+        try:
+            state = _apply(folder, plan, state, _pieces(source, offered), now)._replace(listing=digest)
+            _save_state(folder, state)
+        except BaseException:
+            _clear(folder)  # of no use any more, and it may be what fills the disk
+            raise
     return {"files": str(folder / "files"), "identity": state.identity}
 
 
@@ -110,8 +114,11 @@ def _movable(files: Numbered, folders: set[str]) -> Numbered:
 
 def _apply(folder: Path, plan: _Plan, state: _State, pieces: Iterator[tuple[int, bytes]], now: int) -> _State:
     (folder / "state").unlink(missing_ok=True)
+    if not state.listing:
+        _clear(folder)
+        (folder / "files").mkdir(mode=0o755)
     with ExitStack() as stack:
-        root = _opened(folder / "files", empty=not state.listing)
+        root = os.open(folder / "files", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         stack.callback(os.close, root)
         contents = stack.enter_context(Contents(root, plan.new, plan.again))
         if plan.before is None or plan.after is None:
@@ -139,14 +146,13 @@ def _is_doubted(item: Item, now: int) -> bool:
     return not item.stamp and (item.mtime < _MADE_UP or not is_settled(item.mtime, now))
 
 
-def _opened(files: Path, *, empty: bool) -> int:
-    if empty:
-        if files.exists():
-            from shutil import rmtree  # rare, and slow to import
+def _clear(folder: Path) -> None:
+    for name in ("state", "items"):
+        (folder / name).unlink(missing_ok=True)
+    if (folder / "files").exists():
+        from shutil import rmtree  # rare, and slow to import
 
-            rmtree(files)
-        files.mkdir(mode=0o755)
-    return os.open(files, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        rmtree(folder / "files")
 
 
 def _exactly(source: Source, count: int) -> bytes:
