@@ -17,7 +17,9 @@ from bench.needs import missing
 
 NAMES = (
     "start",
+    "restart",
     "service",
+    "stack",
     "memory",
     "api",
     "cli",

@@ -13,7 +13,7 @@ SETTLED = 0.02  # a figure that changes less than this share in a second has set
 
 
 def main() -> list[Figure]:
-    with shoal() as (ours, _), docker() as theirs:
+    with shoal(new=True) as (ours, _), docker() as theirs:
         idle, each = measure(ours)
         if theirs is None:
             return [

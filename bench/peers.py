@@ -42,13 +42,14 @@ class Peer:
 
     def swarm(self) -> None:
         """Make it a cluster of one, where it is not one from the start."""
-        if self.name == "docker":
+        if self.name == "docker" and self.client.get("/info")["Swarm"]["LocalNodeState"] != "active":
             self.client.post("/swarm/init", {"ListenAddr": "127.0.0.1:2377", "AdvertiseAddr": "127.0.0.1"})
 
 
 @contextmanager
-def shoal(*flags: str, disk: Path = _FAST) -> Iterator[tuple[Peer, Daemon]]:
-    with daemon(*flags, disk=disk) as ours:
+def shoal(*flags: str, disk: Path = _FAST, new: bool = False) -> Iterator[tuple[Peer, Daemon]]:
+    """`new`: started as users do it, and not from the tests' process that has all modules loaded."""
+    with daemon(*flags, disk=disk, new=new) as ours:
         client = Client(ours.socket)
         client.load(busybox_archive())
         assert ours.process is not None
