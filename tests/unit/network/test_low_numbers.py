@@ -34,12 +34,11 @@ def netfilter() -> socket.socket:
 def test_a_context_has_a_low_number_however_many_files_are_open(numbers: LowNumbers) -> None:
     for _ in range(5):
         made = [numbers.open(netfilter, socket.socket.close) for _ in range(2)]
-        assert all(one.fileno() < LIMIT for one in made)
+        assert all(one.fileno() == number < LIMIT for one, number in made)
         with pytest.raises(OSError, match="no file number below 1024 is free"):
             numbers.open(netfilter, socket.socket.close)
-        for one in made:
-            one.close()
-        numbers.refill()
+        for one, number in made:
+            numbers.give_back(number, one.close)
 
 
 def test_another_thread_may_be_quicker(numbers: LowNumbers) -> None:
@@ -50,6 +49,6 @@ def test_another_thread_may_be_quicker(numbers: LowNumbers) -> None:
             taken.append(os.open(os.devnull, os.O_RDONLY))
         return netfilter()
 
-    with numbers.open(make, socket.socket.close) as made:
+    with numbers.open(make, socket.socket.close)[0] as made:
         assert made.fileno() < LIMIT
     os.close(taken[0])

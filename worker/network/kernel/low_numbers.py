@@ -1,22 +1,26 @@
 """File numbers that select() can take. libnftables waits for the kernel by select(), which ends the process for a number of 1,024 and more.
 
-So some low numbers are kept from the start. Where all others are in use, whoever opens a context gives one back to the kernel first, which
-hands out the lowest free number.
+So some low numbers are kept from the start. Whoever opens a context gives one back to the kernel first, which hands out the lowest free
+number, and takes it again when the context is closed. Another thread that opens a file in between gets that number, maybe for good.
+Therefore the steps follow each other at once, and keep the interpreter's lock.
 """
 
 from __future__ import annotations
 
+import ctypes
 import errno
+import fcntl
 import os
 import socket
-import threading
 from collections.abc import Callable
 from typing import TypeVar
 
+from worker.network.kernel.netlink import NETLINK_NETFILTER, OPENING
+
 T = TypeVar("T")
 LIMIT = 1024  # FD_SETSIZE
-KEPT = 32  # more than there are threads that open contexts
-_NETLINK_NETFILTER = 12
+KEPT = 128  # more than there are threads that open contexts, and some to lose
+_libc = ctypes.PyDLL(None)  # its calls keep the interpreter's lock
 
 
 class LowNumbers:
@@ -24,46 +28,54 @@ class LowNumbers:
 
     def __init__(self, count: int = KEPT) -> None:
         self._count = count
-        self._lock = threading.Lock()
+        self._null = os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC)
         self._kept: list[int] = []
-        self.refill()
+        self._refill()
 
-    def refill(self) -> None:
-        """Keep as many as there should be, as far as there are free ones."""
-        with self._lock:
-            while len(self._kept) < self._count:
-                number = os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC)
-                if number >= LIMIT:
-                    os.close(number)
-                    return
-                self._kept.append(number)
+    def open(self, make: Callable[[], T], free: Callable[[T], object]) -> tuple[T, int]:
+        """What `make` returns, which opens one socket of netfilter, and its low number. Raises OSError where none is left."""
+        with OPENING:  # so a socket of netfilter with that number is the new one
+            while True:
+                number = self._free()
+                made = make()
+                if _is_netfilter(number):
+                    return made, number
+                free(made)
 
-    def open(self, make: Callable[[], T], undo: Callable[[T], None]) -> T:
-        """What `make` returns, which opens one netlink socket: with a low number, also if another thread opens a file at the same time."""
-        while True:
-            number = self._free()
-            made = make()
-            if _is_netfilter(number):
-                return made
-            undo(made)
+    def give_back(self, number: int, free: Callable[[], object]) -> None:
+        """`free` closes the socket with this number. The kernel's wait for the socket's end comes when the number is kept again."""
+        with OPENING:
+            last = _libc.fcntl(number, fcntl.F_DUPFD_CLOEXEC, LIMIT)
+            free()
+            self._refill()
+        if last >= 0:
+            os.close(last)
 
     def close(self) -> None:
-        with self._lock:
-            while self._kept:
-                os.close(self._kept.pop())
+        while self._kept:
+            os.close(self._kept.pop())
+        os.close(self._null)
+
+    def _refill(self) -> None:
+        """Keep as many as there should be, as far as there are free ones."""
+        while len(self._kept) < self._count and (number := self._lowest()) is not None:
+            self._kept.append(number)
 
     def _free(self) -> int:
-        """The number that the next file gets. Raises OSError where no low one is left."""
-        with self._lock:
-            number = os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC)
-            os.close(number)
-            if number < LIMIT:
-                return number
+        """The number that the next file gets."""
+        if (number := self._lowest()) is None:
             if not self._kept:
                 raise OSError(errno.EMFILE, f"no file number below {LIMIT} is free")
             number = self._kept.pop()
-            os.close(number)
-            return number
+        _libc.close(number)
+        return number
+
+    def _lowest(self) -> int | None:
+        """Take the lowest free number, if that is a low one."""
+        number: int = _libc.fcntl(self._null, fcntl.F_DUPFD_CLOEXEC, 0)
+        if number >= LIMIT:
+            _libc.close(number)
+        return number if 0 <= number < LIMIT else None
 
 
 def _is_netfilter(number: int) -> bool:
@@ -72,6 +84,6 @@ def _is_netfilter(number: int) -> bool:
     except OSError:
         return False
     try:
-        return found.family == socket.AF_NETLINK and found.proto == _NETLINK_NETFILTER
+        return found.family == socket.AF_NETLINK and found.proto == NETLINK_NETFILTER
     finally:
         found.detach()

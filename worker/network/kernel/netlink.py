@@ -9,11 +9,14 @@ from __future__ import annotations
 import os
 import socket
 import struct
+import threading
 from collections.abc import Collection, Iterator, Sequence
+from contextlib import nullcontext
 from types import TracebackType
 
 NETLINK_ROUTE = 0
 NETLINK_NETFILTER = 12
+OPENING = threading.Lock()  # of whoever opens a socket of netfilter: low_numbers.py says why
 
 REQUEST, ACK, DUMP = 0x1, 0x4, 0x300
 EXCL, CREATE, REPLACE = 0x200, 0x400, 0x100
@@ -84,7 +87,8 @@ class Socket:
     """A netlink socket of the calling thread's namespace. Blocking, for one thread at a time; closes with its `with`."""
 
     def __init__(self, protocol: int = NETLINK_ROUTE) -> None:
-        self._socket = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, protocol)
+        with OPENING if protocol == NETLINK_NETFILTER else nullcontext():
+            self._socket = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, protocol)
         try:
             self._socket.bind((0, 0))
             self._socket.setsockopt(_SOL_NETLINK, _CAP_ACK, 1)

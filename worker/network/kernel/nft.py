@@ -8,7 +8,7 @@ from __future__ import annotations
 import ctypes
 import threading
 from ctypes import c_char_p, c_int, c_uint32, c_void_p
-from functools import cache
+from functools import cache, partial
 
 from common.errors import ShoalError
 from worker.network.kernel.low_numbers import LowNumbers
@@ -25,9 +25,10 @@ class Nft:
     """One context: 0.6 ms to open, 0.2 ms for a small change. Any thread may call it."""
 
     def __init__(self) -> None:
-        self._library = _load()
+        self._library, locked = _load(ctypes.CDLL), _load(ctypes.PyDLL)
+        self._free = locked.nft_ctx_free
         with _lock:
-            self._context = _numbers().open(lambda: self._library.nft_ctx_new(0), self._library.nft_ctx_free)
+            self._context, self._number = _numbers().open(partial(locked.nft_ctx_new, 0), self._free)
             self._library.nft_ctx_buffer_output(self._context)
             self._library.nft_ctx_buffer_error(self._context)
 
@@ -44,9 +45,8 @@ class Nft:
     def close(self) -> None:
         """Waits up to 20 ms for the kernel where something was deleted. Without the lock: freeing shares no state."""
         if self._context:
-            self._library.nft_ctx_free(self._context)
+            _numbers().give_back(self._number, partial(self._free, self._context))
             self._context = None
-            _numbers().refill()
 
 
 def apply_here(script: str) -> str:
@@ -69,8 +69,9 @@ def _numbers() -> LowNumbers:
 
 
 @cache
-def _load() -> ctypes.CDLL:
-    library = ctypes.CDLL(_LIBRARY)
+def _load(kind: type[ctypes.CDLL]) -> ctypes.CDLL:
+    """Calls of a PyDLL keep the interpreter's lock, as low_numbers.py wants it."""
+    library = kind(_LIBRARY)
     library.nft_ctx_new.restype = c_void_p
     library.nft_ctx_new.argtypes = [c_uint32]
     for name, result in (

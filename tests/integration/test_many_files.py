@@ -1,0 +1,12 @@
+"""A daemon with hundreds of containers has more than 1,024 files open, and still changes its firewall."""
+
+import subprocess
+import sys
+
+from tests.harness.daemon import REPO
+
+
+def test_nftables_are_changed_while_other_threads_open_files() -> None:
+    command = ["unshare", "--net", sys.executable, "-m", "tests.harness.many_files"]
+    done = subprocess.run(command, cwd=REPO, capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stderr) == (0, "")
