@@ -112,16 +112,17 @@ class Doctor:
             log.warning("the network was repaired", check=check.name, more=len(repaired) - TOLD)
 
     async def _confirmed(self, check: Check) -> dict[Thing, str]:
-        """What differs at two looks in a row without being wanted otherwise at the second."""
+        """What differs at each of several looks: two, or more while what is wanted changes."""
         before, wrong = await self._look(check)
         for _ in range(LOOKS):
             if not wrong:
                 return {}
             await asyncio.sleep(MOMENT)
             wanted, again = await self._look(check)
+            wrong = {thing: text for thing, text in again.items() if thing in wrong}
             if wanted == before:
-                return {thing: text for thing, text in again.items() if thing in wrong}
-            before, wrong = wanted, again
+                break
+            before = wanted
         return wrong
 
     async def _look(self, check: Check) -> tuple[Facts | Table | None, dict[Thing, str]]:
