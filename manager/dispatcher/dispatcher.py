@@ -15,7 +15,7 @@ from aiohttp import WSCloseCode, WSMsgType, web
 from common import wire
 from common.errors import Conflict, Forbidden, InvalidArgument, NotFound, ShoalError, Unavailable, leaves
 from common.identity.tls import LOCKED, Peer
-from common.model import Node, Secret, Task
+from common.model import Node, Secret, Service, Task
 from manager.ca.guard import PEER
 from manager.dispatcher import peer_endpoints
 from manager.dispatcher.bounds import check_description
@@ -208,6 +208,8 @@ class Dispatcher:
             for changed in event.changes:
                 self._parts.directory.mark(view, changed)
                 self._mark_membership(changed)
+                if changed.after is None and isinstance(changed.before, Service):
+                    self._parts.debounce.more_may_follow()
             self._parts.drain.followed(event.revision)
 
     def _tellings(self) -> dict[str, Telling]:

@@ -7,6 +7,7 @@ manager/allocator.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from itertools import islice
 
 from msgspec.structs import replace
@@ -26,7 +27,7 @@ BATCH = 2000  # tasks in one commit
 
 
 class Allocator:
-    """Keys are "service:<id>", "services", "networks", "nodes" and "tasks" (those that are NEW)."""
+    """Keys are "service:<id>", "services", "waiting" (services that lack something), "networks", "nodes" and "tasks" (NEW ones)."""
 
     name = "allocator"
     serial = True
@@ -34,6 +35,7 @@ class Allocator:
 
     def __init__(self) -> None:
         self._untried = Untried()
+        self._waiting: dict[str, None] = {}  # services that were not complete at the last look
 
     def keys(self, change: Changed) -> Iterable[str]:
         subject, before, after = change.object, change.before, change.after
@@ -52,7 +54,7 @@ class Allocator:
             case Task():
                 return _task_keys(change)
             case Service():
-                return (f"service:{subject.id}", *_node_keys(change), "tasks") if after else ("services", "tasks")
+                return (f"service:{subject.id}", *_node_keys(change), "tasks") if after else ("waiting", "tasks")
             case Network():
                 return ("networks", "services", "nodes", "tasks")
             case Cluster():
@@ -73,12 +75,25 @@ class Allocator:
                 done = filter(None, (subnets.complete(view, network) for network in waiting))
                 return [Put(network) for network in islice(done, 1)]
             case "service":
-                return [*_services(view, [service] if (service := view.get(Service, id)) else [])]
+                return [*self._services(view, [id])]
             case "services":
-                return [*_services(view, view.all(Service))]
+                return [*self._services(view, [service.id for service in view.all(Service)])]
+            case "waiting":
+                return [*self._services(view, [*self._waiting])]
             case "nodes":
                 return [*islice(ingress_addresses(view), BATCH)]
         return [*self._tasks(view)]
+
+    def _services(self, view: View, ids: Iterable[str]) -> Iterator[Change]:
+        networks = Networks(view)
+        for id in ids:
+            service = view.get(Service, id)
+            if service is None or complete(view, service):
+                self._waiting.pop(id, None)
+                continue
+            self._waiting[id] = None
+            with suppress(Conflict):  # its tasks say why
+                yield Put(replace(service, endpoint=endpoint(view, service, networks)))
 
     def _tasks(self, view: View) -> Iterator[Change | Wake]:
         networks, changed = Networks(view), 0
@@ -99,7 +114,7 @@ def _task_keys(change: Changed) -> tuple[str, ...]:
         return ("tasks",)
     freed = not isinstance(after, Task) or after.status.state.terminal
     held = isinstance(before, Task) and bool(before.networks_attachments) and not before.status.state.terminal
-    return ("services", "nodes", "tasks") if freed and held else ()
+    return ("waiting", "nodes", "tasks") if freed and held else ()
 
 
 def _node_keys(change: Changed) -> tuple[str, ...]:
@@ -116,17 +131,7 @@ def _freed(change: Changed) -> tuple[str, ...]:
         len(node.guests) + len(node.attachments) if isinstance(node, Node) else 0
         for node in (change.before, change.after)
     )
-    return ("services", "nodes", "tasks") if after < before else ()
-
-
-def _services(view: View, services: Iterable[Service]) -> Iterator[Change]:
-    networks = Networks(view)
-    for service in services:
-        if not complete(view, service):
-            try:
-                yield Put(replace(service, endpoint=endpoint(view, service, networks)))
-            except Conflict:
-                continue  # its tasks say why
+    return ("waiting", "nodes", "tasks") if after < before else ()
 
 
 def _task(view: View, networks: Networks, task: Task) -> Task:

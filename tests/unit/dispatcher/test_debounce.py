@@ -2,7 +2,10 @@
 
 import asyncio
 
-from manager.dispatcher.debounce import LONGEST, RATE, SHORTEST, Debounce, pause
+import pytest
+
+from manager.dispatcher.debounce import GAP, LONGEST, RATE, SERIES, SHORTEST, Debounce, pause
+from tests.harness import clockwork
 
 
 def test_the_more_messages_the_longer_the_next_round_waits() -> None:
@@ -33,3 +36,25 @@ async def test_who_asks_twice_gets_one_turn_and_who_asks_meanwhile_the_next() ->
         await second.wait()
     assert turns == ["one", "two"]
     running.cancel()
+
+
+@pytest.mark.parametrize(("changes", "rounds"), [(1, 1), (20, 1), (int(1.5 * SERIES / (GAP / 2)), 2)])
+def test_a_series_is_told_at_its_end_and_a_long_one_in_between(changes: int, rounds: int) -> None:
+    async def work(loop: clockwork.Clockwork) -> None:
+        debounce, told = Debounce(), list[float]()
+        running = asyncio.create_task(debounce.run())
+
+        def turn() -> None:
+            told.append(loop.time())
+
+        for _ in range(changes):
+            debounce.ask(turn)
+            debounce.more_may_follow()
+            last = loop.time()
+            await asyncio.sleep(GAP / 2)
+        await asyncio.sleep(SERIES)
+        running.cancel()
+        assert len(told) == rounds
+        assert told[-1] - last == pytest.approx(GAP, abs=GAP / 4)
+
+    clockwork.run(work)
