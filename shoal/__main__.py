@@ -59,13 +59,18 @@ def daemon() -> int:
 def _lighten() -> None:
     """What a daemon's start can do without. Loading its modules leaves no garbage: the collector waits until they are there.
 
-    structlog takes rich along wherever it is installed, for tracebacks in colour: 4 MB in each daemon.
+    structlog takes rich along wherever it is installed, for tracebacks in colour: 4 MB in each daemon. aiohttp reads the system's
+    certificate authorities twice, for defaults that no connection of ours has (common/trust.py): 2 MB, and a sixth of the start.
     """
     gc.disable()
     sys.modules["rich"] = None  # type: ignore[assignment]
+    authorities, os.environ["SSL_CERT_FILE"] = os.environ.get("SSL_CERT_FILE"), os.devnull
+    import aiohttp  # noqa: F401
     import structlog  # noqa: F401
 
-    del sys.modules["rich"]
+    del sys.modules["rich"], os.environ["SSL_CERT_FILE"]
+    if authorities is not None:
+        os.environ["SSL_CERT_FILE"] = authorities
 
 
 def _dispatch() -> int:

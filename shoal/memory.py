@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import ctypes
 
-_PERIOD = 60.0  # seconds
+_FIRST, _PERIOD = 1.0, 60.0  # seconds; the start is the first burst
 _ARENA_MAX = -8  # of mallopt(3)
 _ARENAS = 2
 
@@ -20,6 +20,8 @@ def keep_together() -> None:
 async def give_back() -> None:
     """What a burst of work needed lies in pieces between what stays, and glibc keeps it all. For ever."""
     trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
+    pause = _FIRST
     while trim:
-        await asyncio.sleep(_PERIOD)
+        await asyncio.sleep(pause)
         await asyncio.to_thread(trim, 0)
+        pause = _PERIOD

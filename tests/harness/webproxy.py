@@ -17,7 +17,6 @@ from common.wire import Backend, ServiceEndpoint
 from tests.harness.netns import Host, host
 from tests.harness.wait import eventually
 from worker.web.accesslog import AccessLog
-from worker.web.authority import Authority
 from worker.web.plan import Needs
 from worker.web.proxy import WebProxy
 
@@ -51,7 +50,7 @@ class Front:
 
     def _begin(self) -> None:
         requests = AccessLog(self._log, self.folder / "web.pipe") if self._log else None
-        self.proxy = WebProxy(self.folder / "web", Authority(self.folder / "root"), lambda port: "", requests)
+        self.proxy = WebProxy(self.folder / "web", self.folder / "root", lambda port: "", requests)
         self._running = [self._group.create_task(one.run()) for one in (self.proxy, requests) if one]
 
     def restart(self) -> None:

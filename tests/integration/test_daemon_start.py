@@ -18,6 +18,7 @@ from tests.harness.daemon import REPO, Daemon, daemon
 from tests.harness.images import busybox_archive
 from tests.harness.machine import run
 from tests.harness.netns import socket_in
+from tests.harness.wait import until
 
 
 @pytest.fixture(scope="module")
@@ -190,3 +191,11 @@ def test_a_strict_umask_and_few_files_reach_no_container() -> None:
         )
         assert built.returncode == 0, built.stderr
         assert made.docker("run", "--rm", "busybox", "sh", "-c", "ulimit -Sn").strip() == "1024"
+
+
+def test_a_node_alone_has_no_library_for_certificates_and_keys_in_its_memory() -> None:
+    with daemon(new=True) as alone:
+        assert alone.process is not None
+        until(lambda: "session begins" in alone.tail(), "its session")
+        assert alone.ask("/info")["Swarm"]["NodeID"]
+        assert "/cryptography/" not in Path(f"/proc/{alone.process.pid}/maps").read_text()

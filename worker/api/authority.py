@@ -9,6 +9,6 @@ from worker.node.node import Engine
 
 def routes(engine: Engine) -> list[web.RouteDef]:
     async def authority(_: web.Request) -> web.Response:
-        return web.Response(text=engine.networks.authority.certificate, content_type="application/x-pem-file")
+        return web.Response(text=engine.networks.web.authority.certificate, content_type="application/x-pem-file")
 
     return [web.get("/shoal/v1/web/authority", authority, allow_head=False)]

@@ -14,7 +14,6 @@ from pathlib import Path
 from typing import BinaryIO
 
 import msgspec
-from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 BLOCK = 1 << 14  # bytes that are compared, and sent, as one: most databases write pages of 8 or 16 KiB
 MARK = 16  # bytes of a block's fingerprint
@@ -66,6 +65,8 @@ class Fingerprints:
     five times as fast as a hash."""
 
     def __init__(self, key: bytes) -> None:
+        from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+
         self._cipher = AESGCM(key)
 
     def of(self, block: memoryview) -> bytes:

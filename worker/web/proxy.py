@@ -10,8 +10,10 @@ import asyncio
 import shutil
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
+from functools import cached_property
 from math import inf
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import msgspec
 import structlog
@@ -21,9 +23,7 @@ from common.model import Certificate
 from common.wire import ServiceEndpoint
 from common.within import within
 from worker.web.accesslog import PIPE, AccessLog
-from worker.web.authority import Authority
 from worker.web.backends import more
-from worker.web.certificates import certificates
 from worker.web.changing import change
 from worker.web.configuration import (
     BACKENDS,
@@ -45,6 +45,9 @@ from worker.web.slots import Servers, arrange, changes, gone
 from worker.web.sockets import Sockets
 from worker.web.spares import Backends
 
+if TYPE_CHECKING:
+    from worker.web.authority import Authority
+
 LOOK = 2.0  # seconds between looks at ports that others have
 _RETRY = 10.0  # seconds until HAProxy is tried again, or looked for
 _PAUSE = 0.1  # seconds until a process that has died is followed by another
@@ -64,13 +67,14 @@ class Wanted(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class WebProxy:
-    """`folder` is for what lies in memory, `whose` says who has a port: "container web". `requests`: where they are noted, if at all.
+    """`folder` is for what lies in memory, `durable` for the node's authority. `whose` says who has a port: "container web".
+    `requests`: where they are noted, if at all.
     `trouble`: why this node does not lead to web addresses, or not by all ports. `refused`: why raw lines are left out, by address."""
 
     def __init__(
-        self, folder: Path, authority: Authority, whose: Callable[[int], str], requests: AccessLog | None = None
+        self, folder: Path, durable: Path, whose: Callable[[int], str], requests: AccessLog | None = None
     ) -> None:
-        self._authority = authority
+        self._durable = durable
         self._whose = whose
         self._requests = requests
         self._sockets = Sockets()
@@ -265,10 +269,19 @@ class WebProxy:
             logged=self._requests is not None,
         )
 
+    @cached_property
+    def authority(self) -> Authority:
+        """Like all about certificates it is loaded with the first web address: that is 5 MB of a daemon."""
+        from worker.web.authority import Authority
+
+        return Authority(self._durable)
+
     def _certificates(self, plan: Plan, needs: Needs) -> dict[str, bytes]:
+        from worker.web.certificates import certificates
+
         wished = names(plan.sites)
         there = {name: self._shown.get(name) or self.processes.read(certificate(name)) for name in wished}
-        return certificates(wished, needs, there, self._authority)
+        return certificates(wished, needs, there, self.authority)
 
     async def _tell(self, commands: Iterable[str]) -> bool:
         """Whether the process that serves does so. Former ones are told, too: they lead the last requests of their clients."""

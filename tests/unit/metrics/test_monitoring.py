@@ -35,7 +35,6 @@ from worker.backups import telling
 from worker.backups.plans import Followed
 from worker.backups.timing import Saved
 from worker.session.measures import Measures as SessionMeasures
-from worker.web import authority
 from worker.web.proxy import WebProxy
 
 FOLDER = Path(__file__).parents[3] / "packaging" / "monitoring"
@@ -66,7 +65,7 @@ async def of_a_node(folder: Path, identity: Identity, refused: int = 0, certific
         settings=Settings(root=folder, tls_cert=certificate),
         containers=SimpleNamespace(list=list),
         images=SimpleNamespace(count=int),
-        networks=SimpleNamespace(doctor=doctor, web=WebProxy(folder, authority.Authority(folder), lambda port: "")),
+        networks=SimpleNamespace(doctor=doctor, web=WebProxy(folder, folder, lambda port: "")),
     )
     manager: Any = SimpleNamespace(ask=ask)
     membership: Any = SimpleNamespace(manages=True, identity=identity)

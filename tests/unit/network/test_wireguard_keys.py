@@ -2,11 +2,13 @@
 
 from collections.abc import Callable
 from itertools import count
+from pathlib import Path
 
 from msgspec.structs import replace
 
 from common.model import WireGuard
 from worker.network.wireguard import keys
+from worker.network.wireguard.keychain import Keychain
 from worker.network.wireguard.keys import FAREWELL, GRACE, PERIOD, SLOT, Keyring
 
 
@@ -83,3 +85,15 @@ def test_users_ask_for_new_keys_and_get_them_once() -> None:
     assert asked.next is not None
     assert keys.rotate(asked, 5, make) == asked
     assert keys.rotate(asked, 6, make).next == asked.next, "one is on its way"
+
+
+def test_no_key_is_made_before_one_is_needed_and_no_wish_for_another_is_lost(tmp_path: Path) -> None:
+    chain = Keychain(tmp_path / "keys", lambda: "n", lambda: None)
+    chain.told(None)
+    chain.step(0)
+    chain.rotate(3)
+    assert chain.wait(0) > PERIOD
+    assert not (tmp_path / "keys").exists()
+    assert chain.ring.next is None
+    chain.rotate(4)
+    assert chain.ring.next is not None

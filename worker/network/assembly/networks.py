@@ -64,7 +64,6 @@ from worker.network.services.vips import Vips
 from worker.network.wireguard.tunnel import SecureTunnel
 from worker.node.events import EventBus
 from worker.web.accesslog import AccessLog
-from worker.web.authority import Authority
 from worker.web.plan import Needs
 from worker.web.proxy import WebProxy
 
@@ -103,10 +102,9 @@ class LocalNetworks:
         )
         self._ingress = Ingress(f"{settings.nft_table}_svc", self._ports, self._threads)
         self._relays = Relays(settings.state / "network")
-        self.authority = Authority(settings.root / "web")
         self._requests = AccessLog(Path(settings.web_log), settings.state / "web.pipe") if settings.web_log else None
         whose = partial(self._publisher_of_port, "tcp")
-        self.web = WebProxy(settings.state / "web", self.authority, whose, self._requests)
+        self.web = WebProxy(settings.state / "web", settings.root / "web", whose, self._requests)
         self._health = HealthPorts()
         self._registry = NetworkLifecycle(self._records, self._catalog, self._bridges, self._firewall)
         self._cluster = Cluster(
@@ -229,6 +227,10 @@ class LocalNetworks:
 
     def inspect(self, network: str) -> NetworkInspect:
         return self._catalog.find(network).inspect()
+
+    def named(self, network: str) -> tuple[str, str]:
+        found = self._catalog.find(network)
+        return found.id, found.name
 
     def list(self) -> Sequence[NetworkInspect]:
         return [network.inspect() for network in self._catalog]

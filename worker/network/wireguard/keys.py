@@ -14,7 +14,6 @@ from functools import lru_cache
 from ipaddress import IPv6Address, IPv6Network
 
 import msgspec
-from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 from msgspec.structs import replace
 
 from common.model import WireGuard
@@ -52,6 +51,8 @@ class Keyring(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 def key(random: bytes) -> Key:
     """From 32 random bytes, some bits of which the curve gives."""
+    from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
+
     private = bytes((random[0] & 0xF8, *random[1:31], random[31] & 0x7F | 0x40))
     made = X25519PrivateKey.from_private_bytes(private).public_key()
     return Key(private, base64.b64encode(made.public_bytes_raw()).decode())
