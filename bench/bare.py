@@ -9,6 +9,7 @@ import shutil
 import subprocess
 import time
 import uuid
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any
@@ -39,28 +40,36 @@ class Bundle:
         self._ours.client.delete(f"/containers/{self._lender}?force=1")
         shutil.rmtree(self._folder, ignore_errors=True)
 
-    def create_start(self) -> float:
-        """Milliseconds until a container of the lent bundle runs; it is removed afterwards."""
+    def create_start(self, count: int = 1) -> float:
+        """Milliseconds until so many containers of the lent bundle run, started at once; they are removed afterwards."""
+        ids = [self._lend() for _ in range(count)]
+        taken = asyncio.run(self._timed(ids))
+        for id in ids:
+            self._crun("delete", "--force", id)
+        return taken * 1000
+
+    def _lend(self) -> str:
         id = uuid.uuid4().hex * 2
         folder = self._folder / id
         folder.mkdir(parents=True)
         cgroup = Path(self._config["linux"]["cgroupsPath"]).parent / id
         config = {**self._config, "linux": {**self._config["linux"], "cgroupsPath": str(cgroup)}}
         (folder / "config.json").write_text(json.dumps(config))
-        begin = time.perf_counter()
-        asyncio.run(self._create(id, folder))
-        self._crun("start", id)
-        taken = time.perf_counter() - begin
-        self._crun("delete", "--force", id)
-        return taken * 1000
+        return id
 
-    async def _create(self, id: str, folder: Path) -> None:
-        """Start conmon and wait until it reports the container's pid."""
+    async def _timed(self, ids: list[str]) -> float:
+        asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(len(ids)))
+        begin = time.perf_counter()
+        await asyncio.gather(*map(self._create_start, ids))
+        return time.perf_counter() - begin
+
+    async def _create_start(self, id: str) -> None:
         async with AsyncExitStack() as stack:
             before = await stack.enter_async_context(workaround.hidden()) if workaround.needed() else []
-            await asyncio.to_thread(self._monitor, id, folder, [*before, self._runtime])
+            await asyncio.to_thread(self._monitor, id, self._folder / id, [*before, self._runtime])
 
     def _monitor(self, id: str, folder: Path, program: list[str]) -> None:
+        """Start conmon, wait until it reports the container's pid, and let that run."""
         read, write = os.pipe()
         command = ["conmon", "--api-version", "1", "--cid", id, "--cuuid", id, "--name", id, "--full-attach"]
         command += ["--runtime", program[0], "--bundle", str(folder), "--socket-dir-path", str(folder)]
@@ -75,6 +84,7 @@ class Bundle:
             answer = json.loads(sync.readline())
         if answer.get("data", -1) <= 0:
             raise RuntimeError(f"crun create failed: {answer}")
+        self._crun("start", id)
 
     def _crun(self, *arguments: str) -> None:
         subprocess.run([self._runtime, *self._globals, *arguments], check=True)

@@ -5,28 +5,37 @@ from __future__ import annotations
 import subprocess
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from bench import bare
+from bench.client import Client
 from bench.figure import Figure, medians
 from bench.peers import IMAGE, PLAIN, Peer, docker, shoal
 
 ROUNDS = 20
+AT_ONCE = 16
 REPO = Path(__file__).resolve().parents[1]
 
 
 def main() -> list[Figure]:
     with shoal() as (ours, daemon), docker() as theirs:
-        figures = [_against_bare(ours, bare.Bundle(ours, daemon.state))]
+        figures = _against_bare(ours, bare.Bundle(ours, daemon.state))
         if theirs is not None:
             figures += _against_docker(ours, theirs)
         return figures
 
 
-def _against_bare(ours: Peer, bundle: bare.Bundle) -> Figure:
+def _against_bare(ours: Peer, bundle: bare.Bundle) -> list[Figure]:
     with bundle:
         ours_ms, bare_ms = medians(ROUNDS, lambda: create_start(ours), bundle.create_start)
-    return Figure(name="create_start_bridge", value=ours_ms, unit="ms", peer="conmon+crun", peer_value=bare_ms)
+        many, bare_many = medians(
+            ROUNDS // 2, lambda: create_start(ours, AT_ONCE), lambda: bundle.create_start(AT_ONCE)
+        )
+    return [
+        Figure(name="create_start_bridge", value=ours_ms, unit="ms", peer="conmon+crun", peer_value=bare_ms),
+        Figure(name=f"create_start_{AT_ONCE}_at_once", value=many, unit="ms", peer="conmon+crun", peer_value=bare_many),
+    ]
 
 
 def _against_docker(ours: Peer, theirs: Peer) -> list[Figure]:
@@ -45,14 +54,23 @@ def _against_docker(ours: Peer, theirs: Peer) -> list[Figure]:
     ]
 
 
-def create_start(peer: Peer) -> float:
-    """Milliseconds of POST create and POST start of a container on the default bridge; it is removed afterwards."""
-    begin = time.perf_counter()
-    id = peer.client.post("/containers/create", {"Image": IMAGE, "Cmd": ["sleep", "1000"]})["Id"]
-    peer.client.post(f"/containers/{id}/start")
-    taken = time.perf_counter() - begin
-    peer.client.delete(f"/containers/{id}?force=1")
+def create_start(peer: Peer, count: int = 1) -> float:
+    """Milliseconds of POST create and POST start of so many containers on the default bridge, at once; they are removed afterwards."""
+    clients = [Client(peer.socket) for _ in range(count)]
+    with ThreadPoolExecutor(count) as threads:
+        begin = time.perf_counter()
+        ids = list(threads.map(_create_start, clients))
+        taken = time.perf_counter() - begin
+    for id, client in zip(ids, clients, strict=True):
+        client.delete(f"/containers/{id}?force=1")
+        client.close()
     return taken * 1000
+
+
+def _create_start(client: Client) -> str:
+    id: str = client.post("/containers/create", {"Image": IMAGE, "Cmd": ["sleep", "1000"]})["Id"]
+    client.post(f"/containers/{id}/start")
+    return id
 
 
 def run_rm(client: list[str]) -> float:

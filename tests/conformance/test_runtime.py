@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from common.errors import Conflict, NotFound
+from common.errors import Conflict, NotFound, ShoalError
 from tests.harness.bundles import Workshop, read_all, runtimes, workshop
 from tests.harness.wait import eventually
 from worker.runtime.base import Exit
@@ -48,6 +48,20 @@ async def test_the_process_waits_for_its_start(shop: Workshop) -> None:
     await shop.runtime.start("c")
     assert await read_all(streams) == {1: b"hi\n", 2: b""}
     streams.close()
+
+
+async def test_hooks_that_follow_the_start_are_run(shop: Workshop, tmp_path: Path) -> None:
+    hooks = {"poststart": [{"path": "/bin/touch", "args": ["touch", str(tmp_path / "ran")]}]}
+    await shop.run("c", "sleep", "1000", change=lambda config: config.update(hooks=hooks))
+    assert (tmp_path / "ran").exists()
+
+
+async def test_a_process_that_ended_before_its_start_is_not_started(shop: Workshop) -> None:
+    await shop.create("c", "echo", "hi")
+    await shop.runtime.kill("c", 9)
+    await shop.runtime.wait("c")
+    with pytest.raises(ShoalError, match="OCI runtime start failed"):
+        await shop.runtime.start("c")
 
 
 async def test_any_number_may_wait_and_again(shop: Workshop) -> None:

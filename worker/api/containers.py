@@ -72,7 +72,7 @@ class _Handlers:
         given.check_container(wanted.env, wanted.labels, wanted.host_config.mounts)
         host = modern_host(request, wanted.host_config)
         check_known(request, host, wanted.networking_config)
-        host, lacking = with_runtime(host, wanted.runtime, runtimes(self._settings))
+        host, lacking = with_runtime(host, wanted.runtime, runtimes(self._settings) if wanted.runtime else ())
         container, warnings = await self._containers.create_with_warnings(
             request.query.get("name", ""),
             _config(wanted),

@@ -98,6 +98,9 @@ class Networks(Protocol):
 
     def inspect(self, network: str) -> NetworkInspect: ...
 
+    def named(self, network: str) -> tuple[str, str]:
+        """Its id and name, without a look at all its containers. Raises NotFound."""
+
     def list(self) -> Sequence[NetworkInspect]: ...
 
     async def open(self, spec: SandboxSpec) -> Sandbox:

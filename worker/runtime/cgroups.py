@@ -54,6 +54,17 @@ def parse_mountinfo(text: str) -> Hierarchies:
     return Hierarchies(v1, v2)
 
 
+def prepare_move() -> None:
+    """Blocks. With version 1, the first process that changes its group after a quiet moment waits 10 ms and more, until all processors
+    have let go of a lock; those that follow soon do not. So this process changes to the group where it is, ahead of the one that
+    matters."""
+    with contextlib.suppress(OSError):
+        for line in Path("/proc/self/cgroup").read_text().splitlines():
+            _, controllers, path = line.split(":", 2)
+            if controllers == "pids":
+                (Cgroup(path).folder("pids") / "cgroup.procs").write_text("0")
+
+
 class Cgroup:
     """The control group of one container. `path` is absolute below every hierarchy's mount: /shoal/<id>."""
 

@@ -17,7 +17,7 @@ from common.errors import Conflict, NotFound, Unavailable
 from common.settings import Settings
 from worker.runtime.base import ExecSpec, Exit, Launch, Used
 from worker.runtime.cgroup_stats import stats, used
-from worker.runtime.cgroups import Cgroup, hierarchies
+from worker.runtime.cgroups import Cgroup, hierarchies, prepare_move
 from worker.runtime.cleanup import remove, send
 from worker.runtime.execs import ExecProcess, start_exec
 from worker.runtime.inotify import Inotify
@@ -45,6 +45,7 @@ class ConmonRuntime:
         self._turns = Turns()
         self._rotator = Rotator(self._inotify)
         self._bundles: dict[str, Layout] = {}
+        self._expecting: asyncio.Future[None] | None = None
 
     async def start_up(self) -> None:
         """Find conmon and the OCI runtime. Raises Unavailable."""
@@ -64,6 +65,11 @@ class ConmonRuntime:
         for root in (self._settings.cgroup_root, self._settings.former_cgroup_root):
             Cgroup(root).remove_if_empty()
 
+    def expect(self) -> None:
+        """A container will be created in a moment: let what that waits for begin now."""
+        if hierarchies().version == 1 and (self._expecting is None or self._expecting.done()):
+            self._expecting = asyncio.get_running_loop().run_in_executor(None, prepare_move)
+
     async def create(self, launch: Launch) -> int:
         layout = Layout(launch.id, launch.bundle)
         layout.prepare()
@@ -79,7 +85,8 @@ class ConmonRuntime:
         return pid
 
     async def start(self, id: str) -> None:
-        await (await self._runtime(self._layout(id))).start(id)
+        layout = self._layout(id)
+        await (await self._runtime(layout)).start(id, hooks=layout.has_hooks())
 
     async def started(self, id: str) -> bool:
         """Whether a known container runs or is paused: it was created, and then started."""

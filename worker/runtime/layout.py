@@ -15,6 +15,17 @@ from common.errors import Conflict
 from worker.runtime.base import Exit, Launch
 
 
+class _Linux(msgspec.Struct, frozen=True, rename="camel"):
+    cgroups_path: str = ""
+
+
+class _Config(msgspec.Struct, frozen=True):
+    """What is asked of a config.json. The rest, mostly seccomp's rules, is skipped."""
+
+    linux: _Linux = _Linux()
+    hooks: dict[str, object] = {}
+
+
 @dataclass(frozen=True)
 class Layout:
     """The files of one monitored process (a container, or an exec in a folder of its own) called `id`."""
@@ -153,11 +164,16 @@ class Layout:
 
     def cgroup(self) -> str:
         """The container's cgroup as its config.json names it, below each hierarchy's mount; "" without a readable one."""
+        return self._read_config().linux.cgroups_path
+
+    def has_hooks(self) -> bool:
+        return bool(self._read_config().hooks)
+
+    def _read_config(self) -> _Config:
         try:
-            linux = json.loads(self.config.read_bytes()).get("linux", {})
-        except (OSError, ValueError):
-            return ""
-        return str(linux.get("cgroupsPath") or "")
+            return msgspec.json.decode(self.config.read_bytes(), type=_Config)
+        except (OSError, msgspec.MsgspecError):
+            return _Config()
 
     def resize(self, height: int, width: int) -> None:
         """Set the terminal's size in characters. Raises Conflict where the process has ended."""

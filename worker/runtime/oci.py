@@ -29,6 +29,11 @@ def runtimes(settings: Settings) -> dict[str, str]:
     return found | others
 
 
+def has_runtime(settings: Settings, name: str) -> bool:
+    """Whether it is among them. The usual answer needs no search of the PATH."""
+    return name == Path(settings.runtime).name or name in runtimes(settings)
+
+
 class OciRuntime:
     """One OCI runtime: a name or a path. `start_up()` finds the binary and what it is; nothing else works before that."""
 
@@ -104,9 +109,24 @@ class OciRuntime:
         async with self.creator() as program:
             await run([*program, *self.global_args, "create", "--bundle", bundle, id])
 
-    async def start(self, id: str) -> None:
-        """Let a created container's process run."""
-        await self.command("start", id)
+    async def start(self, id: str, *, hooks: bool) -> None:
+        """Let a created container's process run. `hooks`: its bundle has some, which only the runtime can run."""
+        if hooks or not self.is_crun or not self._wake(id):
+            await self.command("start", id)
+
+    def _wake(self, id: str) -> bool:
+        """What `crun start` does, without a process for it, which is a tenth of a container's start. False where nobody waits.
+
+        The byte comes first: after a kill between the two steps the container counts as half started, and does not wait for ever.
+        """
+        fifo = self.root / id / "exec.fifo"
+        try:
+            with open(os.open(fifo, os.O_WRONLY | os.O_NONBLOCK | os.O_CLOEXEC), "wb", buffering=0) as waiting:
+                waiting.write(b"\0")
+        except OSError:
+            return False
+        fifo.unlink(missing_ok=True)
+        return True
 
     async def started(self, id: str) -> bool:
         """Whether the container runs or is paused: it was created, and then started."""

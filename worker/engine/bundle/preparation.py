@@ -26,7 +26,7 @@ from worker.node.together import both
 from worker.node.users import namespace_of, on_machine
 from worker.runtime import apparmor, capabilities, seccomp
 from worker.runtime.base import Launch
-from worker.runtime.oci import runtimes
+from worker.runtime.oci import has_runtime
 from worker.runtime.process import own_pipes
 
 
@@ -52,7 +52,7 @@ async def create_run(parts: Parts, container: Container) -> int:
         if profile := spec["process"].get("apparmorProfile"):
             await apparmor.require(profile)
         # One that was there when the container was created may be gone: then it is the daemon's own.
-        runtime = container.host.runtime if container.host.runtime in runtimes(parts.settings) else ""
+        runtime = container.host.runtime if has_runtime(parts.settings, container.host.runtime) else ""
         await _add_seccomp(parts, container, spec, runtime)
         check_users(container.host, parts.settings)  # it may be older than the setting
         with otherusers.applied(spec, container.bundle, parts.settings, users):

@@ -89,7 +89,9 @@ def _take_back(parts: Parts, container: Container, pid: int) -> None:
     if not container.running:  # a full disk, or the daemon's death, kept its start from being saved
         container.set_state(starting=False, started_at=datetime.now(UTC), health=first_health(container))
     frozen = Cgroup(Layout(container.id, container.bundle).cgroup()).frozen()
-    container.set_state(status="paused" if frozen else "running", pid=pid)
+    status = "paused" if frozen else "running"
+    if (status, pid) != (container.state.status, container.state.pid):
+        container.set_state(status=status, pid=pid)
     follow(parts, container)
 
 

@@ -89,6 +89,7 @@ def _refuse_ended(container: Container) -> None:
 
 async def _launch(parts: Parts, container: Container, *, restart_count: int) -> None:
     """One run, from a stopped container to a running one, or back to where it was. The lock is held."""
+    parts.runtime.expect()
     container.set_state(starting=True)
     try:
         await logsending.check(container)

@@ -24,7 +24,7 @@ from worker.network.model.options import check_endpoint
 from worker.network.names import files
 from worker.runtime import capabilities
 from worker.runtime.init import init_path
-from worker.runtime.oci import runtimes
+from worker.runtime.oci import has_runtime, runtimes
 
 DEFAULT_SHM = 64 << 20
 _HOSTNAME = re.compile(r"[a-zA-Z0-9._-]{1,63}")
@@ -34,7 +34,8 @@ _POLICIES = ("", "no", "always", "unless-stopped", "on-failure")
 def complete_config(config: ContainerConfig, host: HostConfig, id: str) -> ContainerConfig:
     """A merged config with its host name and ports; raises InvalidArgument, Unsupported."""
     _check_config(config)
-    _refuse_nul((config, host))
+    if b"\\u0000" in msgspec.json.encode((config, host)):  # a fiftieth of a walk through all fields
+        _refuse_nul((config, host))
     check_health(config.healthcheck)
     own_name = host.network_mode != "host" and host.uts_mode != "host" and not joined(host.network_mode)
     hostname = config.hostname or (id[:12] if own_name else "")
@@ -126,8 +127,9 @@ def _refuse_unsupported(host: HostConfig, settings: Settings) -> None:
     check_isolation(host.isolation)
     if host.storage_opt:
         raise Unsupported("--storage-opt is not supported: the overlay storage has no size limit per container")
-    if host.runtime and host.runtime not in (known := runtimes(settings)):
-        raise InvalidArgument(f"unknown or invalid runtime name: {host.runtime}: this node has {', '.join(known)}")
+    if host.runtime and not has_runtime(settings, host.runtime):
+        known = ", ".join(runtimes(settings))
+        raise InvalidArgument(f"unknown or invalid runtime name: {host.runtime}: this node has {known}")
     if host.cgroup:
         raise Unsupported("HostConfig.Cgroup is not supported: leave it out")
 

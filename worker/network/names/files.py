@@ -6,6 +6,7 @@ A running container has these files mounted, so they are rewritten and never rep
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from functools import lru_cache
 from ipaddress import ip_address
 from pathlib import Path
 
@@ -35,6 +36,7 @@ class Resolver(msgspec.Struct, frozen=True):
     options: tuple[str, ...] = ()
 
 
+@lru_cache(maxsize=8)  # each container's start asks for the same
 def parse_resolv_conf(text: str) -> Resolver:
     servers: list[str] = []
     search: tuple[str, ...] = ()
@@ -147,6 +149,7 @@ def write(path: Path, text: str) -> None:
 
 def _read(path: str) -> str:
     try:
-        return Path(path).read_text(errors="replace")
+        with open(path, "rb", buffering=0) as file:
+            return file.readall().decode(errors="replace")
     except OSError:
         return ""
