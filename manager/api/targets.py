@@ -88,16 +88,17 @@ class Targets(Endpoints):
     async def settle(self, request: web.Request) -> web.Response:
         """A volume that was restored has its home there from now on; what the former one has is set aside when that returns."""
         made = await http.body(request, Restored)
+        return await self._carry_out(lambda view: (restored_on(view, made.volume, made.node_id), None))
 
-        def build(view: View) -> tuple[Sequence[Change], None]:
-            check_restored(view, made.volume, made.node_id)
-            home = home_of(view, made.volume)
-            if home is None or home.node_id == made.node_id:
-                return [], None
-            states = {home.node_id: VolumeState(number=home.number), **home.states}
-            return [Put(succeeded(replace(home, states=states), made.node_id))], None
 
-        return await self._carry_out(build)
+def restored_on(view: View, name: str, node_id: str) -> Sequence[Change]:
+    """Raises Conflict."""
+    check_restored(view, name, node_id)
+    home = home_of(view, name)
+    if home is None or home.node_id == node_id:
+        return []
+    states = {home.node_id: VolumeState(number=home.number), **home.states}
+    return [Put(succeeded(replace(home, states=states), node_id))]
 
 
 def check_restored(view: View, name: str, node_id: str) -> None:

@@ -20,7 +20,7 @@ from manager.api.context import Endpoints
 from manager.loops.moves import asked
 from manager.scheduler.copies import has_room, may_hold, no_place, size_of
 from manager.scheduler.filters import node_allows
-from manager.state.homes import home_of, is_ready, mounted, users
+from manager.state.homes import can_give, home_of, is_ready, mounted, party, users
 from manager.state.lookup import find, node_name
 from manager.state.seen import Owners
 from manager.store.base import Change, Put, View
@@ -78,7 +78,7 @@ class Volumes(Endpoints):
 
     async def move(self, request: web.Request) -> web.Response:
         given, name = await http.body(request, Move), request.match_info["name"]
-        return await self._carry_out(lambda view: (_moved(view, name, given.node), None))
+        return await self._carry_out(lambda view: (sent_to(view, name, given.node), None))
 
 
 def _removed(view: View, name: str) -> Sequence[Change]:
@@ -90,16 +90,22 @@ def _removed(view: View, name: str) -> Sequence[Change]:
     return [] if known else [Put(Volume(id=object_id(), spec=VolumeSpec(name=name)))]
 
 
-def _moved(view: View, name: str, wanted: str) -> Sequence[Change]:
+def sent_to(view: View, name: str, wanted: str) -> Sequence[Change]:
+    """The volume is to be on this node, and so are those that tasks mount with it. Raises NotFound, Conflict."""
     home, node = home_of(view, name), find(view, Node, wanted)
     if home is None:
         if not view.size(Node, "volume", name):
             raise NotFound(f"no such volume: {name}", ("volume", name))
         raise Conflict(f"volume {name} is not kept by the cluster: no service of `shoal up` uses it", ("volume", name))
-    if node.id != home.node_id:
-        _check_way(view, home, node)
-    after = asked(view, home, node.id)
-    return [Put(after)] if (after.moving, home.closed) != (home.moving, False) else []
+    changes = []
+    for one in party(view, home):
+        if one is home or one.moving or can_give(view, one):
+            if node.id != one.node_id:
+                _check_way(view, one, node)
+            after = asked(view, one, node.id)
+            if (after.moving, one.closed, one.note) != (one.moving, False, ""):
+                changes.append(Put(after))
+    return changes
 
 
 def _check_way(view: View, home: VolumeHome, node: Node) -> None:

@@ -7,7 +7,7 @@ is the scheduler's.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import timedelta
 
 from msgspec.structs import replace
@@ -25,6 +25,7 @@ from manager.state.homes import (
     is_ready,
     mounted,
     mounts,
+    party,
     places,
     settled,
     users,
@@ -81,10 +82,17 @@ class Homes:
     def _changes(self, view: View, kind: str, id: str) -> Iterator[Change | Wake]:
         if kind == "service":
             yield from _first_homes(view, id)
+        done: set[str] = set()
         for home in _concerned(view, kind, id):
-            yield from self._home(view, home)
+            if home.id not in done:
+                homes = party(view, home)
+                done |= {one.id for one in homes}
+                to = moves.goal(view, homes)
+                for one in homes:
+                    yield from self._home(view, one, homes, to)
 
-    def _home(self, view: View, home: VolumeHome) -> Iterator[Change | Wake]:
+    def _home(self, view: View, home: VolumeHome, homes: Sequence[VolumeHome], to: str) -> Iterator[Change | Wake]:
+        """`homes`: its party; `to`: their goal."""
         if leaving := _leaving(view, home):
             yield leaving
             return
@@ -93,7 +101,7 @@ class Homes:
         states = {id: state for id, state in home.states.items() if view.get(Node, id)}
         after = replace(home, spec=wanted_of(view, home.spec.name) or home.spec, states=states)
         next_id, silence = self._successor(view, after)
-        after = _taken_over(after, next_id) if next_id else moves.moved(view, after)
+        after = _taken_over(after, next_id) if next_id else moves.moved(view, after, homes, to)
         after, left = released(view, replace(after, copies=copy_nodes(view, after)), self._silence)
         silence = silence or (left + MOMENT if left else 0)
         if after != home:

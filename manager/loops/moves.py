@@ -2,10 +2,14 @@
 
 A copy comes to the next home (`moving`); once it is there, no task uses the volume any more (`closed`); once the present home has handed
 over the rest, the next one has its place. Each step is in the store, so a move goes on or back whatever is interrupted.
+
+Volumes that tasks mount together are a party (manager/state/homes.py), whose members take each step in one commit. Where they are on
+several nodes all the same, as after copies took their places, they come together again.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from datetime import datetime, timedelta
 
 from msgspec.structs import replace
@@ -13,7 +17,7 @@ from msgspec.structs import replace
 from common.model import Node, Service, Task, VolumeHome
 from common.model.beyond import HOMES
 from manager.scheduler.copies import fits, has_current, may_hold, next_home
-from manager.state.homes import mounts, users
+from manager.state.homes import can_give, mounts, users
 from manager.state.lookup import node_name
 from manager.state.members import awaited
 from manager.state.slots import live
@@ -26,20 +30,40 @@ OTHERS = timedelta(seconds=5)  # until it is looked again whether others of the 
 AGAIN = timedelta(minutes=30)  # until a move that nobody asked for is tried again
 
 
-def moved(view: View, home: VolumeHome) -> VolumeHome:
-    """The next step, where it is time for one."""
+def goal(view: View, party: Sequence[VolumeHome]) -> str:
+    """The id of the node to which those of the party are to move that do not yet; "" where they stay."""
+    if any(_rests(view, home) for home in party):
+        return ""
+    if to := next((home.moving for home in party if home.moving), ""):
+        return to
+    present = [home for home in party if _is_present(view, home)]
+    is_apart = len({home.node_id for home in present if can_give(view, home)}) > 1
+    return next_home(view, present) if is_apart or any(must_leave(view, home) for home in present) else ""
+
+
+def moved(view: View, home: VolumeHome, party: Sequence[VolumeHome], to: str) -> VolumeHome:
+    """The next step, where it is time for one. `to`: the party's goal."""
     if not home.moving:
-        return _begun(view, home)
+        goes = (
+            to not in ("", home.node_id)
+            and _is_present(view, home)
+            and (can_give(view, home) or must_leave(view, home))
+        )
+        return replace(home, moving=to, since=view.now, note="") if goes else home
+    along = [one for one in party if one.moving in ("", home.moving) and one.node_id != home.moving]
+    along = [one for one in along if one.id == home.id or can_give(view, one)]
     target = view.get(Node, home.moving)
     if target is None or target.spec.availability != "active":
         return given_up(view, home, "the node takes no tasks any more")
-    if home.closed and _is_handed_over(home):
+    if home.closed and all(_is_handed_over(one) for one in along if one.closed):
         return succeeded(home, home.moving)
     if not may_hold(target):  # it may come back
         return replace(home, closed=False, since=view.now) if home.closed else home
     if home.closed and view.now >= home.since + CLOSED:
         return given_up(view, home, _trouble(home) or "the rest of the data did not arrive in time")
-    if not home.closed and has_current(home, home.moving) and _is_time(view, home) and not kept(view, home):
+    if stays := next((one for one in along if _rests(view, one)), None):
+        return given_up(view, home, f"volume {stays.spec.name}, which has to go along, stays")
+    if not home.closed and all(_may_close(view, one) for one in along):
         return replace(home, closed=True, closing=home.closing + 1, since=view.now)
     return home
 
@@ -73,21 +97,27 @@ def due(view: View, home: VolumeHome) -> datetime | None:
 def must_leave(view: View, home: VolumeHome) -> bool:
     """Whether the services that use the volume cannot run where it is, and the node is there to give it away."""
     node = view.get(Node, home.node_id)
-    if node is None or node.status.state != "ready" or HOMES not in node.description.task_fields:
+    if node is None or not _is_present(view, home) or next(users(view, home.spec.name), None) is None:
         return False
-    if next(users(view, home.spec.name), None) is None:
-        return False
-    is_free = node.spec.availability == "pause" and not any(
+    is_idle = node.spec.availability == "pause" and not any(
         live(task) and mounts(view, task, home.spec.name) for task in view.find(Task, "node", node.id)
     )
-    return is_free or node.spec.availability == "drain" or not fits(view, home, node)
+    return is_idle or node.spec.availability == "drain" or not fits(view, home, node)
 
 
-def _begun(view: View, home: VolumeHome) -> VolumeHome:
-    if (home.note and view.now < home.since + AGAIN) or not must_leave(view, home):
-        return home
-    to = next_home(view, home)
-    return replace(home, moving=to, since=view.now, note="") if to else home
+def _is_present(view: View, home: VolumeHome) -> bool:
+    """Whether its node is there, and knows how to give volumes away."""
+    node = view.get(Node, home.node_id)
+    return node is not None and node.status.state == "ready" and HOMES in node.description.task_fields
+
+
+def _rests(view: View, home: VolumeHome) -> bool:
+    """Whether a move of it was given up lately."""
+    return bool(home.note) and not home.moving and view.now < home.since + AGAIN
+
+
+def _may_close(view: View, home: VolumeHome) -> bool:
+    return home.closed or (has_current(home, home.moving) and _is_time(view, home) and not kept(view, home))
 
 
 def _is_handed_over(home: VolumeHome) -> bool:

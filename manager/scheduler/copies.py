@@ -5,7 +5,7 @@ A copy stays where it is as long as its node does, and is wanted there until eno
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime, timedelta
 
 from common.model import EPOCH, Node, VolumeHome, VolumeState
@@ -13,7 +13,7 @@ from common.model.beyond import HOMES
 from common.sizes import size
 from manager.scheduler.filters import node_allows
 from manager.scheduler.placement import label_of, preferences
-from manager.state.homes import is_ready, users
+from manager.state.homes import is_ready, party, users
 from manager.state.lookup import node_name, several
 from manager.store.base import View
 
@@ -98,9 +98,15 @@ def missed_at(view: View, home: VolumeHome) -> datetime | None:
     return min((due for due in dues if due > view.now), default=None)
 
 
-def next_home(view: View, home: VolumeHome) -> str:
-    """The id of the node to which the volume moves best: one with a copy, where there is one; "" where none will do."""
-    return next((node.id for node in _ranked(view, home, ())), "")
+def next_home(view: View, homes: Sequence[VolumeHome]) -> str:
+    """The id of the node to which these volumes move best: where the largest one is, else another one, else where there is a copy; ""
+    where none will do."""
+    homes = sorted(homes, key=size_of, reverse=True)
+    own = (view.get(Node, home.node_id) for home in homes)
+    for node in (*(node for node in own if node and may_hold(node)), *_ranked(view, homes[0], ())):
+        if all(fits(view, home, node) and (home.node_id == node.id or has_room(home, node)) for home in homes):
+            return node.id
+    return ""
 
 
 def newest(view: View, home: VolumeHome) -> Iterator[Node]:
@@ -119,20 +125,22 @@ def _stays(view: View, home: VolumeHome, id: str) -> bool:
 
 
 def _ranked(view: View, home: VolumeHome, taken: Iterable[str]) -> list[Node]:
-    """Nodes that may have the volume, the best first: those that have it already, then those without trouble, then in other places than
-    the home and the copies, by what services spread over, then with older data, of which most is the same, then with few volumes."""
+    """Nodes that may have the volume, the best first: those that have it already, then those without trouble, then with copies of
+    what its tasks need, too, then in other places than the home and the copies, by what services spread over, then with older data, of
+    which most is the same, then with few volumes."""
     apart = {home.node_id, *taken}
     others = (node for node in view.all(Node) if node.id not in apart and may_hold(node))
     able = [node for node in others if has_room(home, node) and fits(view, home, node)]
     near_by = [node for id in apart if (node := view.get(Node, id))]
     specs = [service.spec.task_template for service, _ in users(view, home.spec.name)]
     labels = {label for spec in specs for label in preferences(spec)}
+    beside = {id for other in party(view, home) if other is not home for id in other.copies}
 
-    def rank(node: Node) -> tuple[bool, bool, int, bool, int, str]:
+    def rank(node: Node) -> tuple[bool, bool, bool, int, bool, int, str]:
         state = home.states.get(node.id)
         near = sum(label_of(node, label) == label_of(other, label) for label in labels for other in near_by)
         many = view.size(VolumeHome, "node", node.id)
         is_new, has_trouble = state is None or not state.number, bool(state and state.trouble)
-        return not has_current(home, node.id), has_trouble, near, is_new, many, node.id
+        return not has_current(home, node.id), has_trouble, node.id not in beside, near, is_new, many, node.id
 
     return sorted(able, key=rank)

@@ -104,6 +104,35 @@ def users(view: View, name: str) -> Iterator[tuple[Service, Mount]]:
                 yield service, mount
 
 
+def party(view: View, home: VolumeHome) -> list[VolumeHome]:
+    """The homes that have to be on one node with this one, as tasks mount them together, and itself: the same list for each of them."""
+    names, left, seen = {home.spec.name}, [home.spec.name], set[tuple[str, str]]()
+    while left:
+        name = left.pop()
+        for service, mount in users(view, name):
+            found = pattern.fullmatch(name) if (pattern := _pattern(mount.source)) else None
+            if (key := (service.id, found[1] if found else "")) not in seen:
+                seen.add(key)
+                new = _together(view, service, key[1]) - names
+                names |= new
+                left += new
+    return [one for name in sorted(names) if (one := home if name == home.spec.name else home_of(view, name))]
+
+
+def _together(view: View, service: Service, slot: str) -> set[str]:
+    """Names of the volumes with homes that the service's task in this slot mounts; without one, its tasks in all slots."""
+    container = service.spec.task_template.container_spec
+    sources = [mount.source for mount in (container.mounts if container else ()) if _is_homed(view, service, mount)]
+    is_all = not slot and any(map(SLOT.search, sources))
+    slots = {str(task.slot) for task in view.find(Task, "service", service.id) if live(task)} if is_all else {slot}
+    return {SLOT.sub(one, source) for source in sources for one in slots}
+
+
+def can_give(view: View, home: VolumeHome) -> bool:
+    """Whether the volume's node is there, and has it."""
+    return is_ready(view, home.node_id) and _is_there(view, home)
+
+
 def _means(source: str, name: str) -> bool:
     """Whether a task in some slot mounts the volume by this source."""
     if "{{" not in source:

@@ -23,10 +23,10 @@ class Data(msgspec.Struct, frozen=True):
 
 
 def service(name: str = "db", volume: str = "data", count: int = 1, **labels: str) -> ServiceSpec:
-    """With labels such as copies="2"."""
+    """With labels such as copies="2". `volume`: one name, or several with spaces between."""
     options = VolumeOptions(labels={f"shoal.{key}": value for key, value in labels.items()})
-    mount = Mount(type="volume", source=volume, target="/data", volume_options=options)
-    template = TaskSpec(container_spec=ContainerSpec(image="db:1", mounts=[mount]))
+    mounts = [Mount(type="volume", source=one, target=f"/{one}", volume_options=options) for one in volume.split()]
+    template = TaskSpec(container_spec=ContainerSpec(image="db:1", mounts=mounts))
     mode = ServiceMode(replicated=Replicated(replicas=count))
     return ServiceSpec(name=name, labels={"shoal.as-project": ""}, task_template=template, mode=mode)
 
@@ -90,7 +90,8 @@ class Volumes:
             self.cluster.commit(Put(replace(home, states=states)))
         for node in [*self.cluster.view.all(Node)]:
             data = self.data.get(node.id)
-            names = [self.name] if data and data.taken is None else []
+            others = {*(node.description.volumes or ())} - {self.name}
+            names = sorted(others | {self.name} if data and data.taken is None else others)
             if self.is_ready(node.id) and names != node.description.volumes:
                 self.cluster.commit(Put(replace(node, description=replace(node.description, volumes=names))))
         self.cluster.settle()

@@ -25,8 +25,8 @@ LOOK = 0.5  # seconds between looks
 @grammar.argument("node", metavar="NODE")
 @grammar.pass_session
 def move(session: Session, name: str, node: str, detach: bool) -> None:
-    """Its data is copied while its services run. Then these stop for a moment, for the rest, and go on there. A move ends when you move the
-    volume to where it is."""
+    """Its data is copied while its services run. Then these stop for a moment, for the rest, and go on there. Their other volumes go
+    along. A move ends when you move the volume to where it is."""
     session.client.post(item(EVERYWHERE, name, "move"), {"Node": node})
     if detach:
         return

@@ -1,0 +1,192 @@
+"""A service with two volumes, in virtual time, against a model: which data its next task has to find.
+
+Moves change nothing of it. After a loss it is the newest copy that is there, after a restore the backup.
+"""
+
+from contextlib import suppress
+
+from hypothesis import settings
+from hypothesis import strategies as st
+from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
+
+from common.errors import Conflict
+from common.model import VolumeHome
+from manager.api.targets import restored_on
+from manager.api.volumes import sent_to
+from manager.state.homes import home_of, party
+from tests.simulation.cluster import Simulation
+from tests.simulation.volumes import Data, Volumes, service
+
+NODES = [f"node{number}" for number in range(4)]
+NAMES = ["data", "log"]
+nodes, names = st.sampled_from(NODES), st.sampled_from(NAMES)
+
+
+def cluster_of_four() -> Simulation:
+    cluster = Simulation()
+    for id in NODES:
+        cluster.add_node(id)
+    return cluster
+
+
+def two_volumes(**labels: str) -> tuple[Simulation, Volumes, Volumes]:
+    cluster = cluster_of_four()
+    cluster.create("db", service(volume=" ".join(NAMES), **labels))
+    data, log = (Volumes(cluster, name) for name in NAMES)
+    work(data, log)
+    return cluster, data, log
+
+
+def work(*volumes: Volumes, times: int = 1) -> None:
+    for one in volumes * times:
+        one.work()
+
+
+class Model(RuleBasedStateMachine):
+    """`wanted`: the version that each volume has for the service; `homes`: as they were when that was last looked at."""
+
+    @initialize(copies=st.integers(0, 2))
+    def begin(self, copies: int) -> None:
+        self.cluster, *both = two_volumes(copies=str(copies), after="30s")
+        self.volumes = dict(zip(NAMES, both, strict=True))
+        self.homes = {name: one.home for name, one in self.volumes.items()}
+        self.wanted = {name: one.data[one.home.node_id].version for name, one in self.volumes.items()}
+        self.saved = dict(self.wanted)
+
+    @rule()
+    def write(self) -> None:
+        for name, one in self.volumes.items():
+            one.write()
+            if one.writers():
+                self.wanted[name] = one.data[one.home.node_id].version
+
+    @rule(some=st.sampled_from([NAMES, NAMES, NAMES[:1], NAMES[1:]]), times=st.integers(1, 3))
+    def copy(self, some: list[str], times: int) -> None:
+        for name in some * times:
+            self.volumes[name].copy()
+            self.volumes[name].tell()
+            self.the_service_has_its_data()
+
+    @rule(name=names, to=nodes)
+    def move(self, name: str, to: str) -> None:
+        with suppress(Conflict):
+            self.cluster.commit(*sent_to(self.cluster.view, name, to))
+
+    @rule(name=names, seconds=st.sampled_from([1, 40]))
+    def lose_the_home(self, name: str, seconds: int) -> None:
+        self.cluster.set_node(self.homes[name].node_id, state="down")
+        self.cluster.advance(seconds)
+
+    @rule(
+        id=nodes, state=st.sampled_from(["down", "ready", "ready"]), availability=st.sampled_from(["active", "drain"])
+    )
+    def change_a_node(self, id: str, state: str, availability: str) -> None:
+        self.cluster.set_node(id, state=state, availability=availability)
+
+    @rule(seconds=st.sampled_from([0, 40, 400]))
+    def wait_with_a_new_leader(self, seconds: int) -> None:
+        self.cluster.queue.start(self.cluster.view)
+        self.cluster.advance(seconds)
+
+    @rule(name=names)
+    def back_up(self, name: str) -> None:
+        self.saved[name] = self.wanted[name]
+
+    @rule(name=names, on=nodes)
+    def restore(self, name: str, on: str) -> None:
+        """In the place of a home that is lost."""
+        one = self.volumes[name]
+        if on != one.home.node_id:
+            with suppress(Conflict):
+                self.cluster.commit(*restored_on(self.cluster.view, name, on))
+                one.data[on] = Data(one.home.number, self.saved[name])
+                self.wanted[name], self.homes[name] = self.saved[name], one.home
+                one.tell()
+
+    @invariant()
+    def the_service_has_its_data(self) -> None:
+        self.volumes["data"].rest()
+        for name, one in self.volumes.items():
+            self._follow(name, self.homes[name], one)
+            self.homes[name] = one.home
+            for id in one.writers():
+                assert (id, one.data[id].version) == (one.home.node_id, self.wanted[name])
+
+    def _follow(self, name: str, before: VolumeHome, one: Volumes) -> None:
+        """Only a lost home takes data along."""
+        if one.home.number > before.number and not one.is_ready(before.node_id):
+            there = (
+                data for id, data in one.data.items() if id == one.home.node_id or (data.taken and one.is_ready(id))
+            )
+            self.wanted[name] = max((data.number, data.version) for data in there)[1]
+
+    def teardown(self) -> None:
+        """Once all is well again, the service runs."""
+        if hasattr(self, "cluster"):
+            for id in NODES:
+                self.cluster.set_node(id, state="ready", availability="active")
+            self.the_service_has_its_data()
+            for _ in range(20):  # a move that was given up begins again after half an hour
+                self.copy(NAMES, 3)
+                if self.volumes["data"].writers():
+                    return
+                self.cluster.advance(200)
+            raise AssertionError("the service does not run")
+
+
+TestModel = Model.TestCase
+TestModel.settings = settings(max_examples=60, stateful_step_count=30, deadline=None)
+
+
+def test_volumes_of_one_task_move_together() -> None:
+    cluster, data, log = two_volumes()
+    first = data.home.node_id
+    to = max({*NODES} - {first})
+    cluster.commit(*sent_to(cluster.view, "data", to))
+    work(data, times=3)
+    assert data.writers() == {first}, "it runs until the other volume has a copy there, too"
+    work(log)
+    work(data, times=3)
+    assert (data.home.closed, data.home.node_id) == (True, first), "none goes before the other one can"
+    work(log)
+    assert data.writers() == log.writers() == {to}
+
+
+def test_volumes_of_one_task_leave_a_drained_node_for_the_same_one() -> None:
+    cluster, data, log = two_volumes()
+    first = data.home.node_id
+    cluster.set_node(first, availability="drain")
+    work(data, log, times=4)
+    assert data.writers() == {data.home.node_id} == {log.home.node_id} != {first}
+
+
+def test_volumes_that_a_task_needs_come_to_the_largest_one() -> None:
+    cluster = cluster_of_four()
+    for name in NAMES:
+        cluster.create(name, service(name, name))
+    data, log = (Volumes(cluster, name) for name in NAMES)
+    log.size = 10**6
+    work(data, log)
+    there = log.home.node_id
+    assert data.home.node_id != there
+    cluster.create("both", service("both", "data log"))
+    work(data, log, times=4)
+    assert [task.node_id for task in cluster.running("both")] == [there]
+
+
+def test_copies_of_one_tasks_volumes_are_on_the_same_nodes() -> None:
+    cluster = cluster_of_four()
+    cluster.create("db", service(copies="1"))
+    work(data := Volumes(cluster))
+    cluster.update("db", service(volume="data log", copies="1"))
+    work(data, log := Volumes(cluster, "log"))
+    assert data.home.copies == log.home.copies
+
+
+def test_slots_do_not_hold_one_another() -> None:
+    cluster = cluster_of_four()
+    cluster.create("db", service(volume="data-{{.Task.Slot}} log-{{.Task.Slot}}", count=2))
+    cluster.work()
+    home = home_of(cluster.view, "log-2")
+    assert home is not None
+    assert [one.spec.name for one in party(cluster.view, home)] == ["data-2", "log-2"]
