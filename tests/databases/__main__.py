@@ -50,6 +50,7 @@ def main() -> int:
                     rounds.settle()
                     say(f"all sums are right after {', '.join(f'{count} {what}' for what, count in done.items())}")
             say(f"faults: {dict(rounds.faults)}; the leader changed {len(rounds.leaders) - 1} times at least")
+            say(f"{sum(made.history(name).setbacks for name in names)} starts lacked the transfers after their copy")
             if still := made.stood_still():
                 say(f"containers stood still for copies for {max(still.values()):.2%} of the time at most")
             if found := made.stops():

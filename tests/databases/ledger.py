@@ -63,10 +63,12 @@ def stops(lines: Iterable[Line]) -> Iterator[float]:
 
 
 class History:
-    """`wrong`: what is not as it has to be: sums, transfers that are missing, and two that wrote at once."""
+    """`wrong`: what is not as it has to be: sums, transfers that are missing, and two that wrote at once.
+    `setbacks`: how many starts lacked transfers, as they may after a loss."""
 
     def __init__(self, lines: Iterable[Line], takeovers: Sequence[Takeover] = ()) -> None:
         self.wrong: list[str] = []
+        self.setbacks = 0
         self._takeovers = takeovers
         self._acknowledged: list[Line] = []  # without what was lost with a home
         self._accounts = 0
@@ -82,6 +84,7 @@ class History:
             self._accounts = self._accounts or line.accounts
             copies = (one.taken for one in self._takeovers if self._since < one.at <= line.at)
             self.wrong += self.missing(line, min(copies, default=math.inf))
+            self.setbacks += any(one.count > line.counts[one.client] for one in self._acknowledged)
             self._acknowledged = [one for one in self._acknowledged if one.count <= line.counts[one.client]]
             self._run, self._since = line.run, line.at
         elif line.run != self._run:

@@ -24,7 +24,7 @@ from tests.harness.serving import working
 from tests.harness.wait import eventually
 from worker.backups.backups import Backups
 from worker.backups.elsewhere import Elsewhere
-from worker.copies import delivery, shelf, steps
+from worker.copies import delivery, part, shelf, steps
 from worker.copies.entries import BLOCK
 from worker.copies.part import Copies
 from worker.copies.steps import PART
@@ -93,7 +93,8 @@ class World:
 
 
 @pytest.fixture
-async def world() -> AsyncIterator[World]:
+async def world(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[World]:
+    monkeypatch.setattr(part, "_AGAIN", 0.2)
     folder = Path(tempfile.mkdtemp(prefix="shoal-copies-", dir="/var/tmp"))
     try:
         async with AsyncExitStack() as stack:
@@ -138,6 +139,36 @@ async def test_what_a_volume_leaves_behind_when_it_moves_is_a_copy(world: World)
     (Path(two.volumes.get("data").mountpoint) / "file").write_bytes(b"changed")
     await eventually(lambda: one.copies.states()["data"].number == 2)
     assert (one.volumes.copies / "data" / "data" / "file").read_bytes() == b"changed"
+
+
+async def test_a_volume_is_at_its_new_home_without_any_task(world: World) -> None:
+    one, two = await world.node("a"), await world.node("b")
+    (Path((await one.volumes.create("data")).mountpoint) / "file").write_bytes(b"content")
+    world.home("data", "a", moving="b")
+    await one.copies.last_copy("data", "b")
+    world.home("data", "b")
+    await eventually(lambda: two.volumes.numbers() == {"data": 2})
+    assert (Path(two.volumes.get("data").mountpoint) / "file").read_bytes() == b"content"
+
+
+async def test_who_is_the_home_again_sends_nothing_of_its_earlier_time(world: World) -> None:
+    one, two = await world.node("a"), await world.node("b")
+    (Path((await one.volumes.create("data")).mountpoint) / "file").write_bytes(b"old")
+    world.home("data", "a", "b")
+    await one.copies.last_copy("data", "b")
+    await one.volumes.acquire("data", "somebody")  # so it cannot be put away
+    world.home("data", "b", "a")
+    await two.copies.ready(["data"])
+    (Path(two.volumes.get("data").mountpoint) / "file").write_bytes(b"new")
+    await two.copies.last_copy("data", "a")
+
+    world.home("data", "a", "b")
+    with pytest.raises(Unavailable, match="has not taken its place"):
+        await one.copies.last_copy("data", "b")
+    await eventually(lambda: two.copies.states()["data"].taken != EPOCH)
+    await one.volumes.release("data", "somebody")
+    await eventually(lambda: two.copies.states()["data"].number == 3)
+    assert (two.volumes.copies / "data/data/file").read_bytes() == b"new"
 
 
 async def test_a_move_does_not_wait_until_containers_may_stand_still_again(world: World) -> None:

@@ -15,8 +15,10 @@ services:
     image: busybox
     command: sh -c 'cat /data/runs; hostname >>/data/runs; exec sleep 100000'
     stop_signal: SIGKILL
-    volumes: ["data:/data"]
+    volumes: ["data:/data", "dumps:/dumps"]
 volumes:
+  dumps:
+    x-shoal: {copies: 1, after: 30s, pause: off, before: cp /data/runs /dumps/all, behind: rm -f /dumps/all}
   data:
     x-shoal: {copies: 1, after: 30s}
 """
@@ -74,7 +76,7 @@ def test_a_service_goes_on_from_a_copy_when_its_node_is_lost(made: Formed) -> No
     first.start()
     made.cluster.until(lambda: volume(made)["Aside"], "what the lost node had is set aside")
     assert volume(made)["Aside"] == [{"Node": first.name, "Name": "shop_data.before-2"}]
-    assert volumes(first) == ["shop_data.before-2"]
+    made.cluster.until(lambda: sorted(volumes(first)) == ["shop_data.before-2", "shop_dumps.before-2"], "both are")
 
 
 def test_a_volume_moves_with_its_service(made: Formed) -> None:
@@ -87,6 +89,30 @@ def test_a_volume_moves_with_its_service(made: Formed) -> None:
     made.cluster.until(lambda: len(runs(target)) == before + 1, "the service goes on there")
     made.cluster.until(lambda: "shop_data" not in volumes(first), "nothing is left where it was")
     assert "shop_data.before-3" not in volumes(first)
+
+
+def test_a_backup_has_what_the_command_before_it_made(made: Formed) -> None:
+    host = home(made)
+    host.shoal("volume", "backup", "shop_dumps", "--to", "/var/lib/backups")
+    host.shoal("volume", "restore", "shop_dumps", "--from", "/var/lib/backups", "--to", "saved")
+    assert host.run("cat", "/var/lib/shoal/volumes/saved/_data/all").split() == runs(host)
+    made.cluster.until(lambda: not host.run("ls", "/var/lib/shoal/volumes/shop_dumps/_data"), "the dump is removed")
+
+
+def test_a_task_that_never_began_keeps_no_volume_from_moving(made: Formed) -> None:
+    manager = made.managers[0]
+    mount = {"Type": "volume", "Source": "late", "Target": "/data", "VolumeOptions": {"Labels": {"shoal.copies": "0"}}}
+    spec = {
+        "Name": "late",
+        "TaskTemplate": {"ContainerSpec": {"Image": "busybox", "Mounts": [mount]}},
+        "DependsOn": [{"Service": "nobody", "Condition": "started"}],
+    }
+    ask(manager, "/services/create", method="POST", body=spec)
+    made.cluster.until(lambda: [task.state for task in made.cluster.tasks("late")] == ["Ready"], "it is prepared")
+    first = made.host(made.cluster.tasks("late")[0].host)
+    manager.shoal("volume", "move", "late", next(host.name for host in made.workers if host is not first))
+    made.cluster.until(lambda: "late" not in volumes(first), "nothing is left where it was")
+    manager.docker("service", "rm", "late")
 
 
 def test_a_drained_node_gives_its_volumes_away(made: Formed) -> None:

@@ -7,7 +7,7 @@ as their machine: restic alone can list and restore them.
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Callable, Collection, Mapping, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, nullcontext
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -21,12 +21,13 @@ from common.masking import masked
 from common.model import Target
 from common.moments import date
 from worker.backups import retention
-from worker.backups.copying import copied
+from worker.backups.copying import Prepared, copied
 from worker.backups.inside import VOLUMES
 from worker.backups.programs import require
 from worker.backups.restic import Restic
 from worker.backups.road import told as told_of
 from worker.backups.targets import Targets, new_key
+from worker.copies.pause import let_go
 from worker.node.locks import Locks
 from worker.node.node import Engine
 
@@ -88,6 +89,7 @@ class Backups:
         self.running: Mapping[str, Running] = {}  # by volume
         self.changed: Callable[[], None] = lambda: None  # is called when `running` is another
         self.copies: Callable[[str, Target, str], Messages] | None = None  # saves a volume from a copy on another node
+        self.prepared: Prepared = lambda name: nullcontext(True)
         self.targets = Targets(engine.settings.root / "backups")
 
     async def back_up(self, name: str, place: Place, key: str = "", tag: str = "") -> Messages:
@@ -135,7 +137,7 @@ class Backups:
             except ShoalError as error:
                 log.info("a volume is saved where it is", volume=name, reason=error.message)
         yield _progress(name, "Copying")
-        async with copied(self._engine, name) as copy:
+        async with copied(self._engine, name, self.prepared) as copy:
             if copy.held:
                 who = "1 container" if copy.held == 1 else f"{copy.held} containers"
                 yield _progress(name, f"Copied, {who} stood still for {copy.seconds:.1f} s")
@@ -265,6 +267,8 @@ class Backups:
         own = self._node(), self.tag
         snapshot = chosen(await self._snapshots(target, name), name, own=own, node=node, latest=latest)
         yield _progress(to, "Restoring")
+        if set_aside:
+            await let_go(self._engine, to)
         async with self._engine.volumes.restored(to, set_aside=set_aside) as folder:
             arguments = "restore", "--no-lock", "--target", "/", "--include", f"{VOLUMES}/{name}", snapshot.id
             async with aclosing(self._restic(target).documents(*arguments, name=name, folder=folder)) as documents:

@@ -10,8 +10,8 @@ from __future__ import annotations
 import asyncio
 import os
 import time
-from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager, contextmanager, suppress
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -28,6 +28,8 @@ _CLOCK = 1.0  # seconds by which the times of files may lie behind the clock
 _RSYNC = ("rsync", "-aHAXS", "--numeric-ids", "--delete", "--modify-window=-1")
 _VANISHED = (0, 23, 24)  # exit codes of rsync that say that files went or changed on the way
 
+Prepared = Callable[[str], AbstractAsyncContextManager[bool]]  # see Copies.prepared
+
 
 class Copy(NamedTuple):
     """`held`: how many containers stood still for it, for `seconds`."""
@@ -38,43 +40,45 @@ class Copy(NamedTuple):
 
 
 @asynccontextmanager
-async def copied(engine: Engine, name: str) -> AsyncIterator[Copy]:
+async def copied(engine: Engine, name: str, prepared: Prepared) -> AsyncIterator[Copy]:
     """The copy lies beside the volumes while the block runs. Raises NotFound, Unavailable, NoSpace."""
     user = f"backup-{hex_id()[:12]}"
     source = await engine.volumes.acquire(name, user)
     folder = source.parents[1] / f".{user}"  # a daemon that starts removes what is left of one
     try:
         folder.mkdir(mode=0o700)
-        yield await _copy(engine, name, source, folder / "data")
+        yield await _copy(engine, name, source, folder / "data", prepared)
     finally:
         await engine.volumes.release(name, user)
         await remove_tree(folder)
 
 
-async def _copy(engine: Engine, name: str, source: Path, folder: Path) -> Copy:
+async def _copy(engine: Engine, name: str, source: Path, folder: Path, prepared: Prepared) -> Copy:
     folder.mkdir()
     cloned = await asyncio.to_thread(_clones, source, folder)
     since = time.time() - _CLOCK
     if not cloned:
         await asyncio.to_thread(_sync, source)
         await run(*_RSYNC, f"{source}/", f"{folder}/", fine=_VANISHED)
-    async with still(engine, name) as writers:
+    async with prepared(name) as pause, still(engine, name) if pause else nullcontext(()) as writers:
         began = time.monotonic()
         await asyncio.to_thread(_sync, source)
         if cloned:
             await run("cp", "-a", "--reflink=auto", f"{source}/.", f"{folder}/")
         else:
-            await _copy_rest(source, folder, since)
-    return Copy(folder, len(writers), time.monotonic() - began)
+            await _copy_rest(source, folder, since, fine=(0,) if pause else _VANISHED)
+        return Copy(folder, len(writers), time.monotonic() - began)
 
 
-async def _copy_rest(source: Path, folder: Path, since: float) -> None:
+async def _copy_rest(source: Path, folder: Path, since: float, fine: tuple[int, ...] = (0,)) -> None:
     if await asyncio.to_thread(file_system, source) in ("tmpfs", "ramfs"):
-        await run(*_RSYNC, "--checksum", f"{source}/", f"{folder}/")
+        await run(*_RSYNC, "--checksum", f"{source}/", f"{folder}/", fine=fine)
         return
-    changed = await run("find", str(source), "-type", "f", "-newerct", f"@{since:.3f}", "-printf", r"%P\0")
+    changed = await run(
+        "find", str(source), "-ignore_readdir_race", "-type", "f", "-newerct", f"@{since:.3f}", "-printf", r"%P\0"
+    )
     await asyncio.to_thread(_forget_times, folder, changed.split(b"\0")[:-1])
-    await run(*_RSYNC, f"{source}/", f"{folder}/")
+    await run(*_RSYNC, f"{source}/", f"{folder}/", fine=fine)
 
 
 def _forget_times(folder: Path, names: list[bytes]) -> None:

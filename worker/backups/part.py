@@ -30,6 +30,7 @@ class Saving:
         self.backups = Backups(engine, node, lambda: membership.identity.cluster_id or node())
         self._elsewhere = Elsewhere(self.backups, copies, peers)
         self.backups.copies = self._elsewhere.save
+        self.backups.prepared = copies.prepared
         self.plans = Plans(self.backups, folder, node, engine.volumes.numbers)
         self.plans.changed = self.backups.changed = copies.changed.set
         self._depot = Depot(folder, node)

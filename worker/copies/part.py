@@ -12,7 +12,7 @@ import os
 import time
 from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -23,10 +23,10 @@ from common.errors import ShoalError, Unavailable
 from common.ids import hex_id
 from common.lasting import lasting
 from common.metrics import Page
-from common.model import VolumeHome, VolumeState
+from common.model import VolumeHome, VolumeHomeSpec, VolumeState
 from common.within import within
 from worker.copies.delivery import Node, words
-from worker.copies.pause import is_used
+from worker.copies.pause import is_used, let_go, prepared
 from worker.copies.reading import Readings
 from worker.copies.receiving import Receiver, check_home
 from worker.copies.sending import Sender, Sent
@@ -138,6 +138,31 @@ class Copies:
             raise Unavailable(f"volume {name} is at home on another node", ("volume", name))
         if home.closed:
             raise Unavailable(f"volume {name} moves to another node just now", ("volume", name))
+        note = self._engine.volumes.notes().get(name)
+        if note is None or note.number != home.number or note.given:  # else no task waits for a copy that is on its way
+            await self._settle_in(home)
+
+    def _is_behind(self, home: VolumeHome) -> bool:
+        """Whether the home is here, and what has the volume's name here is not its data yet. Nobody may get that as a copy."""
+        note = self._engine.volumes.notes().get(home.spec.name)
+        is_older = note.number < home.number if note is not None else self._shelf.get(home.spec.name) is not None
+        return home.node_id == self._node_id() and is_older
+
+    async def _keep_settling(self, home: VolumeHome) -> None:
+        """Also where no task comes: the volume of a service that is stopped is saved, copied and moved as any other."""
+        while True:
+            try:
+                await self._settle_in(home)
+            except (ShoalError, OSError) as error:
+                self._note(home.spec.name, str(error))
+                await asyncio.sleep(_AGAIN)
+            else:
+                self._note(home.spec.name, "")
+                return
+
+    async def _settle_in(self, home: VolumeHome) -> None:
+        """The newest that this node has of the volume becomes the data of this home."""
+        name = home.spec.name
         async with self._locks[name], self._shelf.locks[name]:
             note = self._engine.volumes.notes().get(name)
             if note is not None and note.number == home.number:
@@ -155,6 +180,7 @@ class Copies:
     async def _take_over(self, home: VolumeHome, kept: Kept) -> None:
         name = home.spec.name
         if self._exists(name):
+            await let_go(self._engine, name)
             await self._engine.volumes.set_aside(name, home.number)
         await self._engine.volumes.take_over(name, self._shelf.data(name), kept.labels)
         await self._shelf.drop(name)
@@ -192,6 +218,8 @@ class Copies:
         home = self._homes.get(name)
         if home is None:
             raise Unavailable(f"volume {name} has no home", ("volume", name))
+        if self._is_behind(home):
+            raise Unavailable(f"volume {name} has not taken its place here yet", ("volume", name))
         began = datetime.now(UTC)
         sent = await self._send(home, [node_id], awaited=True)
         if node_id in sent.failed:
@@ -231,6 +259,15 @@ class Copies:
             if name in self._nudges:
                 self._nudges[name].set()
 
+    @asynccontextmanager
+    async def prepared(self, name: str) -> AsyncIterator[bool]:
+        """For a backup: the block runs between the user's commands, which no copy runs meanwhile. Says whether containers are to stand
+        still. Raises Unavailable."""
+        home = self._homes.get(name)
+        spec = home.spec if home and home.node_id == self._node_id() else VolumeHomeSpec(name=name)
+        async with self._locks[name] if spec.before or spec.behind else nullcontext(), prepared(self._engine, spec):
+            yield spec.pause
+
     # -- what goes on all the time
 
     async def run(self) -> None:
@@ -240,8 +277,17 @@ class Copies:
         async with asyncio.TaskGroup() as group:
             group.create_task(lasting("sizes of volumes", self._measure), name="sizes of volumes")
             senders: dict[str, asyncio.Task[None]] = {}
+            settlers: dict[tuple[str, int], asyncio.Task[None]] = {}
             while True:
                 self._news.clear()
+                own = {
+                    (name, home.number): home for name, home in self._homes.items() if home.node_id == self._node_id()
+                }
+                for key in settlers.keys() - own.keys():
+                    settlers.pop(key).cancel()
+                for key, home in own.items():
+                    if key not in settlers and self._is_behind(home):
+                        settlers[key] = group.create_task(self._keep_settling(home), name=f"home of volume {key[0]}")
                 sending = {name for name, home in self._homes.items() if self._others(home)}
                 for name in senders.keys() - sending:
                     senders.pop(name).cancel()
@@ -267,7 +313,7 @@ class Copies:
             home, began, rest = self._homes.get(name), time.monotonic(), EVERY
             moving = home.moving if home else ""
             others = [id for id in self._others(home) if id != self._read.get(name)]
-            if not self._exists(name):
+            if not self._exists(name) or (home and self._is_behind(home)):
                 rest = _AGAIN
             elif home and others:
                 self._note(name, await self._attempt(home, others))
@@ -327,6 +373,7 @@ class Copies:
     async def _leave(self, name: str, home: VolumeHome) -> None:
         """The volume has another home now. Where that got all that is here, this is a copy; else nobody knows what it is good for."""
         volumes = self._engine.volumes
+        await let_go(self._engine, name)
         given = volumes.notes()[name].given
         if (
             given is None

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+import shlex
+from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from datetime import datetime
 
 from common.errors import Unavailable
+from common.model import VolumeHomeSpec
+from worker.engine.bundle.execspec import ExecWish
 from worker.engine.container.container import Container
+from worker.engine.lifecycle.commands import outcome
 from worker.engine.lifecycle.holding import LONGEST, held
 from worker.node.node import Engine
 
@@ -33,6 +37,34 @@ async def still(engine: Engine, name: str) -> AsyncIterator[list[Container]]:
                 f"volume {name} was not copied: it changes so much that its containers would have to stand still for more than "
                 f"{LONGEST} seconds. Try again when less is written, or stop them meanwhile"
             ) from None
+
+
+@asynccontextmanager
+async def prepared(engine: Engine, spec: VolumeHomeSpec) -> AsyncIterator[None]:
+    """Around the block, the user's commands run in the containers that write to the volume; those behind it in any case. Raises
+    Unavailable."""
+    writers = [container for container in users_of(engine, spec.name) if container.running]
+    try:
+        await _run(engine, writers, spec.before, "before")
+        yield
+    finally:
+        await _run(engine, writers, spec.behind, "behind")
+
+
+async def _run(engine: Engine, writers: Sequence[Container], command: Sequence[str], what: str) -> None:
+    for container in writers if command else ():
+        if problem := await outcome(engine.execs, container, ExecWish(cmd=[*command])):
+            raise Unavailable(f"command {shlex.join(command)!r} ({what}) in container {container.name} {problem}")
+
+
+async def let_go(engine: Engine, name: str) -> None:
+    """Before the volume gets another name or place. A container needs it from its creation to the end of its run: one that never ran, as
+    that of a task that was ended while it waited, would keep it for good."""
+    for container in engine.containers.list():
+        if container.id in engine.volumes.users(name) and container.state.status == "created":
+            async with container.lock:
+                if not container.active:
+                    await engine.volumes.rest(name, container.id)
 
 
 def is_used(engine: Engine, name: str, since: datetime) -> bool:

@@ -11,10 +11,8 @@ from __future__ import annotations
 
 import asyncio
 import os
-import shlex
 import time
-from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import NamedTuple
@@ -27,12 +25,9 @@ from common.model import VolumeHome
 from worker.copies.delivery import FAILURES, Delivery, Node, all_failed, words
 from worker.copies.entries import KEY, head_of
 from worker.copies.glance import Glance, glance
-from worker.copies.pause import is_used, still, users_of
+from worker.copies.pause import is_used, prepared, still
 from worker.copies.shelf import Commit, Kept
 from worker.copies.work import PARTS, Look, Seen, looking
-from worker.engine.bundle.execspec import ExecWish
-from worker.engine.container.container import Container
-from worker.engine.lifecycle.commands import outcome
 from worker.engine.lifecycle.holding import LONGEST
 from worker.images.layout import remove_tree
 from worker.node.host import file_system
@@ -163,25 +158,10 @@ class Sender:
         while _SHORT < seen.seconds < longest * _SHORTER and len(self._passes) < _PASSES:
             longest = seen.seconds
             _, seen = await self._pass(look)
-        async with self._prepared():
-            return await (self._pause(look, seen) if self._spec.pause else self._pass(look))
-
-    @asynccontextmanager
-    async def _prepared(self) -> AsyncIterator[None]:
-        """Around the block, the user's commands run in the containers that write to the volume; those behind it in any case."""
-        writers = [container for container in users_of(self._engine, self._name) if container.running]
         began = time.monotonic()
-        try:
-            await self._run(writers, self._spec.before, "before")
+        async with prepared(self._engine, self._spec):
             self.commands = time.monotonic() - began
-            yield
-        finally:
-            await self._run(writers, self._spec.behind, "behind")
-
-    async def _run(self, writers: Sequence[Container], command: Sequence[str], what: str) -> None:
-        for container in writers if command else ():
-            if problem := await outcome(self._engine.execs, container, ExecWish(cmd=[*command])):
-                raise Unavailable(f"command {shlex.join(command)!r} ({what}) in container {container.name} {problem}")
+            return await (self._pause(look, seen) if self._spec.pause else self._pass(look))
 
     async def _pause(self, look: Look, last: Seen) -> tuple[datetime, Seen]:
         if last.seconds > _HOPELESS * LONGEST:

@@ -66,6 +66,7 @@ class TaskVolumes:
         followed = _followed(task)
         known = [(name, self._homes[name]) for name in volumes if name in self._homes]
         names = [name for name, home in known if name in followed or home.node_id == self._node_id()]
+        await self._copies.ready(())  # after the daemon's start, nobody knows yet which copies are here
         for name in names:
             self._check_not_lost(self._homes[name])
         await self._copies.ready(names)

@@ -109,7 +109,7 @@ async def test_a_task_waits_for_volumes_with_a_home(world: World) -> None:
     world.made.want(Assignments(homes={"home": home()}))
     world.copies.told["data"] = VolumeState(number=1)
     await world.made.ready(task(service_annotations={}), ["data", "free"])
-    assert world.copies.asked == [["data"]]
+    assert [names for names in world.copies.asked if names] == [["data"]]
 
 
 async def test_what_was_lost_does_not_begin_anew_beside_copies(world: World) -> None:
