@@ -115,6 +115,25 @@ def test_a_task_that_never_began_keeps_no_volume_from_moving(made: Formed) -> No
     manager.docker("service", "rm", "late")
 
 
+def test_a_node_that_was_down_ends_the_old_task_before_the_new_one_begins(made: Formed) -> None:
+    manager, mount = made.managers[0], "source=slow,target=/data,volume-label=shoal.copies=0"
+    program = "echo began >>/data/log; trap 'sleep 3; echo ended >>/data/log; exit' TERM; sleep 100000 & wait"
+    options = ("--detach", "--no-resolve-image", "--name", "slow", "--restart-delay", "0s", "--mount", mount)
+    manager.docker("service", "create", *options, "busybox", "sh", "-c", program)
+    made.cluster.until_running("slow", 1)
+    host = made.host(made.cluster.running("slow")[0].host)
+    host.kill_daemon()
+    made.cluster.until(lambda: len(made.cluster.tasks("slow")) == 2, "another task waits for the node")
+    host.start()
+
+    def log() -> list[str]:
+        return host.run("cat", "/var/lib/shoal/volumes/slow/_data/log").split()
+
+    made.cluster.until(lambda: len(log()) == 3, "one has ended, and one has begun")
+    assert log() == ["began", "ended", "began"]
+    manager.docker("service", "rm", "slow")
+
+
 def test_a_drained_node_gives_its_volumes_away(made: Formed) -> None:
     made.cluster.until(lambda: copies(made), "there is a copy")
     first = home(made)

@@ -21,12 +21,13 @@ from common.volumelabels import SLOT, wishes
 from worker.copies.part import Copies
 from worker.copies.pause import users_of
 from worker.copies.room import Room, free
-from worker.engine.container.container import TASK_LABEL
+from worker.engine.container.container import TASK_LABEL, Container
 from worker.node.node import Engine
+from worker.session.naming import TASK
 
 GATHER = 0.2  # seconds that news waits for company
-LOOK = 0.05  # seconds between looks at whether tasks with a volume that moves have ended: the service is down meanwhile
-AGAIN = 0.5  # the same where something else keeps it here
+LOOK = 0.05  # seconds between looks at whether tasks with a volume have ended: the service is down meanwhile
+AGAIN = 0.5  # the same where something else keeps a volume from moving
 
 SavedVolumes = Callable[[], Mapping[str, VolumeState]]
 
@@ -43,6 +44,7 @@ class TaskVolumes:
         self._node_id = node_id
         self._saved = saved
         self._homes: Mapping[str, VolumeHome] = {}  # by volume
+        self._tasks: Mapping[str, Task] = {}
         self._news = asyncio.Event()
         self._handed: dict[str, int] = {}  # closings after which all was handed over
         self._trouble: dict[str, str] = {}
@@ -59,7 +61,8 @@ class TaskVolumes:
             for id, task in (assignments.tasks.items() if elsewhere else ())
             if task.desired_state.order < TaskState.SHUTDOWN.order and not elsewhere.isdisjoint(_followed(task))
         }
-        return replace(assignments, tasks={**assignments.tasks, **gone}) if gone else assignments
+        self._tasks = {**assignments.tasks, **gone} if gone else assignments.tasks
+        return replace(assignments, tasks=self._tasks) if gone else assignments
 
     async def ready(self, task: Task, volumes: Iterable[str]) -> None:
         """Return once the task may use these volumes here. Raises Unavailable."""
@@ -70,6 +73,26 @@ class TaskVolumes:
         for name in names:
             self._check_not_lost(self._homes[name])
         await self._copies.ready(names)
+
+    async def alone(self, container: Container) -> None:
+        """Return once no earlier task of its slot writes to its volumes any more. Managers do not wait for the end of a task whose node
+        they had lost: that node hears of both at once when it is back. Raises Unavailable where the task is to end itself by then."""
+        names = [point.name for point in container.record.mounts if point.rw and point.name in self._homes]
+        slot = _slot(container)
+        before = [
+            other
+            for name in names
+            for other in users_of(self._engine, name)
+            if other is not container and _slot(other) == slot and self._is_ending(other)
+        ]
+        while any(other.goes_on for other in before):
+            await asyncio.sleep(LOOK)
+            if self._is_ending(container):
+                raise Unavailable("it was ended while it waited for the task before it")
+
+    def _is_ending(self, container: Container) -> bool:
+        task = self._tasks.get(container.labels.get(TASK_LABEL, ""))
+        return task is None or task.desired_state.order >= TaskState.SHUTDOWN.order
 
     def _check_not_lost(self, home: VolumeHome) -> None:
         """What was removed here, or lost with a disk, must not begin anew and replace the copies."""
@@ -164,6 +187,10 @@ class TaskVolumes:
             log.warning("a volume cannot move yet", volume=name, reason=trouble)
             self._copies.changed.set()
         self._trouble[name] = trouble
+
+
+def _slot(container: Container) -> str:
+    return container.labels.get(TASK, "").rpartition(".")[0]  # of SERVICE.SLOT.ID
 
 
 def _followed(task: Task) -> set[str]:

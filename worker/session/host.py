@@ -96,6 +96,8 @@ class ContainerHost:
     async def start(self, task_id: str) -> Seen:
         id = self._id(task_id)
         container = self._containers.get(id)
+        if self._volumes is not None:
+            await self._volumes.alone(container)
         await self._lease.begin(container)
         take_name(self._containers, container)
         if await self._containers.start(id):
