@@ -14,7 +14,7 @@ from typing import NamedTuple
 from examples.lab.host import Host
 
 _SECONDS = 2.0  # for a connection of each way
-_CONNECTIONS = 6
+_CONNECTIONS = 4
 _MUCH = 16 << 20
 _COMMON = """
 import ctypes, os, socket, sys, time

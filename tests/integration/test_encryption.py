@@ -27,6 +27,18 @@ for _ in range(5):
     with socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as sock:
         sock.sendto(bytes([8, 0, 0, 0]) + int(number).to_bytes(3, "big") + bytes(1) + frame, (host, 4789))
 """
+TAKE = """
+import hashlib, socket
+listener = socket.create_server(("", 5300))
+print("listening", flush=True)
+print(hashlib.sha256(listener.accept()[0].makefile("rb").read()).hexdigest())
+"""
+GIVE = """
+import hashlib, os, socket, sys
+data = os.urandom(4_000_001)
+socket.create_connection((sys.argv[1], 5300)).sendall(data)
+print(hashlib.sha256(data).hexdigest())
+"""
 VXLAN, WIREGUARD = "udp 4789", "udp 51820"
 EVERYWHERE = ("--mode", "global", "--hostname", TEXT)
 
@@ -95,6 +107,20 @@ def test_nothing_is_seen_on_the_wire(lab: Formed) -> None:
             assert one.kinds[WIREGUARD] >= 20, one.kinds
             assert not one.kinds[VXLAN], one.kinds
         assert doctor(lab).startswith("No differences")
+
+
+def test_a_stream_arrives_whole_and_its_packets_are_not_tracked(lab: Formed) -> None:
+    """Packets that follow each other closely become one on their way in, and that has to lose nothing."""
+    one, two = lab.workers
+    with serving(lab):
+        address = addresses(two, containers(two, "web")[0], "secret")
+        with subprocess.Popen(
+            two.command(*inner(two), "python3", "-c", TAKE), stdout=subprocess.PIPE, text=True
+        ) as server:
+            assert server.stdout is not None
+            assert server.stdout.readline() == "listening\n"
+            assert one.run(*inner(one), "python3", "-c", GIVE, address) == server.stdout.read()
+        assert "fd53:" not in one.run("conntrack", "-L", "-f", "ipv6") + two.run("conntrack", "-L", "-f", "ipv6")
 
 
 def test_what_is_not_encrypted_is_seen_on_the_wire(lab: Formed) -> None:

@@ -148,10 +148,15 @@ def move_mount(made: int, target: str) -> None:
 
 def memory_folder() -> int:
     """The root (a descriptor) of a new tmpfs that is mounted nowhere. It lasts while it, or a file in it, is open."""
-    made = _checked(_libc.syscall(ctypes.c_long(_FSOPEN), b"tmpfs", _CLOEXEC), "tmpfs")
+    return detached("tmpfs")
+
+
+def detached(kind: str) -> int:
+    """The same of any file system that needs no options."""
+    made = _checked(_libc.syscall(ctypes.c_long(_FSOPEN), kind.encode(), _CLOEXEC), kind)
     try:
-        _checked(_libc.syscall(ctypes.c_long(_FSCONFIG), made, _CREATE, None, None, 0), "tmpfs")
-        return _checked(_libc.syscall(ctypes.c_long(_FSMOUNT), made, _CLOEXEC, 0), "tmpfs")
+        _checked(_libc.syscall(ctypes.c_long(_FSCONFIG), made, _CREATE, None, None, 0), kind)
+        return _checked(_libc.syscall(ctypes.c_long(_FSMOUNT), made, _CLOEXEC, 0), kind)
     finally:
         os.close(made)
 

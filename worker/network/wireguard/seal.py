@@ -1,7 +1,8 @@
 """The nftables table that keeps encrypted networks inside the tunnel, whatever becomes of the tunnel. Texts for nft.
 
 A VXLAN packet with the number of an encrypted network passes through the WireGuard device and nowhere else, in or out; and through
-that device passes nothing else. The number is at bits 96 to 119 behind the start of the UDP header.
+that device passes nothing else. The number is at bits 96 to 119 behind the start of the UDP header. These packets are no
+connections, so they are not tracked; those inside them are.
 """
 
 from __future__ import annotations
@@ -21,9 +22,14 @@ def table(name: str, interface: str, networks: Collection[tuple[int, int]]) -> s
 table inet {name} {{
   chain incoming {{
     type filter hook prerouting priority raw; policy accept;
+    iifname "{interface}" notrack
     iifname "{interface}" {inside}
     iifname "{interface}" drop
     {outside}
+  }}
+  chain sent {{
+    type filter hook output priority raw; policy accept;
+    oifname "{interface}" notrack
   }}
   chain outgoing {{
     type filter hook postrouting priority raw; policy accept;

@@ -2,29 +2,37 @@
 
 The device stays while nobody serves it, so what is bound to it stays and waits, and nothing goes another way. Which process
 serves it, its socket tells: nothing has to be remembered. Blocking: for pool threads.
+
+The program writes packets to the device one by one, and each would pass firewall, VXLAN, bridge and TCP alone. So the device gathers
+those of a stream first (GRO), as the kernel's own WireGuard does: that saves more than VXLAN costs, and two thirds of the acknowledgements.
 """
 
 from __future__ import annotations
 
 import fcntl
 import os
+import re
 import select
 import shutil
 import signal
 import struct
 import subprocess
 import time
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
+from typing import BinaryIO
 
 from common.errors import Unavailable, Unsupported
 from worker.network.kernel import links
 from worker.network.wireguard import uapi
+from worker.runtime.syscalls import detached
 
 PROGRAM = "wireguard-go"
 _TUN = Path("/dev/net/tun")
 _SET_INTERFACE, _SET_PERSISTENT = 0x400454CA, 0x400454CB
-_IFF_TUN, _IFF_NO_PI = 0x1, 0x1000
+_IFF_TUN, _IFF_NAPI, _IFF_NO_PI = 0x1, 0x10, 0x1000
+_GATHER = 100_000  # nanoseconds that full TCP segments wait for the next one; the end of a message and all other packets go on at once
+_BATCHES = "20230223"  # programs that name this release, or a later one, may expect a device with other flags: they open it themselves
 _LOG = 1 << 20  # bytes
 _START, _END = 15.0, 2.0  # seconds that it may take
 
@@ -38,8 +46,8 @@ def make(interface: str) -> None:
         raise Unsupported(
             f"this node cannot be on encrypted networks: its kernel has no WireGuard, and {missing} is missing"
         )
-    with _TUN.open("r+b", buffering=0) as tun:
-        fcntl.ioctl(tun, _SET_INTERFACE, struct.pack("16sH22x", interface.encode(), _IFF_TUN | _IFF_NO_PI))
+    with ExitStack() as stack:
+        tun = _attach(stack, interface, _IFF_NO_PI)
         fcntl.ioctl(tun, _SET_PERSISTENT, 1)
 
 
@@ -50,11 +58,17 @@ def serve(interface: str, log: Path) -> bool:
         return False
     command = shutil.which(PROGRAM) or PROGRAM
     environment = {"PATH": os.defpath, "LOG_LEVEL": "error", "WG_PROCESS_FOREGROUND": "1"}
-    with open(os.open(log, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_APPEND, 0o600), "wb") as output:
+    with ExitStack() as stack:
+        output = stack.enter_context(
+            open(os.open(log, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_APPEND, 0o600), "wb")
+        )
+        if (given := _gathering(stack, command, interface)) is not None:
+            environment["WG_TUN_FD"] = str(given)
         try:
             child = subprocess.Popen(
                 [command, interface],
                 env=environment,
+                pass_fds=[] if given is None else [given],
                 cwd="/",
                 stdin=subprocess.DEVNULL,
                 stdout=output,
@@ -82,6 +96,27 @@ def remove(interface: str) -> None:
     _reap()
     links.remove_link(interface)
     uapi.path(interface).unlink(missing_ok=True)
+
+
+def _attach(stack: ExitStack, interface: str, flags: int) -> BinaryIO:
+    tun = stack.enter_context(_TUN.open("r+b", buffering=0))
+    fcntl.ioctl(tun, _SET_INTERFACE, struct.pack("16sH22x", interface.encode(), _IFF_TUN | flags))
+    return tun
+
+
+def _gathering(stack: ExitStack, command: str, interface: str) -> int | None:
+    """The device, open for the program so that it gathers; None where that cannot be had: then the program opens it itself."""
+    try:
+        said = subprocess.run([command, "--version"], capture_output=True, timeout=_START, check=False).stdout
+        release = re.match(rb"wireguard-go v?0\.0\.(\d{8})\s", said)
+        if release is None or release[1].decode() >= _BATCHES:
+            return None
+        sysfs = detached("sysfs")  # /sys may show the devices of another network namespace
+        stack.callback(os.close, sysfs)
+        Path(f"/proc/self/fd/{sysfs}/class/net/{interface}/gro_flush_timeout").write_text(str(_GATHER))
+        return _attach(stack, interface, _IFF_NAPI).fileno()  # with packet information, which these releases expect
+    except (OSError, subprocess.TimeoutExpired):
+        return None
 
 
 def _await_socket(interface: str, child: subprocess.Popen[bytes], log: Path) -> None:
