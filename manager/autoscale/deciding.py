@@ -60,11 +60,13 @@ def wished(rule: Autoscale, count: int, loads: Sequence[Load], now: float, numbe
 def woken(rule: Autoscale, count: int, wish: Wish | None, visited: bool | None, now: float) -> Wish | None:
     """The same for a service that has a task only while people ask for its web addresses, or its rule's address says a number.
     `visited`: whether people do, None where that is not known."""
-    if visited:
-        return wish if wish and wish.tasks else Wish(now, max(1, 0 if wish else count), "a request to its web address")
-    if visited is None:
-        return wish if wish and wish.tasks else None
-    return wish if rule.url else Wish(now, 0, "no requests to its web address")
+    if visited is False:
+        return wish if rule.url else Wish(now, 0, "no requests to its web address")
+    if wish and wish.tasks:
+        return wish
+    if visited and (wish or not count):
+        return Wish(now, 1, "a request to its web address")
+    return Wish(now, count)
 
 
 def _why(rule: Autoscale, name: str, average: float, target: float) -> str:

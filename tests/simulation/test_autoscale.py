@@ -246,6 +246,19 @@ def test_people_at_any_node_wake_a_service_that_then_follows_its_load_until_they
     assert world.number == 0
 
 
+def test_a_service_sleeps_only_after_all_nodes_have_said_for_a_while_that_nobody_comes() -> None:
+    world = World(lambda time: 0.0, Autoscale(min=0, max=1), SHOP)
+    world.visits["node0"] = world.time
+    world.play(MINUTE)
+    world.silent = {"node1"}
+    world.play(10 * MINUTE)
+    world.silent.clear()
+    world.play(4 * MINUTE)
+    assert world.number == 1
+    world.play(2 * MINUTE)
+    assert world.number == 0
+
+
 def test_a_number_keeps_the_tasks_of_a_service_that_nobody_visits_and_the_other_way_round() -> None:
     world = World(lambda time: 0.0, Autoscale(min=0, max=8, url="http://queue/length", per_task=10), SHOP)
     world.queue = 30.0
