@@ -59,7 +59,7 @@ class Listed:
                 link = first
             elif status.st_size:
                 self._contents.append(len(self._paths))
-                self._bytes += status.st_size
+                self._bytes += min(status.st_size, 512 * status.st_blocks)  # an archive leaves holes out
         elif stat.S_ISDIR(mode):
             self._folders.add(name)
         elif stat.S_ISLNK(mode):
