@@ -32,10 +32,10 @@ def main() -> list[Figure]:
 def _remove(peer: Peer, program: str) -> tuple[float, float]:
     """Milliseconds until `program` returns, and until nothing is left."""
     peer.swarm()
-    image = peer.image_id()
+    image, labels = peer.image_id(), {"com.docker.stack.namespace": _STACK}
     for number in range(SERVICES):
         spec = service(f"{_STACK}_{number}", image, 1)
-        peer.client.post("/services/create", {**spec, "Labels": {"com.docker.stack.namespace": _STACK}})
+        peer.client.post("/services/create", {**spec, "Labels": labels})
     until(lambda: len(peer.client.get("/containers/json")) == SERVICES)
     begin = time.monotonic()
     subprocess.run([program, "-H", peer.url, "stack", "rm", _STACK], check=True, env=PLAIN, capture_output=True)

@@ -118,7 +118,9 @@ def mounts_below(folder: Path) -> list[Path]:
     points = []
     with open("/proc/self/mountinfo", encoding="utf-8", errors="surrogateescape") as table:
         for line in table:
-            point = re.sub(r"\\(\d{3})", lambda code: chr(int(code[1], 8)), line.split(" ", 5)[4])
+            point = line.split(" ", 5)[4]
+            if "\\" in point:
+                point = re.sub(r"\\(\d{3})", lambda code: chr(int(code[1], 8)), point)
             if point.startswith(prefix):
                 points.append(Path(point))
     return points[::-1]
