@@ -13,24 +13,28 @@ from bench.figure import Figure, medians
 from bench.peers import Peer, docker, shoal
 
 FILES, ROUNDS = 50_000, 3
+_PEER = "BuildKit"
 
 
 def main() -> list[Figure]:
     with clients() as run, shoal() as (ours, _), docker() as theirs:
         _fill(run.folder)
-        ways = {"shoal": _build(run.shoal, ours, "shoal"), "classic": _build(run.classic, ours, "classic")}
-        peer = []
+        quick = {"shoal": _build(run.shoal, ours, "shoal")}
         if has_plugin("buildx"):
-            ways = {"buildx": _build(run.docker, ours, "buildx"), **ways}
-            peer = [_build(run.docker, theirs, "buildx")] if theirs else []
-        builds = [*ways.values(), *peer]
-        first = medians(1, *builds)
-        unchanged = medians(ROUNDS, *builds)
+            quick["buildx"] = _build(run.docker, ours, "buildx")
+            quick |= {_PEER: _build(run.docker, theirs, "buildx")} if theirs else {}
+        slow = {"classic": _build(run.classic, ours, "classic")}
+        first, unchanged = _taken(1, quick | slow), _taken(ROUNDS, quick) | _taken(1, slow)
     return [
-        beside(f"context_{way}_{when}_ms", value, "BuildKit", values[len(ways) :])
+        beside(f"context_{way}_{when}_ms", value, _PEER, [values[_PEER]] if _PEER in values else [])
         for when, values in (("first", first), ("unchanged", unchanged))
-        for way, value in zip(ways, values, strict=False)
+        for way, value in values.items()
+        if way != _PEER
     ]
+
+
+def _taken(rounds: int, builds: dict[str, Callable[[], float]]) -> dict[str, float]:
+    return dict(zip(builds, medians(rounds, *builds.values()), strict=True))
 
 
 def _build(client: Callable[..., float], peer: Peer, way: str) -> Callable[[], float]:

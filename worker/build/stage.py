@@ -44,6 +44,7 @@ class StageRun:
         self.identity = SCRATCH
         self.state = StageState(ContainerConfig(), build.args, build.plan.args, build.plan.escape)
         self._history: list[tuple[str, Snapshot | None]] = []
+        self._digested: tuple[ContainerConfig | None, str] = None, ""
         self._sources = CacheSources()
         self._no_cache = build.request.no_cache or stage.name in build.request.no_cache_filter
 
@@ -146,8 +147,11 @@ class StageRun:
             running.cached()
         known[key] = {}
 
-    def _config(self) -> Any:
-        return msgspec.to_builtins(self.state.config)
+    def _config(self) -> str:
+        """What stands for it. Most steps leave it as it is, and writing it out for each was a tenth of a build from the cache."""
+        if self._digested[0] is not self.state.config:
+            self._digested = self.state.config, cache_key("config", "", msgspec.to_builtins(self.state.config))
+        return self._digested[1]
 
     def note(self, text: str, snapshot: Snapshot | None) -> None:
         """Go on from a snapshot with a line of history."""

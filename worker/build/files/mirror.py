@@ -28,13 +28,9 @@ from worker.build.files.mirrored import Contents, rearrange, settle
 from worker.images.differences import disk_usage
 from worker.images.tar.tarread import Source
 
-_MADE_UP = (
-    946_684_800 * 10**9
-)  # times before 2000 are not of a change: npm, Nix and zip files give all files the same one
-_MOVED, _SMALL = (
-    1000,
-    256 << 10,
-)  # how many files are compared because others may have taken their places, and of how many bytes
+# Times before 2000 are not those of a change: Nix, and archives that are to be reproducible, give all files the same one.
+_MADE_UP = 946_684_800 * 10**9
+_MOVED, _SMALL = 1000, 256 << 10  # the most files that `_movable` names, and bytes of each
 
 Numbered = dict[int, Item]
 
