@@ -124,8 +124,11 @@ class LocalBuilder:
     async def kept_folder(self, name: str) -> AsyncIterator[Path]:
         """Nothing syncs it: after a power cut its files may lack their content, so it counts for this boot alone."""
         id = f"{name} (boot {self._tools.snapshots.boot[:8]})"
-        async with self._tools.caches.take(id, "private", (0, 0), 0o700, SOURCE) as (folder, _):
-            yield folder
+        try:
+            async with self._tools.caches.take(id, "private", (0, 0), 0o700, SOURCE) as (folder, _):
+                yield folder
+        finally:
+            self.cache.seal_later()  # it is counted once it is given back, which is after its build
 
     @asynccontextmanager
     async def files(self, image: str) -> AsyncIterator[Path]:
