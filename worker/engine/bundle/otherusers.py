@@ -34,13 +34,19 @@ def applied(spec: dict[str, Any], bundle: Path, settings: Settings, users: Users
     for number, mount in enumerate(spec["mounts"]):
         if mount["type"] == "bind" and mount["source"].startswith(ours):
             with suppress(OSError):  # a volume on a file system that cannot translate: its ids are what they are
-                made = users.translated(mount["source"], recursive=True)
-                mount["source"] = str(bundlemounts.place(bundle, f"users-{number}", made))
+                if not _is_translated(mount["source"], users):
+                    made = users.translated(mount["source"], recursive=True)
+                    mount["source"] = str(bundlemounts.place(bundle, f"users-{number}", made))
     try:
         spec["root"]["path"] = str(_walkable(bundle, spec["root"]["path"], settings, users))
         yield
     finally:
         bundlemounts.unmount_subpaths(bundle)
+
+
+def _is_translated(source: str, users: Users) -> bool:
+    """A mounted image is, by its layers. Newer kernels would translate its overlay once more, and all its files would be nobody's."""
+    return users.ids is not None and 0 <= os.stat(source).st_uid - users.ids.uid < COUNT
 
 
 def _walkable(bundle: Path, rootfs: str, settings: Settings, users: Users) -> Path:
