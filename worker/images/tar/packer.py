@@ -43,7 +43,7 @@ _FOLDER_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 class Packer:
     """One archive. `whiteouts`: the folder is an overlay's upper, whose marks become `.wh.` names. `closed`: names in the
     archive of folders that stay empty there. `sparse`: holes are left out, for a reader that is known to understand that. Many
-    do not (BusyBox's tar, Node's tar-stream), and Docker cannot push such a layer again: so it is never the default."""
+    do not, and take such a member for a file with other content: so it is never the default, and never for layers."""
 
     def __init__(self, *, whiteouts: bool = False, closed: Collection[str] = (), sparse: bool = False) -> None:
         self._sparse = sparse
@@ -101,16 +101,21 @@ class Packer:
             return
         file = os.open(base, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC | os.O_NONBLOCK, dir_fd=parent)
         try:
-            entry = describe(os.fstat(file), name, file, "")
-            found = holes.segments(file, entry.size) if self._sparse else None
-            yield write_header(entry._replace(segments=found) if found is not None else entry)
-            if found is None:
-                yield from content(file, entry.size)
-            for offset, length in found or ():
-                yield from _read(file, offset, length)
-            yield padding(entry.size if found is None else sum(length for _, length in found))
+            yield from self._file(file, describe(os.fstat(file), name, file, ""))
         finally:
             os.close(file)
+
+    def _file(self, file: int, entry: Entry) -> Iterator[Piece]:
+        found = holes.segments(file, entry.size) if self._sparse else None
+        if found is None:
+            yield write_header(entry)
+            yield from content(file, entry.size)
+            yield padding(entry.size)
+            return
+        yield write_header(entry._replace(segments=found))
+        for offset, length in found:
+            yield from _read(file, offset, length)
+        yield padding(sum(length for _, length in found))
 
 
 def pack(chunks: Iterator[Piece]) -> Iterator[bytes]:
