@@ -101,6 +101,7 @@ async def world(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[World]:
             with warm.children():
                 yield World(stack, folder)
     finally:
+        await asyncio.get_running_loop().shutdown_default_executor()  # threads outlive the tasks that began them
         shutil.rmtree(folder)
 
 
@@ -224,6 +225,16 @@ async def test_only_differences_travel_whatever_was_forgotten(world: World, monk
     assert (one.copies.states()["data"].aside, sum(sent) < 2 * BLOCK) == (["data.before-2"], True)
     copy = one.volumes.copies / "data" / "data" / "file"
     assert copy.read_bytes() == (Path(two.volumes.get("data").mountpoint) / "file").read_bytes()
+
+
+async def test_a_node_that_is_told_later_than_the_home_gets_its_copy(world: World) -> None:
+    one, two = await world.node("a"), await world.node("b")
+    await one.volumes.create("data")
+    world.home("data", "a", moving="b", closed=True)
+    two.copies.want({})
+    asyncio.get_running_loop().call_later(0.3, two.copies.want, world.homes)
+    await one.copies.last_copy("data", "b")
+    assert two.copies.states()["data"].number == 1
 
 
 async def test_a_node_that_is_not_the_home_sends_nothing(world: World) -> None:

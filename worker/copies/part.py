@@ -148,17 +148,15 @@ class Copies:
         is_older = note.number < home.number if note is not None else self._shelf.get(home.spec.name) is not None
         return home.node_id == self._node_id() and is_older
 
-    async def _keep_settling(self, home: VolumeHome) -> None:
+    async def _keep_settling(self, name: str) -> None:
         """Also where no task comes: the volume of a service that is stopped is saved, copied and moved as any other."""
-        while True:
+        while (home := self._homes.get(name)) is not None and self._is_behind(home):
             try:
                 await self._settle_in(home)
+                self._note(name, "")
             except (ShoalError, OSError) as error:
-                self._note(home.spec.name, str(error))
-                await asyncio.sleep(_AGAIN)
-            else:
-                self._note(home.spec.name, "")
-                return
+                self._note(name, str(error))
+            await asyncio.sleep(_AGAIN if self._is_behind(home) else 0)
 
     async def _settle_in(self, home: VolumeHome) -> None:
         """The newest that this node has of the volume becomes the data of this home."""
@@ -277,17 +275,13 @@ class Copies:
         async with asyncio.TaskGroup() as group:
             group.create_task(lasting("sizes of volumes", self._measure), name="sizes of volumes")
             senders: dict[str, asyncio.Task[None]] = {}
-            settlers: dict[tuple[str, int], asyncio.Task[None]] = {}
+            settlers: dict[str, asyncio.Task[None]] = {}
             while True:
                 self._news.clear()
-                own = {
-                    (name, home.number): home for name, home in self._homes.items() if home.node_id == self._node_id()
-                }
-                for key in settlers.keys() - own.keys():
-                    settlers.pop(key).cancel()
-                for key, home in own.items():
-                    if key not in settlers and self._is_behind(home):
-                        settlers[key] = group.create_task(self._keep_settling(home), name=f"home of volume {key[0]}")
+                settlers = {name: task for name, task in settlers.items() if not task.done()}
+                for name, home in self._homes.items():
+                    if name not in settlers and self._is_behind(home):
+                        settlers[name] = group.create_task(self._keep_settling(name), name=f"home of volume {name}")
                 sending = {name for name, home in self._homes.items() if self._others(home)}
                 for name in senders.keys() - sending:
                     senders.pop(name).cancel()
@@ -316,7 +310,8 @@ class Copies:
             if not self._exists(name) or (home and self._is_behind(home)):
                 rest = _AGAIN
             elif home and others:
-                self._note(name, await self._attempt(home, others))
+                self._note(name, trouble := await self._attempt(home, others))
+                rest = _AGAIN if trouble and moving else rest  # somebody waits for that
             due = began + max(rest, _WORK * (time.monotonic() - began))
             while (left := max(due, self._pauses.get(name, 0.0)) - time.monotonic()) > 0:
                 await within(left, nudge)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
 
 import msgspec
@@ -19,6 +20,7 @@ PATH = "/shoal/v1/copies/"
 _VOLUME = PATH + "{name}"
 _RUN = _VOLUME + "/{run:[0-9a-f]{16}}"
 _COMMIT = 1 << 20  # bytes
+_TOLD, _LOOKS = 2.0, 20  # seconds in which the managers tell this node what the home knows already, and looks meanwhile
 
 
 class State(msgspec.Struct):
@@ -50,6 +52,11 @@ class Receiver:
         return name
 
     async def _state(self, request: web.Request, peer: Peer) -> web.Response:
+        """The first question of each run."""
+        for _ in range(_LOOKS):
+            if (home := self._home(request.match_info["name"])) is not None and home.node_id == peer.node_id:
+                break
+            await asyncio.sleep(_TOLD / _LOOKS)
         name = self._admit(request, peer)
         async with self._shelf.locks[name]:
             kept = await self._shelf.opened(name)
