@@ -185,6 +185,16 @@ async def test_a_move_does_not_wait_until_containers_may_stand_still_again(world
     await eventually(lambda: three.copies.states()["data"].number == 1)
 
 
+async def test_the_rest_of_a_move_does_not_wait_for_other_volumes(world: World) -> None:
+    one, two = await world.node("a"), await world.node("b")
+    await one.volumes.create("data")
+    one.copies._turns = asyncio.Semaphore(0)  # all are taken
+    world.home("data", "a", moving="b", closed=True)
+    async with asyncio.timeout(120):
+        await one.copies.last_copy("data", "b")
+    assert two.copies.states()["data"].number == 1
+
+
 async def test_what_was_used_again_after_it_was_given_is_set_aside(world: World) -> None:
     one, _ = await world.node("a"), await world.node("b")
     await one.volumes.create("data")

@@ -18,7 +18,7 @@ services:
     volumes: ["data:/data", "dumps:/dumps"]
 volumes:
   dumps:
-    x-shoal: {copies: 1, after: 30s, pause: off, before: cp /data/runs /dumps/all, behind: rm -f /dumps/all}
+    x-shoal: {copies: 1, after: 30s, pause: off, before: sh -c 'cat /data/runs >/dumps/all || true', behind: rm -f /dumps/all}
   data:
     x-shoal: {copies: 1, after: 30s}
 """
@@ -34,9 +34,9 @@ def made(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Formed]:
         yield formed
 
 
-def volume(made: Formed) -> dict[str, Any]:
+def volume(made: Formed, name: str = "shop_data") -> dict[str, Any]:
     found: list[dict[str, Any]] = ask(made.managers[0], "/shoal/v1/cluster/volumes")
-    return next((one for one in found if one["Name"] == "shop_data"), {"Home": "", "Copies": []})
+    return next((one for one in found if one["Name"] == name), {"Home": "", "Copies": []})
 
 
 def volumes(host: Host) -> list[str]:
@@ -47,8 +47,8 @@ def home(made: Formed) -> Host:
     return made.host(volume(made)["Home"])
 
 
-def copies(made: Formed) -> list[str]:
-    return [copy["Node"] for copy in volume(made)["Copies"] if copy["Taken"]]
+def copies(made: Formed, name: str = "shop_data") -> list[str]:
+    return [copy["Node"] for copy in volume(made, name)["Copies"] if copy["Taken"]]
 
 
 def runs(host: Host) -> list[str]:
@@ -69,6 +69,7 @@ def test_a_service_goes_on_from_a_copy_when_its_node_is_lost(made: Formed) -> No
     made.cluster.until(lambda: len(runs(first)) == 1, "its task has written")
     # The first copy may be from before the task wrote. Then the next one has it, a minute later.
     made.cluster.until(lambda: any(map(has_runs, map(made.host, copies(made)))), "a copy has the data", timeout=150)
+    made.cluster.until(lambda: copies(made, "shop_dumps"), "the other volume has a copy, too", timeout=150)
     first.kill()
     made.cluster.until(lambda: home(made) != first, "a copy takes the home's place", timeout=90)
     second = home(made)
@@ -147,7 +148,8 @@ def test_a_drained_node_gives_its_volumes_away(made: Formed) -> None:
 def test_a_removed_volume_takes_its_copies_along(made: Formed) -> None:
     made.cluster.until(lambda: copies(made), "there is a copy")
     made.managers[0].shoal("down", "-v", "-p", "shop")
-    made.cluster.until(lambda: not volume(made)["Home"], "the volume is forgotten")
+    for name in ("shop_data", "shop_dumps"):
+        made.cluster.until(lambda name=name: not volume(made, name)["Home"], f"{name} is forgotten")
     for host in made.workers:
         folder = Path(ask(host, "/info")["DockerRootDir"]) / "volumes" / ".copies"
         assert "shop_data" not in volumes(host)

@@ -228,7 +228,8 @@ class Copies:
         name, peers = home.spec.name, self._engine.sharing.peers
         nodes = [Node(peers, id, home.addresses.get(id, ""), name) for id in node_ids]
         sender = Sender(self._engine, home, nodes, self._sent.get(name), awaited=awaited)
-        async with self._locks[name], self._turns, peers.use():
+        turn = nullcontext() if awaited else self._turns  # no service is down for as long as another volume takes
+        async with self._locks[name], turn, peers.use():
             try:
                 sent = await sender.send()
             finally:
