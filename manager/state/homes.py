@@ -288,8 +288,9 @@ def _has(node: Node, name: str) -> bool:
 
 
 def _is_coming(view: View, node: Node, name: str) -> bool:
-    """Whether a task is there that makes it, or is about to."""
-    for task in filter(live, view.find(Task, "node", node.id)):
+    """Whether a task is there that makes it, or is about to; or one that ran when the node was heard last."""
+    there = view.find(Task, "node", node.id)
+    for task in (task for task in there if live(task) or task.status.state is TaskState.RUNNING):
         service, spec = view.get(Service, task.service_id), task_spec(view, task)
         if service and spec and name in homed_volumes(view, service, task, spec):
             return True

@@ -207,3 +207,17 @@ def test_a_service_from_before_homes_is_updated_stop_first(cluster: Simulation, 
     assert sum(task.desired_state == "running" for task in cluster.tasks("db")) == at_once
     cluster.work()
     assert [task.id != old.id for task in cluster.running("db")] == [True]
+
+
+def test_a_node_that_is_lost_before_it_told_of_a_new_volume_is_waited_for(cluster: Simulation) -> None:
+    tell(cluster, node0=[], node1=[], node2=[])
+    cluster.create("db", spec())
+    cluster.work()
+    (home,) = places(cluster)
+    cluster.set_node(home, state="down")
+    cluster.advance(60)
+    assert places(cluster) <= {home}
+    tell(cluster, **{home: ["shop_data"]})
+    cluster.set_node(home, state="ready")
+    cluster.advance(60)
+    assert places(cluster) == {home}
