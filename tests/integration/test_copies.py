@@ -3,6 +3,7 @@
 import asyncio
 import os
 import shutil
+import socket
 import tempfile
 import time
 from collections.abc import AsyncIterator
@@ -11,6 +12,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
 
+import aiohttp
 import pytest
 from msgspec.structs import replace
 
@@ -193,6 +195,22 @@ async def test_the_rest_of_a_move_does_not_wait_for_other_volumes(world: World) 
     async with asyncio.timeout(120):
         await one.copies.last_copy("data", "b")
     assert two.copies.states()["data"].number == 1
+
+
+async def test_the_kernel_watches_a_node_whose_answer_is_awaited(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Else one that lost its power keeps all volumes of this node from being copied, for an hour."""
+    one, _ = await world.node("a"), await world.node("b")
+    await one.volumes.create("data")
+    options, start = [], aiohttp.ClientResponse.start
+
+    async def noted(answer: aiohttp.ClientResponse, connection: Any) -> Any:
+        options.append(connection.transport.get_extra_info("socket").getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE))
+        return await start(answer, connection)
+
+    monkeypatch.setattr(aiohttp.ClientResponse, "start", noted)
+    world.home("data", "a", moving="b", closed=True)
+    await one.copies.last_copy("data", "b")
+    assert {*options} == {1}
 
 
 async def test_what_was_used_again_after_it_was_given_is_set_aside(world: World) -> None:

@@ -12,6 +12,7 @@ import aiohttp
 import msgspec
 
 from common.errors import Unavailable, error_of
+from common.watched import watched
 from common.wire import BlobSourceReply
 from worker.node.pool import Pool
 from worker.sharing.body import Body
@@ -108,5 +109,7 @@ def _message(body: bytes) -> str:
 
 
 def _session() -> aiohttp.ClientSession:
+    """Some answers may take an hour: that the node has lost its power meanwhile, only the kernel can find out."""
     timeout = aiohttp.ClientTimeout(total=None, sock_connect=DIAL)
-    return aiohttp.ClientSession(timeout=timeout, auto_decompress=False, read_bufsize=1 << 20)
+    connector = aiohttp.TCPConnector(socket_factory=watched)
+    return aiohttp.ClientSession(connector=connector, timeout=timeout, auto_decompress=False, read_bufsize=1 << 20)
