@@ -12,6 +12,7 @@ from common import http
 from common.errors import Conflict, Forbidden, InvalidArgument
 from common.identity.tls import Peer
 from common.model import VolumeHome
+from common.watched import watch
 from worker.copies.entries import KEY
 from worker.copies.shelf import Commit, Shelf
 from worker.sharing.server import PeerRoute
@@ -49,6 +50,8 @@ class Receiver:
         """The volume's name. Raises Forbidden."""
         name = request.match_info["name"]
         check_home(name, self._home(name), peer.node_id)
+        if request.transport is not None and (connection := request.transport.get_extra_info("socket")) is not None:
+            watch(connection)  # a home that loses its power within a request would keep the copy locked for hours
         return name
 
     async def _state(self, request: web.Request, peer: Peer) -> web.Response:
