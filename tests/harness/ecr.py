@@ -35,11 +35,11 @@ VARIABLES = {
 
 
 class Ecr:
-    """`keys` get a token. The registry runs on `host`."""
+    """`keys` get a token, and `given` counts these. The registry runs on `host`."""
 
     def __init__(self, host: Host) -> None:
         self.keys = {KEY}
-        self.token = ""
+        self.token, self.given = "", 0
         self._passwords = host.root / "tmp/htpasswd"
         self.expire()
 
@@ -55,6 +55,7 @@ class Ecr:
         if not any(f"Credential={key}/" in authorization for key in self.keys):
             return 400, {"__type": "UnrecognizedClientException", "message": "The security token is invalid."}
         token = base64.b64encode(f"AWS:{self.token}".encode()).decode()
+        self.given += 1
         data = {"authorizationToken": token, "expiresAt": time.time() + 43200, "proxyEndpoint": f"https://{REGISTRY}"}
         return 200, {"authorizationData": [data]}
 

@@ -35,6 +35,7 @@ def test_tasks_go_on_with_the_next_token(tmp_path: Path, monkeypatch: pytest.Mon
             manager.shoal(*login, REGISTRY)
         amazon.keys.add(KEY)
         manager.shoal(*login, REGISTRY)
+        made.cluster.until(lambda: amazon.given == 2, "the leader has had its first look at the new account")
 
         amazon.expire()
         create = ("service", "create", "-d", "--no-resolve-image", "--constraint", "node.role==worker")

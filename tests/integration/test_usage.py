@@ -36,14 +36,17 @@ def test_all_managers_know_what_a_service_used(cluster: Team) -> None:
     for one in cluster.daemons:  # a node tells soon after its start, and then every 5 minutes
         one.stop()
         shutil.rmtree(one.root / "usage", ignore_errors=True)
+    for one in cluster.daemons:
         one.start()
-        until(lambda one=one: points(one), "the node has told", every=0.2)
+    until(lambda: points(first) and all(node["Points"] for node in first.ask(PATH)["Nodes"]), "both told", every=0.2)
     whole = until(lambda: points(second), "both answer")
     assert sum(point[3] for point in whole) > 0
 
-    first.stop()
-    assert list((first.root / "usage").iterdir())
-    first.start()
+    for one in cluster.daemons:
+        one.stop()
+    assert [file for one in cluster.daemons for file in (one.root / "usage").iterdir()]  # a node tells either manager
+    for one in cluster.daemons:
+        one.start()
     until(lambda: points(first) == points(second) != [], "it is as before", every=0.2)
     shown = first.shoal("stats", "--since", "1h", "web", "--json")
     assert [json.loads(shown.stdout)["Name"], shown.stderr] == ["web", ""]

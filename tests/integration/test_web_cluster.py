@@ -127,6 +127,7 @@ def test_the_next_leader_finishes_the_order_of_the_one_before(made: Formed, auth
     log = authority.log.read_text().removeprefix(before)
     assert [log.count(said) for said in ("Added order", "Issued certificate")] == [1, 1]
     leader.start()
+    (leader.root / f"etc/hold-{step}").unlink()  # it may lead again
     made.cluster.until_ready()
 
 

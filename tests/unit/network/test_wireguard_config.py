@@ -157,6 +157,9 @@ def test_the_watching_table_knows_the_networks_numbers() -> None:
     lines = [line.strip() for line in text.splitlines()]
     assert lines.count("udp dport 4789 @th,96,24 { 4097, 4098 } drop") == 2
     assert lines.count("udp dport 4790 @th,96,24 { 5 } drop") == 2
+    for hook, word in (("prerouting", "iifname"), ("output", "oifname")):
+        start = next(i for i, line in enumerate(lines) if f"hook {hook}" in line)
+        assert lines.pop(start + 1) == f'{word} "wg-shoal" notrack'
     for hook, word in (("prerouting", "iifname"), ("postrouting", "oifname")):
         start = next(i for i, line in enumerate(lines) if f"hook {hook}" in line)
         assert lines[start + 1].startswith(
