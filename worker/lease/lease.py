@@ -68,6 +68,7 @@ class Lease:
         before, self.volumes = self.volumes, leased(self.homes, self._node_id())
         if self.volumes or before:
             self._news.set()
+            self._heard.set()  # who waits to begin may have lost its volume
 
     def sign(self) -> float:
         """What the next sign of life tells the managers: the time, where it matters that they know it; else 0.
@@ -102,13 +103,16 @@ class Lease:
     async def begin(self, container: Container) -> None:
         """Return once the task may start. Raises Unavailable where its volumes may be in use elsewhere by now, or nobody could end it."""
         (container.bundle / terms.ENDED).unlink(missing_ok=True)
-        if self.left(container) is None:
+        if not (homes := self._homes(container)):
             return
-        until = self._clock() + PATIENCE
-        while (self.left(container) or 0) <= 0:
+        name, until = homes[0].spec.name, self._clock() + PATIENCE
+        while (left := self.left(container)) is None or left <= 0:
+            if left is None:
+                raise Unavailable(
+                    f"volume {name} was moved, changed or removed while the task waited to start", ("volume", name)
+                )
             self._heard.clear()
             if not await within(max(until - self._clock(), 0), self._heard):
-                name = self._homes(container)[0].spec.name
                 raise Unavailable(
                     f"the managers do not answer, and may have started a copy of volume {name} on another node: "
                     "the task can start here once they are heard again",

@@ -1,5 +1,6 @@
 """The daemon's side: what the guard is told, and which tasks may begin."""
 
+import asyncio
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
@@ -89,6 +90,14 @@ async def test_a_task_waits_for_the_managers_and_does_not_begin_without_them(
         world.lease.hear(heard)
         with pytest.raises(Unavailable, match="may have started a copy of volume data on another node"):
             await world.lease.begin(db)
+
+
+async def test_a_task_whose_volume_goes_while_it_waits_does_not_begin(world: World) -> None:
+    waiting = asyncio.create_task(world.lease.begin(container("db", "data")))
+    await asyncio.sleep(0)
+    world.lease.want([])
+    with pytest.raises(Unavailable, match="volume data was moved, changed or removed"):
+        await waiting
 
 
 async def test_a_task_that_started_too_late_is_killed(world: World) -> None:
