@@ -11,13 +11,14 @@ from typing import Any
 from common.settings import Settings
 from common.subids import COUNT
 from worker.engine.bundle import bundlemounts
+from worker.engine.container.container import Container
 from worker.node.users import Users
 
 _PINGS = "net.ipv4.ping_group_range"
 
 
 @contextmanager
-def applied(spec: dict[str, Any], bundle: Path, settings: Settings, users: Users | None) -> Iterator[None]:
+def applied(spec: dict[str, Any], container: Container, settings: Settings, users: Users | None) -> Iterator[None]:
     """Make the spec that of such a container, for as long as the runtime creates it. Not for one that has the machine's users."""
     if users is None:
         yield
@@ -31,22 +32,19 @@ def applied(spec: dict[str, Any], bundle: Path, settings: Settings, users: Users
     if sysctls.get(_PINGS) == "0 2147483647":
         sysctls[_PINGS] = f"0 {COUNT - 1}"  # more groups it does not have
     ours = (f"{settings.root}/", f"{settings.state}/")
+    bundle = container.bundle
+    # A mounted image is translated by its layers. Newer kernels would do it once more, and all its files would be nobody's.
+    images = {point.destination for point in container.record.image_roots.values()}
     for number, mount in enumerate(spec["mounts"]):
-        if mount["type"] == "bind" and mount["source"].startswith(ours):
+        if mount["type"] == "bind" and mount["source"].startswith(ours) and mount["destination"] not in images:
             with suppress(OSError):  # a volume on a file system that cannot translate: its ids are what they are
-                if not _is_translated(mount["source"], users):
-                    made = users.translated(mount["source"], recursive=True)
-                    mount["source"] = str(bundlemounts.place(bundle, f"users-{number}", made))
+                made = users.translated(mount["source"], recursive=True)
+                mount["source"] = str(bundlemounts.place(bundle, f"users-{number}", made))
     try:
         spec["root"]["path"] = str(_walkable(bundle, spec["root"]["path"], settings, users))
         yield
     finally:
         bundlemounts.unmount_subpaths(bundle)
-
-
-def _is_translated(source: str, users: Users) -> bool:
-    """A mounted image is, by its layers. Newer kernels would translate its overlay once more, and all its files would be nobody's."""
-    return users.ids is not None and 0 <= os.stat(source).st_uid - users.ids.uid < COUNT
 
 
 def _walkable(bundle: Path, rootfs: str, settings: Settings, users: Users) -> Path:
