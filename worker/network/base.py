@@ -88,6 +88,13 @@ class Here(msgspec.Struct, frozen=True):
     data_path: str = ""
 
 
+class Named(msgspec.Struct, frozen=True):
+    """What a network is called by."""
+
+    id: str
+    name: str
+
+
 class Networks(Protocol):
     """All networks of one node and the containers on them."""
 
@@ -98,7 +105,7 @@ class Networks(Protocol):
 
     def inspect(self, network: str) -> NetworkInspect: ...
 
-    def named(self, network: str) -> tuple[str, str]:
+    def named(self, network: str) -> Named:
         """Its id and name, without a look at all its containers. Raises NotFound."""
 
     def list(self) -> Sequence[NetworkInspect]: ...

@@ -58,7 +58,7 @@ def namespace_path(sandbox: Sandbox) -> str | None:
 def canonical(name: str, networks: Networks) -> str:
     """A network's name for its name or id; a network that is not there yet keeps the word it was called by."""
     try:
-        return networks.named(name)[1]
+        return networks.named(name).name
     except NotFound:
         return name
 

@@ -34,7 +34,7 @@ _POLICIES = ("", "no", "always", "unless-stopped", "on-failure")
 def complete_config(config: ContainerConfig, host: HostConfig, id: str) -> ContainerConfig:
     """A merged config with its host name and ports; raises InvalidArgument, Unsupported."""
     _check_config(config)
-    if b"\\u0000" in msgspec.json.encode((config, host)):  # a fiftieth of a walk through all fields
+    if b"\\u0000" in msgspec.json.encode((config, host)):  # far cheaper than a walk through all fields
         _refuse_nul((config, host))
     check_health(config.healthcheck)
     own_name = host.network_mode != "host" and host.uts_mode != "host" and not joined(host.network_mode)

@@ -61,7 +61,7 @@ def ports(parts: Parts, container: Container) -> dict[str, list[PortBinding] | N
 
 def _resting(parts: Parts, network: str, settings: EndpointSettings) -> EndpointSettings:
     try:
-        return msgspec.structs.replace(settings, network_id=parts.networks.named(network)[0])
+        return msgspec.structs.replace(settings, network_id=parts.networks.named(network).id)
     except NotFound:
         return settings
 

@@ -29,7 +29,7 @@ from common.wire import Peer, ServiceEndpoint
 from worker.network.assembly.cluster import Cluster
 from worker.network.assembly.guests import Guests
 from worker.network.assembly.lifecycle import NetworkLifecycle
-from worker.network.base import Attachment, ControlPlane, ExtraHost, Sandbox, SandboxSpec
+from worker.network.base import Attachment, ControlPlane, ExtraHost, Named, Sandbox, SandboxSpec
 from worker.network.doctor.devices import Devices
 from worker.network.doctor.doctor import Doctor
 from worker.network.doctor.encryption import Encryption
@@ -228,9 +228,9 @@ class LocalNetworks:
     def inspect(self, network: str) -> NetworkInspect:
         return self._catalog.find(network).inspect()
 
-    def named(self, network: str) -> tuple[str, str]:
+    def named(self, network: str) -> Named:
         found = self._catalog.find(network)
-        return found.id, found.name
+        return Named(found.id, found.name)
 
     def list(self) -> Sequence[NetworkInspect]:
         return [network.inspect() for network in self._catalog]
