@@ -105,6 +105,12 @@ def test_builds_at_once_and_a_prune(shoald: Daemon, build: Build, context: Path)
     assert build() == image
 
 
+def test_a_transfer_that_is_refused_leaves_no_kept_folder(shoald: Daemon, tmp_path: Path) -> None:
+    (tmp_path / "body").write_bytes(record(b"FROM scratch") + b"\0\0\0\x09")
+    assert "complete" in shoald.curl("/shoal/v1/build?folder=refused", "--data-binary", f"@{tmp_path}/body")
+    until(lambda: "refused" not in str(shoald.ask("/system/df", type="build-cache")["BuildCache"]), "it is gone")
+
+
 def test_shoal_sees_a_change_whose_time_was_set_back(shoald: Daemon, context: Path) -> None:
     for text in ("one", "two"):
         _write(context / "d/a", text)

@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import hashlib
 import os
+import shutil
 from collections import Counter
-from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Awaitable, Iterator
+from contextlib import asynccontextmanager, suppress
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -21,6 +22,7 @@ from worker.images.layout import disk_errors
 from worker.node.locks import Locks
 
 MOUNT, SOURCE = "exec.cachemount", "source.local"  # as BuildKit names them
+_RECORD = "cache.json"
 
 
 class CacheMount(msgspec.Struct, frozen=True, kw_only=True):
@@ -44,12 +46,11 @@ class CacheMounts:
         self._locks = Locks()
 
     def start_up(self) -> None:
-        """Find what is there; a folder without a record is none."""
+        """Find what is there; a folder without a whole record is none: nothing syncs records."""
         for folder in self._layout.caches.iterdir():
-            record = folder / "cache.json"
-            if record.exists():
-                self._all[folder.name] = msgspec.json.decode(record.read_bytes(), type=CacheMount)
-            else:
+            try:
+                self._all[folder.name] = msgspec.json.decode((folder / _RECORD).read_bytes(), type=CacheMount)
+            except (FileNotFoundError, msgspec.DecodeError):
                 folder.rename(self._layout.grave())
 
     def __iter__(self) -> Iterator[CacheMount]:
@@ -66,16 +67,25 @@ class CacheMounts:
         grave = self._layout.grave()
         os.rename(self._layout.caches / name, grave)
         del self._all[name]
+        self._used.discard(name)
         return grave
 
     def uncounted(self) -> list[CacheMount]:
         """Those that were used since their size was last counted."""
         return [self._all[name] for name in self._used if name in self._all]
 
-    def counted(self, name: str, size: int) -> None:
+    async def count(self, name: str, measuring: Awaitable[int]) -> None:
+        """Note the bytes that `measuring` finds in its folder. A use that ends meanwhile leaves it uncounted."""
         self._used.discard(name)
-        if name in self._all:
+        try:
+            size = await measuring
+        except BaseException:
+            self._used.add(name)
+            raise
+        if name in self._all and size != self._all[name].size:
             self._all[name] = msgspec.structs.replace(self._all[name], size=size)
+            with suppress(OSError):  # on a full disk the size counts all the more: by it the cache gives room back
+                self._note(self._all[name])
 
     @asynccontextmanager
     async def take(
@@ -93,6 +103,14 @@ class CacheMounts:
         finally:
             self._users[name] -= 1
             self._used.add(name)
+            if kind == SOURCE and not self.held(name):
+                self._drop_empty(name)
+
+    def _drop_empty(self, name: str) -> None:
+        """A transfer that was refused or broken off has left nothing to keep, and the client's next one may get another folder."""
+        with suppress(OSError):  # it was never made, or it stays until a prune
+            if not any(self.folder(name).iterdir()):
+                shutil.rmtree(self.forget(name))
 
     def _free(self, id: str, kind: str) -> str:
         number = 0
@@ -110,9 +128,12 @@ class CacheMounts:
                 path.mkdir(parents=True)
                 os.chown(path, *owner)
                 path.chmod(mode)
-            write_file(path.with_name("cache.json"), msgspec.json.encode(record), durable=False)
-        self._all[name] = record
+            self._note(record)
         return path, old is None
+
+    def _note(self, record: CacheMount) -> None:
+        write_file(self._layout.caches / record.name / _RECORD, msgspec.json.encode(record), durable=False)
+        self._all[record.name] = record
 
 
 def _name(id: str, number: int, kind: str) -> str:

@@ -177,8 +177,8 @@ class CacheStore:
                     await self._count(helpers, snapshot, sizes)
                 for mount in mounts:
                     job = "mirrored" if mount.kind == SOURCE else "usage"
-                    size = await helpers.run(job, folder=str(self._tools.caches.folder(mount.name)))
-                    self._tools.caches.counted(mount.name, size)
+                    folder = str(self._tools.caches.folder(mount.name))
+                    await self._tools.caches.count(mount.name, helpers.run(job, folder=folder))
         await self._tools.snapshots.seal(sizes)
         limit = self._limit()
         if sum(row.size for row in self.rows() if not row.shared) > limit:
