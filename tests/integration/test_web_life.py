@@ -3,9 +3,10 @@
 import asyncio
 import os
 import signal
+import socket as sockets
 import ssl
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
@@ -97,6 +98,42 @@ async def test_replaced_tasks_and_new_settings_cost_no_request_and_no_websocket(
         assert (await socket.receive_str()).endswith("still here")
         assert shop.proxy.processes.former
     assert failures == []
+
+
+@pytest.mark.parametrize("beside", ["", "passthrough"])
+async def test_a_connection_that_a_former_process_has_kept_leads_to_todays_tasks(tmp_path: Path, beside: str) -> None:
+    """Each of these is the one request that the former process still takes by its connection. The daemon is another one by then."""
+    both, log = WebAddress(host=SHOP.host, tls="both"), tmp_path / "web.log"
+    other = WebAddress(host="other.example.com", tls=beside)
+    async with front(tmp_path, *TASKS, log=log) as shop, AsyncExitStack() as stack:
+        await shop.lead(service("s1", both, other, tasks=TASKS[:1]))
+        plain, secure, upgraded, refused = [await stack.enter_async_context(through(HERE)) for _ in range(4)]
+        for client, scheme in ((plain, "http"), (secure, "https"), (upgraded, "https"), (refused, "https")):
+            await (await client.get(f"{scheme}://{SHOP.host}/")).read()
+        former = shop.proxy.processes.id
+        closed = WebAddress(host=SHOP.host, path="/closed", allow=["192.0.2.0/24"])
+        await shop.lead(service("s1", both, other, closed, tasks=TASKS[:1]))
+        await eventually(lambda: _is_deaf(tmp_path / "web" / f"{former}.sock"))
+        shop.restart()
+        await shop.lead(service("s1", both, other, closed, tasks=TASKS[1:2]))
+        assert shop.proxy.processes.former == [former]
+        for client, scheme in ((plain, "http"), (secure, "https")):
+            async with client.post(f"{scheme}://{SHOP.host}/last", data=bytes(100_000)) as answer:
+                seen = await answer.json()
+            assert answer.headers["Connection"] == "close", "it is the former process that answers"
+            assert (seen["task"], seen["length"]) == (TASKS[1], 100_000)
+            assert (seen["headers"]["x-forwarded-proto"], seen["headers"]["x-forwarded-for"]) == (scheme, HERE)
+        assert (await refused.get(f"{URL}closed")).status == 403
+        async with upgraded.ws_connect(f"{URL}socket") as socket:
+            await socket.send_str("hello")
+            assert await socket.receive_str() == f"{TASKS[1]} hello"
+        await eventually(lambda: not shop.proxy.processes.former and b"/socket" in log.read_bytes())
+        assert log.read_bytes().count(b"/last") == 2
+
+
+def _is_deaf(path: Path) -> bool:
+    with sockets.socket(sockets.AF_UNIX) as one:
+        return one.connect_ex(str(path)) != 0
 
 
 async def test_500_changed_addresses_cost_no_request_and_no_websocket(shop: Front) -> None:

@@ -26,8 +26,9 @@ from worker.web.slots import Server
 from worker.web.spares import ANY, is_plain
 
 CONFIG, JAIL = "haproxy.cfg", "jail"
-_INNER = "inner.sock"
-INSIDE = {"INNER": _INNER, "LOGIN": LOGIN}  # sockets by which HAProxy asks itself, in JAIL, by their variables
+_INNER, _CLEAR = "inner.sock", "clear.sock"  # to the frontend, with TLS and without
+# Sockets by which HAProxy asks itself, or the process that follows it: in JAIL, by their variables.
+INSIDE = {"INNER": _INNER, "CLEAR": _CLEAR, "LOGIN": LOGIN}
 ROUTES, PROVED = "routes", "proved"
 THROUGH, TRUSTED, BACKENDS, REFUSED = "through", "trusted", "backends", "refused"
 CERTIFICATES, LUA, _ACCOUNTS = "certificates", "shoal.lua", "accounts"
@@ -179,6 +180,7 @@ def _sections(plan: Plan, servers: Mapping[tuple[str, str], Server], sites: Iter
     if any(site.address.login for site in plan.http):
         yield _own()
     yield _elsewhere()
+    yield _successor()
     yield from userlists(plan)
     for site in sites:
         make = passing if site.address.tls == "passthrough" else backend
@@ -218,10 +220,10 @@ _DEFAULTS = """defaults
   timeout tunnel 24d"""
 
 
-def _bind(variable: str, count: int, options: str = "") -> Iterator[str]:
+def _bind(variable: str, count: int, *inside: str, options: str = "") -> Iterator[str]:
     """One line for all: each has its own copies of all certificates."""
-    if count:
-        places = ",".join(f"fd@${{{variable}{number}}}" for number in range(count))
+    if variables := [*(f"{variable}{number}" for number in range(count)), *inside]:
+        places = ",".join(f"fd@${{{name}}}" for name in variables)
         yield f'  bind "{places}"{options}'
 
 
@@ -253,19 +255,50 @@ def _proxies(plan: Plan) -> Iterator[str]:
 
 
 def _frontend(plan: Plan, *, inner: bool) -> str:
-    secure = [f'  bind "fd@${{INNER}}" accept-proxy{_TLS}'] if inner else _bind("SECURE", plan.secure, _TLS)
+    """What comes by a socket of INSIDE has no address, and begins with its client's."""
     return "\n".join(
         (
             "frontend web",
-            *_bind("PLAIN", plan.plain),
-            *secure,
+            *_bind("PLAIN", plan.plain, "CLEAR"),
+            *_bind("SECURE", 0 if inner else plan.secure, "INNER", options=_TLS),
+            "  tcp-request connection expect-proxy layer4 unless { src -m found }",
             *_proxies(plan),
+            *_handed_on(),
             *_who(plan),
             f"  {_HOST}",
             *(accesslog.rules() if plan.logged else ()),
             *_proof(plan),
             *_near(),
             *_where(),
+        )
+    )
+
+
+def _handed_on() -> Iterator[str]:
+    """A process that was replaced takes one more request by each connection that a client has kept. It has closed its runtime API, so
+    what it knows of tasks may be wrong by then: the request goes, as it came, to the process that serves."""
+    yield "  http-request set-var(txn.late) bool(1) if { stopping }"
+    yield "  http-request allow if { var(txn.late) -m found }"
+    yield "  use_backend .successor if { var(txn.late) -m found }"
+
+
+def _successor() -> str:
+    """With TLS and HTTP/2 where the client has them. Times and the log are the other process's matter."""
+    clear = f"unix@/{_CLEAR} send-proxy-v2 weight 0"
+    secure = f"unix@/{_INNER} send-proxy-v2 weight 0 ssl verify none no-ssl-reuse sni ssl_fc_sni"
+    return "\n".join(
+        (
+            "backend .successor",
+            "  http-request set-log-level silent",
+            "  http-request disable-l7-retry unless { method GET HEAD OPTIONS }",
+            "  http-reuse never",
+            "  no option redispatch",
+            "  timeout server 24d",
+            "  use-server %[ssl_fc,iif(secure,clear)]%[fc_http_major] if TRUE",
+            f"  server clear1 {clear}",
+            f"  server clear2 {clear} proto h2",
+            f"  server secure1 {secure}",
+            f"  server secure2 {secure} alpn h2,http/1.1",
         )
     )
 

@@ -52,15 +52,24 @@ class Processes:
             return
         for path in sorted(self._folder.glob("[0-9]*.sock"), key=lambda path: path.stat().st_ctime):
             try:
-                process, stopping = await Runtime(path).process()
-            except Unavailable:
-                path.unlink()
-                continue
-            if stopping:
+                process = await Runtime(path).process()
+            except Unavailable:  # a former one has closed its socket
+                if not self._is_ours(process := int(path.stem)):
+                    path.unlink()
+                    continue
                 self.former.append(process)
+                _signal(process, signal.SIGUSR1)  # or it only took too long
             else:
+                self.stop()  # the one before, where the daemon was killed between the two
                 self.id = process
             self._follow(process)
+
+    def _is_ours(self, process: int) -> bool:
+        """Its number may be another program's by now."""
+        try:
+            return (self._folder / JAIL).samefile(f"/proc/{process}/root")
+        except OSError:
+            return False
 
     @property
     def alive(self) -> list[int]:
@@ -120,7 +129,7 @@ class Processes:
         self._follow(child.pid)
 
     def _take_inside(self) -> None:
-        """What HAProxy asks itself is answered by the new process from now on, also where the one before asks."""
+        """What HAProxy asks itself is answered by the new process from now on, and so are the last requests of former ones."""
         for path in INSIDE.values():
             (self._folder / JAIL / f"{_NEXT}-{path}").rename(self._folder / JAIL / path)
 

@@ -119,7 +119,7 @@ class WebProxy:
                     await self._round.wait()
         except (
             TimeoutError
-        ):  # a new process takes its time: those that are there hear of the tasks, and all of it is done again
+        ):  # a new process takes its time: the one that serves hears of the tasks, and all of it is done again
             await self._tell([*changes(self._servers, arrange(wanted.tasks, self._servers))])
 
     async def run(self) -> None:
@@ -284,15 +284,13 @@ class WebProxy:
         return certificates(wished, needs, there, self.authority)
 
     async def _tell(self, commands: Iterable[str]) -> bool:
-        """Whether the process that serves does so. Former ones are told, too: they lead the last requests of their clients."""
-        told, obeyed = [*commands], True
-        for process in self.processes.alive if told else ():
-            try:
-                refused = await self.processes.runtime(process).do(told)
-            except Unavailable as error:
-                refused = [error.message]
-            obeyed = not refused
-        return obeyed and bool(self.processes.id)
+        """Whether the process that serves does so. Former ones hear nothing: they hand their last requests on to it."""
+        if not self.processes.id:
+            return False
+        try:
+            return not await self.processes.runtime(self.processes.id).do(commands) and bool(self.processes.id)
+        except Unavailable:
+            return False
 
     async def _start(self, plan: Plan, shown: Mapping[str, bytes]) -> None:
         """Raw lines that HAProxy refuses are left out: they are one service's, and all others' addresses are in the same configuration.

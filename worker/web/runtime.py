@@ -32,13 +32,13 @@ class Runtime:
         said = [line.strip() for command in _lines(commands) for line in (await self.ask(command)).splitlines()]
         return [line for line in said if line and not line.startswith(_EXPECTED)]
 
-    async def process(self, limit: float | None = ANSWER) -> tuple[int, bool]:
-        """Its number, and whether it is about to end. Without a `limit`, waits until it serves."""
+    async def process(self, limit: float | None = ANSWER) -> int:
+        """Its number. Without a `limit`, waits until it serves."""
         lines = (await self.ask("show info", limit)).splitlines()
         said = dict(line.split(": ", 1) for line in lines if ": " in line)
         if "Pid" not in said:
             raise Unavailable("HAProxy has ended")
-        return int(said["Pid"]), said.get("Stopping", "0") != "0"
+        return int(said["Pid"])
 
     async def servers(self) -> Servers:
         """As they are now."""
