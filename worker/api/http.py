@@ -112,7 +112,8 @@ async def hijack(request: web.Request, content_type: str) -> Hijacked:
     """Answer 101 UPGRADED (200 to clients that did not ask for it) and take the connection over; read the body before."""
     client = take_over(request)
     await client.send(_upgrade_head(request, content_type))
-    await client.fetched()
+    if route_of(request) != "POST /grpc":  # there the client speaks first, by when it has the head
+        await client.fetched()
     return client
 
 

@@ -74,7 +74,7 @@ class Bridge:
         self._builder = builder
         self._jobs = jobs
         self._sessions = sessions
-        self._worker = worker
+        self._pong = encode(_pong(worker))  # once: it is long, and a build asks for it three times
 
     def methods(self) -> dict[str, Method]:
         return {
@@ -86,12 +86,8 @@ class Bridge:
             f"{_PATH}Return": Method(ReturnRequest, self._return),
         }
 
-    async def _ping(self, _: Headers, __: Empty) -> Pong:
-        return Pong(
-            frontend=tuple(Capability(id=cap, enabled=True) for cap in _FRONTEND_CAPS),
-            llb=tuple(Capability(id=cap, enabled=True) for cap in _LLB_CAPS),
-            workers=(self._worker,),
-        )
+    async def _ping(self, _: Headers, __: Empty) -> bytes:
+        return self._pong
 
     async def _evaluate(self, _: Headers, __: Empty) -> Empty:
         """What is solved is built already."""
@@ -176,6 +172,14 @@ class Bridge:
             return await stack.enter_async_context(self._builder.kept_folder(name))
 
         return Sources(session, folder, kept, job.board, helpers, shutil.disk_usage(folder).free)
+
+
+def _pong(worker: Worker) -> Pong:
+    return Pong(
+        frontend=tuple(Capability(id=cap, enabled=True) for cap in _FRONTEND_CAPS),
+        llb=tuple(Capability(id=cap, enabled=True) for cap in _LLB_CAPS),
+        workers=(worker,),
+    )
 
 
 def _placed(error: ShoalError, board: Board) -> Exception:

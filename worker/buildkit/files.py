@@ -7,6 +7,7 @@ Descriptions pass through here as they came: the mirror reads only those that it
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -57,7 +58,8 @@ async def fetch(
                 await asyncio.wait([asking])
 
         try:
-            context = await send(())
+            # Most folders have no .dockerignore: no process has to be asked to put nothing into an empty folder.
+            context = await send(()) if listing or os.listdir(folder) else BuildContext(folder=folder)
         except Lacking as lacking:
             context = await send(lacking.numbers)
         await _finish(pipe)
@@ -95,10 +97,10 @@ async def _transfer(pipe: Packets, listing: bytes, numbers: Sequence[int], advan
 
 
 async def _finish(pipe: Packets) -> None:
+    """All is here, so the client's answer, the same word, is not waited for."""
     await pipe.send(Packet(type=FINISH))
     await pipe.end()
-    for packet in await pipe.receive():
-        _expected(packet, FINISH)
+    pipe.stream.leave()
 
 
 def _expected(packet: Packet, kind: int) -> Packet:

@@ -56,8 +56,9 @@ class Pipe(Generic[Q, A]):
         self._receives = receives
         self._buffer = bytearray()
 
-    async def send(self, *messages: Q) -> None:
-        encoded = [encode(message) for message in messages]
+    async def send(self, *messages: Q | bytes) -> None:
+        """Bytes are a message that is encoded already."""
+        encoded = [message if isinstance(message, bytes) else encode(message) for message in messages]
         await self.stream.send(b"".join(_PREFIX.pack(False, len(data)) + data for data in encoded))
 
     async def end(self) -> None:

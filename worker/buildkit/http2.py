@@ -25,7 +25,7 @@ from h2.events import (
     TrailersReceived,
 )
 from h2.exceptions import ProtocolError
-from h2.settings import SettingCodes
+from h2.settings import SettingCodes, Settings
 
 from worker.buildkit.frames import Frames
 
@@ -77,6 +77,10 @@ class Stream:
     async def give_up(self) -> None:
         """Tell the peer that nobody reads or writes any more, unless both have ended."""
         await self._link.give_up(self)
+
+    def leave(self) -> None:
+        """Let the peer end it in its own time: what it still sends is dropped."""
+        self._link.forget(self)
 
     @property
     def ended(self) -> bool:
@@ -130,30 +134,31 @@ class Link:
     def __init__(self, wire: Wire, serve: Serve | None = None) -> None:
         self._wire = wire
         self._serve = serve
-        self._h2 = H2Connection(H2Configuration(client_side=serve is None, header_encoding="utf-8"))
+        self._h2 = _connection(client=serve is None)
         self._frames = Frames(at_server=serve is not None)
         self._streams: dict[int, Stream] = {}
         self._tasks: dict[int, asyncio.Task[None]] = {}
         self._room = asyncio.Event()
         self._over = ""
         self._unanswered = 0  # reads since anything was sent
+        self._unsent = bytearray()
+        self._due = asyncio.Event()  # there is something in it
 
     async def run(self) -> None:
         """Until the peer is gone; then every stream is lost and every task of `serve` ended."""
         self._h2.initiate_connection()
-        self._h2.update_settings(
-            {SettingCodes.INITIAL_WINDOW_SIZE: _WINDOW, SettingCodes.MAX_CONCURRENT_STREAMS: _MAX_STREAMS}
-        )
         self._h2.increment_flow_control_window(4 * _WINDOW)
         async with asyncio.TaskGroup() as group:
+            writing = group.create_task(self._write())
             try:
-                await self._flush()
+                if self._serve is None:  # a server waits for its client's first word
+                    await self._flush()
                 await self._read(group)
             except (ConnectionError, ProtocolError):
                 pass  # no more to be had from this peer
             finally:
                 self._lose_all()
-                for task in self._tasks.values():
+                for task in (writing, *self._tasks.values()):
                     task.cancel()
 
     async def _read(self, group: asyncio.TaskGroup) -> None:
@@ -257,8 +262,12 @@ class Link:
         self._h2.end_stream(stream.number)
         await self._flush()
 
+    def forget(self, stream: Stream) -> bool:
+        """False where it was forgotten before."""
+        return self._streams.pop(stream.number, None) is not None
+
     async def give_up(self, stream: Stream) -> None:
-        if self._streams.pop(stream.number, None) is None or self._over or stream.lost:
+        if not self.forget(stream) or self._over or stream.lost:
             return
         with contextlib.suppress(ProtocolError):  # both sides have ended it
             self._h2.reset_stream(stream.number, ErrorCodes.CANCEL)
@@ -270,6 +279,35 @@ class Link:
             raise StreamLost(lost)
 
     async def _flush(self) -> None:
+        """Small frames leave together, once all who are at work have said theirs: each write wakes the peer, and a call's answer alone
+        is three frames. Who has much to say waits for the peer."""
         if data := self._h2.data_to_send():
             self._unanswered = 0
+            self._unsent += data
+            if len(self._unsent) < _LITTLE:
+                self._due.set()
+            else:
+                await self._send()
+
+    async def _write(self) -> None:
+        with contextlib.suppress(ConnectionError):  # who reads hears of it, too
+            while await self._due.wait():
+                await self._send()
+
+    async def _send(self) -> None:
+        data, self._unsent = bytes(self._unsent), bytearray()
+        self._due.clear()
+        if data:
             await self._wire.send(data)
+
+
+def _connection(*, client: bool) -> H2Connection:
+    """The headers that we send are in good form: h2 would take longer to look them through than to send them."""
+    made = H2Connection(
+        H2Configuration(
+            client, header_encoding="utf-8", validate_outbound_headers=False, normalize_outbound_headers=False
+        )
+    )
+    ours = {SettingCodes.INITIAL_WINDOW_SIZE: _WINDOW, SettingCodes.MAX_CONCURRENT_STREAMS: _MAX_STREAMS}
+    made.local_settings = Settings(client, {**made.local_settings, **ours})
+    return made

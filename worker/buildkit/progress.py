@@ -14,6 +14,7 @@ from datetime import UTC, datetime
 
 from msgspec.structs import replace
 
+from common.within import within
 from worker.build.base import Cached, Done, Event, Failed, Log, Planned, Started, Step, Transfer, Warned
 from worker.buildkit.messages import (
     Position,
@@ -33,6 +34,9 @@ _SPEED = 200 << 10  # bytes of a step's output that clients are told in a second
 _MOST = 2 << 20  # the same in all
 _LAST = 8 << 10  # what is always told of the output's end
 _KEPT = 128 << 10  # bytes of output that stay, for who asks for the story of a build that has ended
+_GATHER = (
+    0.05  # seconds for which news wait for more: clients draw ten times a second, and answer each message with a ping
+)
 _CLIPPED = b"\n[output clipped]\n"
 
 
@@ -78,7 +82,7 @@ class Board:
         self.source: SourceInfo | None = None
         self.failed: Step | None = None  # the one that failed the build
         self._news = asyncio.Event()
-        self._closed = False
+        self._closed = asyncio.Event()
 
     def __call__(self, event: Event) -> None:
         match event:
@@ -109,7 +113,7 @@ class Board:
 
     def close(self) -> None:
         """There will be no more."""
-        self._closed = True
+        self._closed.set()
         self._news.set()
 
     async def follow(self) -> AsyncIterator[StatusResponse]:
@@ -117,10 +121,11 @@ class Board:
         while True:
             while (response := self.take()) is not None:
                 yield response
-            if self._closed:
+            if self._closed.is_set():
                 return
             self._news.clear()
             await self._news.wait()
+            await within(_GATHER, self._closed)
 
     def take(self) -> StatusResponse | None:
         """What is new since the last time; None where nothing is."""
