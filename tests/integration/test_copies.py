@@ -1,10 +1,12 @@
 """Copies of volumes between nodes over real TLS and on a real disk, while programs write to them."""
 
 import asyncio
+import fcntl
 import os
 import shutil
 import socket
 import tempfile
+import termios
 import time
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack
@@ -30,11 +32,15 @@ from worker.copies import delivery, part, shelf, steps
 from worker.copies.entries import BLOCK
 from worker.copies.part import Copies
 from worker.copies.steps import PART
+from worker.engine.container.index import Index
 from worker.membership.membership import Membership
 from worker.node.events import EventBus
 from worker.node.node import Engine
 from worker.sharing.sharing import Sharing
 from worker.volumes.local import LocalVolumes
+
+_NO_CONTAINERS = SimpleNamespace(list=list, get=Index().get)
+TCP_REPAIR = 19  # of linux/tcp.h: a socket with it is closed in silence
 
 
 async def _nobody(_: object) -> Any:
@@ -49,7 +55,7 @@ class Node:
         self.folder = folder
         self.sharing = sharing
         self.volumes = LocalVolumes(Settings(root=folder), EventBus())
-        parts = SimpleNamespace(volumes=self.volumes, sharing=sharing, containers=SimpleNamespace(list=list))
+        parts = SimpleNamespace(volumes=self.volumes, sharing=sharing, containers=_NO_CONTAINERS)
         parts.settings, parts.events = Settings(root=folder, state=folder / "state"), EventBus()
         self.copies = Copies(cast(Engine, parts), lambda: id)
         self.backups = Backups(cast(Engine, parts), lambda: id, lambda: "1")
@@ -211,6 +217,38 @@ async def test_the_kernel_watches_a_node_whose_answer_is_awaited(world: World, m
     world.home("data", "a", moving="b", closed=True)
     await one.copies.last_copy("data", "b")
     assert {*options} == {1}
+
+
+async def test_a_home_that_lost_its_power_while_it_sent_locks_no_copy(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Its connection is gone without a packet that says so, and it is back for the next run."""
+    one, two = await world.node("a"), await world.node("b")
+    (Path((await one.volumes.create("data")).mountpoint) / "file").write_bytes(b"content")
+    transports, start = [], aiohttp.ClientResponse.start
+
+    async def noted(answer: aiohttp.ClientResponse, connection: Any) -> Any:
+        transports.append(connection.transport)
+        return await start(answer, connection)
+
+    async def broken_off(part: Path, _: object) -> AsyncIterator[bytes]:
+        yield part.read_bytes()[:1]
+        connection = transports[-1].get_extra_info("socket")
+        await eventually(lambda: any(file.stat().st_size for file in two.volumes.copies.glob("data/run-*/1.new")))
+        # An acknowledgement that comes later would be answered by a reset.
+        await eventually(lambda: fcntl.ioctl(connection.fileno(), termios.TIOCOUTQ, bytes(4)) == bytes(4))
+        connection.setsockopt(socket.IPPROTO_TCP, TCP_REPAIR, 1)
+        transports[-1].abort()
+        await asyncio.Event().wait()
+
+    world.home("data", "a", moving="b", closed=True)
+    with monkeypatch.context() as patch:
+        patch.setattr(aiohttp.ClientResponse, "start", noted)
+        patch.setattr(delivery, "_chunks", broken_off)
+        with pytest.raises(Unavailable):
+            await one.copies.last_copy("data", "b")
+    await one.copies.last_copy("data", "b")
+    assert (two.volumes.copies / "data" / "data" / "file").read_bytes() == b"content"
 
 
 async def test_what_was_used_again_after_it_was_given_is_set_aside(world: World) -> None:
