@@ -7,8 +7,8 @@ from typing import Any
 
 from common.compose.faults import Fault
 from common.compose.keys import check_keys
-from common.compose.names import ALLOWED, EMPTY
 from common.compose.values import Reader, fields, switch, text, words
+from common.model.shared import ALLOWED, EMPTY
 from common.notation.backups import backup_text
 from common.volumelabels import PREFIX, home_spec
 

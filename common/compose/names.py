@@ -14,10 +14,6 @@ from common.meant import hint
 
 AS_PROJECT = "shoal.as-project"  # the label of a service that is read, ends and runs again as with docker compose
 RENEWED = "shoal.volumes-renewed"  # the label with its version that had new anonymous volumes last
-EMPTY, ALLOWED = (
-    "shoal.empty",
-    "allowed",
-)  # the label of a mount's volume where a task may begin without data that is on another node
 SECTIONS = ("services", "networks", "volumes", "secrets", "configs")
 LOCAL = ("bridge", "host", "none")  # networks that every node has of its own
 NAMESPACE = "com.docker.stack.namespace"

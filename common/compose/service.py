@@ -6,6 +6,8 @@ from functools import partial
 from itertools import chain
 from typing import Any
 
+import msgspec
+
 from common.compose import container
 from common.compose.attachments import attachments, own_network
 from common.compose.beyond import OWN
@@ -14,7 +16,7 @@ from common.compose.dependencies import dependencies
 from common.compose.develop import triggers
 from common.compose.faults import Fault
 from common.compose.keys import check_keys, check_map, with_own
-from common.compose.names import EMPTY, IMAGE, Names, is_as_project
+from common.compose.names import IMAGE, Names, is_as_project
 from common.compose.ports import ports
 from common.compose.resources import KEYS as AMOUNTS
 from common.compose.resources import resources
@@ -35,7 +37,9 @@ from common.compose.values import (
     unsigned,
 )
 from common.compose.web import web_addresses
-from common.model.shared import EXTERNAL
+from common.homes import contested
+from common.model.service import ServiceMode
+from common.model.shared import Mount
 from common.notation import autoscale
 from common.notation.policies import parse_restart
 from common.notation.ports import parse_exposed
@@ -145,12 +149,11 @@ def service_spec(name: str, service: Spec, names: Names) -> Spec:
 def _alone(spec: Spec, service: Spec, names: Names, where: str) -> None:
     """Two tasks never write to one volume, and with docker compose the new one has the old one's anonymous volumes."""
     mounts = [mount for mount in spec["TaskTemplate"]["ContainerSpec"].get("Mounts", ()) if mount["Type"] == "volume"]
-    named = next((mount["Source"] for mount in mounts if _is_written(mount)), "")
     anonymous = next((mount["Target"] for mount in mounts if not mount.get("Source")), "")
     for key, field in (("update_config", "UpdateConfig"), ("rollback_config", "RollbackConfig")):
         if spec.get(field, {}).get("Order") != "start-first" or not is_as_project(service):
             continue
-        if named:
+        if named := _written(spec, mounts):
             raise Fault(
                 f"{where}.deploy.{key}.order",
                 f"with start-first, two tasks would write to volume {named} at once: write stop-first, mount it read-only, "
@@ -162,11 +165,10 @@ def _alone(spec: Spec, service: Spec, names: Names, where: str) -> None:
             names.notes += [] if note in names.notes else [note]
 
 
-def _is_written(mount: Spec) -> bool:
-    """Whether it is a volume with a name whose data counts, and the task writes to it."""
-    options = mount.get("VolumeOptions", {})
-    apart = {EXTERNAL, EMPTY} & options.get("Labels", {}).keys() or options.get("DriverConfig", {}).get("Options")
-    return bool(mount.get("Source")) and not (mount.get("ReadOnly") or apart)
+def _written(spec: Spec, mounts: list[Spec]) -> str:
+    """The volume for which managers would refuse start-first; else ""."""
+    found = contested(msgspec.convert(spec["Mode"], ServiceMode), msgspec.convert(mounts, list[Mount]))
+    return next((mount.source for mount in found), "")
 
 
 def _mode(deploy: Spec, scale: Any, where: str, default: str) -> Spec:

@@ -62,6 +62,7 @@ class ImageOptions(EngineSpec, omit_defaults=True, frozen=True, kw_only=True):
 
 
 EXTERNAL = "shoal.external"  # a label of mounts
+EMPTY, ALLOWED = "shoal.empty", "allowed"  # another one: a task may begin without data that is on another node
 
 
 class Mount(EngineSpec, omit_defaults=True, frozen=True, kw_only=True):

@@ -15,13 +15,13 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from common.homes import is_share
 from common.model import Service, ServiceSpec, Task, TaskState, UpdateConfig
 from common.model.service import Reservation
 from common.model.shared import Mount
 from manager.scheduler.filters import filters, takes_tasks
 from manager.scheduler.placement import label_of, preferences
 from manager.scheduler.usage import Load, reservation
-from manager.state.homes import is_share
 from manager.state.slots import at_once, mode, waiting
 from manager.store.base import View
 

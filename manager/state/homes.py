@@ -12,7 +12,8 @@ from functools import lru_cache
 
 from msgspec.structs import replace
 
-from common.compose.names import ALLOWED, AS_PROJECT, EMPTY
+from common.compose.names import AS_PROJECT
+from common.homes import contested, has_home, is_followed
 from common.ids import object_id
 from common.model import Cluster, Node, Service, Task, TaskSpec, TaskState, VolumeHome, VolumeHomeSpec, VolumeState
 from common.model.base import EPOCH
@@ -36,9 +37,8 @@ def homed_volumes(view: View, service: Service, task: Task, spec: TaskSpec) -> l
 def written(view: View, service: Service) -> str:
     """A volume with a home that the service's tasks write to, so that a new one must not start beside the old one; else ""."""
     container = service.spec.task_template.container_spec
-    mounts = (mount for mount in (container.mounts if container else ()) if not mount.read_only)
-    lasting = (mount for mount in mounts if "{{" not in SLOT.sub("", mount.source))
-    return next((mount.source for mount in lasting if mount.source and _is_homed(view, service, mount)), "")
+    found = contested(service.spec.mode, container.mounts if container else ())
+    return next((mount.source for mount in found if _is_homed(view, service, mount)), "")
 
 
 def local_volumes(task: Task, spec: TaskSpec) -> list[str]:
@@ -74,21 +74,9 @@ def by_slot(spec: TaskSpec) -> bool:
     return any(SLOT.search(mount.source) for mount in (spec.container_spec.mounts if spec.container_spec else ()))
 
 
-def has_home(mount: Mount) -> bool:
-    if mount.type != "volume" or mount.anonymous or mount.external or is_share(mount):
-        return False
-    return not (mount.volume_options and mount.volume_options.labels.get(EMPTY) == ALLOWED)
-
-
-def is_share(mount: Mount) -> bool:
-    """What a driver's options lead to is the same on all nodes, as a rule."""
-    driver = mount.volume_options.driver_config if mount.volume_options else None
-    return driver is not None and (driver.name not in ("", "local") or bool(driver.options))
-
-
 def _is_homed(view: View, service: Service, mount: Mount) -> bool:
     """Docker's services have no homes, unless they want something of the volume's data, or all services of the cluster have some."""
-    if not has_home(mount) or service.spec.mode.global_ or service.spec.mode.global_job:
+    if not is_followed(service.spec.mode, mount):
         return False
     wanted = mount.volume_options and wishes(mount.volume_options.labels)
     return AS_PROJECT in service.spec.labels or bool(wanted) or any(cluster.homes for cluster in view.all(Cluster))

@@ -10,7 +10,6 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from common.compose.names import EMPTY
 from common.model import (
     ContainerSpec,
     EndpointSpec,
@@ -32,7 +31,7 @@ from common.model.service import (
     ResourceRequirements,
     TaskRestartPolicy,
 )
-from common.model.shared import EXTERNAL, BindOptions, HealthConfig, Mount, VolumeOptions
+from common.model.shared import EMPTY, EXTERNAL, BindOptions, HealthConfig, Mount, VolumeOptions
 from common.volumelabels import LABELS
 from common.webaddresses import addresses
 from manager.state.scale import kept

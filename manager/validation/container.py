@@ -8,13 +8,13 @@ from collections.abc import Iterable, Iterator
 from common import given
 from common.container_checks import check_isolation, check_line
 from common.errors import InvalidArgument, Unsupported
+from common.homes import has_home
 from common.model import ContainerSpec
 from common.model.service import CONTINUE, REPLACE, DNSConfig, FileTarget, Privileges
 from common.model.shared import HealthConfig, Mount
 from common.notation.signals import parse_heard_signal
 from common.reference import parse_reference
 from common.volumelabels import home_spec, wishes
-from manager.state.homes import has_home
 from manager.validation.names import check_labels
 
 MILLISECOND = 1_000_000

@@ -3,11 +3,11 @@
 import pytest
 from msgspec.structs import replace
 
-from common.compose.names import ALLOWED, AS_PROJECT, EMPTY
+from common.compose.names import AS_PROJECT
 from common.model import Cluster, ContainerSpec, Node, Service, ServiceMode, ServiceSpec, TaskSpec, VolumeHome
 from common.model.node import EngineDescription
 from common.model.service import Global, Replicated, UpdateConfig
-from common.model.shared import Driver, Mount, VolumeOptions
+from common.model.shared import ALLOWED, EMPTY, Driver, Mount, VolumeOptions
 from manager.state.homes import left_behind
 from manager.store.base import Delete, Put
 from tests.simulation.cluster import Simulation

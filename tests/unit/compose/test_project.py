@@ -4,9 +4,10 @@ from typing import Any
 
 import pytest
 
-from common.compose.names import ALLOWED, AS_PROJECT, EMPTY
+from common.compose.names import AS_PROJECT
 from common.compose.project import translated
 from common.model import SECOND, BackupPlan, VolumeHomeSpec
+from common.model.shared import ALLOWED, EMPTY
 from common.volumelabels import home_spec
 
 
@@ -106,6 +107,23 @@ def test_start_first_is_refused_where_two_would_write(key: str) -> None:
     service = {"image": "db", "volumes": ["data:/data"], "deploy": deploy}
     (fault,) = translated("shop", {"services": {"db": service}, "volumes": {"data": {}}}).faults
     assert f"services.db.deploy.{key}.order: with start-first, two tasks would write to volume shop_data" in str(fault)
+
+
+@pytest.mark.parametrize(
+    ("mode", "volume", "refused"),
+    [
+        ("replicated", {"name": "data-{{.Task.Slot}}"}, True),
+        ("replicated", {"name": "data-{{.Task.ID}}"}, False),
+        ("replicated", {"driver": "other"}, False),
+        ("replicated", {"labels": {EMPTY: "never"}}, True),
+        ("global", {}, False),
+    ],
+)
+def test_start_first_is_refused_by_the_managers_rule(mode: str, volume: dict[str, Any], refused: bool) -> None:
+    deploy = {"labels": {AS_PROJECT: "true"}, "mode": mode, "update_config": {"order": "start-first"}}
+    service = {"image": "db", "volumes": ["data:/data"], "deploy": deploy}
+    faults = translated("shop", {"services": {"db": service}, "volumes": {"data": volume}}).faults
+    assert ["two tasks would write" in str(fault) for fault in faults] == [True] * refused
 
 
 def with_volume(**entry: Any) -> dict[str, Any]:
