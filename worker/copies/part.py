@@ -31,6 +31,7 @@ from worker.copies.reading import Readings
 from worker.copies.receiving import Receiver, check_home
 from worker.copies.sending import Sender, Sent
 from worker.copies.shelf import Kept, Shelf
+from worker.engine.container.signals import Signal
 from worker.images.differences import disk_usage
 from worker.node.locks import Locks
 from worker.node.node import Engine
@@ -75,6 +76,7 @@ class Copies:
         self._loaded = asyncio.Event()
         self._homes: Mapping[str, VolumeHome] = {}  # by volume
         self._news = asyncio.Event()
+        self._told: Signal[None] = Signal()
         self._nudges: dict[str, asyncio.Event] = {}  # of volumes that are copied from here
         self._sent: dict[str, Sent] = {}
         self._pauses: dict[str, float] = {}  # until when containers are left alone
@@ -88,13 +90,14 @@ class Copies:
 
     def routes(self) -> Sequence[PeerRoute]:
         """For the peer port."""
-        return Receiver(self._shelf, self._copied_home, self.changed.set).routes()
+        return Receiver(self._shelf, self._copied_home, self._told, self.changed.set).routes()
 
     def want(self, homes: Mapping[str, VolumeHome]) -> None:
         """All homes that the managers tell this node of, by any key."""
         self._homes = {home.spec.name: home for home in homes.values()}
         self.readings.end(lambda name: (home := self._copied_home(name)) is not None and not home.closed)
         self._news.set()
+        self._told.fire(None)
 
     def states(self) -> Mapping[str, VolumeState]:
         """By volume, of all that have a home, or had one here. Nothing but defaults where nothing of it is here."""

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from datetime import datetime
 
-from common.errors import Unavailable
+from common.errors import NotFound, Unavailable
 from common.model import VolumeHomeSpec
 from worker.engine.bundle.execspec import ExecWish
 from worker.engine.container.container import Container
@@ -60,8 +60,12 @@ async def _run(engine: Engine, writers: Sequence[Container], command: Sequence[s
 async def let_go(engine: Engine, name: str) -> None:
     """Before the volume gets another name or place. A container needs it from its creation to the end of its run: one that never ran, as
     that of a task that was ended while it waited, would keep it for good."""
-    for container in engine.containers.list():
-        if container.id in engine.volumes.users(name) and container.state.status == "created":
+    for id in engine.volumes.users(name):
+        try:
+            container = engine.containers.get(id)
+        except NotFound:  # a copy or a backup uses it, or the container is gone by now
+            continue
+        if container.state.status == "created":
             async with container.lock:
                 if not container.active:
                     await engine.volumes.rest(name, container.id)

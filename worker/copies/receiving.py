@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import suppress
 
 import msgspec
 from aiohttp import web
@@ -15,13 +16,14 @@ from common.model import VolumeHome
 from common.watched import watch
 from worker.copies.entries import KEY
 from worker.copies.shelf import Commit, Shelf
+from worker.engine.container.signals import Signal
 from worker.sharing.server import PeerRoute
 
 PATH = "/shoal/v1/copies/"
 _VOLUME = PATH + "{name}"
 _RUN = _VOLUME + "/{run:[0-9a-f]{16}}"
 _COMMIT = 1 << 20  # bytes
-_TOLD, _LOOKS = 2.0, 20  # seconds in which the managers tell this node what the home knows already, and looks meanwhile
+_TOLD = 2.0  # seconds in which the managers tell this node what the home knows already
 
 
 class State(msgspec.Struct):
@@ -31,9 +33,12 @@ class State(msgspec.Struct):
 
 
 class Receiver:
-    """`home`: of the volume with this name whose copies are to be here; None where there is none."""
+    """`home`: of the volume with this name whose copies are to be here; None where there is none. `told` fires when that may differ."""
 
-    def __init__(self, shelf: Shelf, home: Callable[[str], VolumeHome | None], changed: Callable[[], None]) -> None:
+    def __init__(
+        self, shelf: Shelf, home: Callable[[str], VolumeHome | None], told: Signal[None], changed: Callable[[], None]
+    ) -> None:
+        self._told = told
         self._shelf = shelf
         self._home = home
         self._changed = changed
@@ -56,10 +61,10 @@ class Receiver:
 
     async def _state(self, request: web.Request, peer: Peer) -> web.Response:
         """The first question of each run."""
-        for _ in range(_LOOKS):
-            if (home := self._home(request.match_info["name"])) is not None and home.node_id == peer.node_id:
-                break
-            await asyncio.sleep(_TOLD / _LOOKS)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_TOLD):
+                while (home := self._home(request.match_info["name"])) is None or home.node_id != peer.node_id:
+                    await self._told.future()
         name = self._admit(request, peer)
         async with self._shelf.locks[name]:
             kept = await self._shelf.opened(name)

@@ -22,6 +22,7 @@ from worker.copies.part import Copies
 from worker.copies.pause import users_of
 from worker.copies.room import Room, free
 from worker.engine.container.container import TASK_LABEL, Container
+from worker.engine.container.signals import Signal
 from worker.node.node import Engine
 from worker.session.naming import TASK
 
@@ -46,6 +47,7 @@ class TaskVolumes:
         self._homes: Mapping[str, VolumeHome] = {}  # by volume
         self._tasks: Mapping[str, Task] = {}
         self._news = asyncio.Event()
+        self._looks: Signal[None] = Signal()  # for tasks that wait: new assignments, or the end of earlier tasks
         self._handed: dict[str, int] = {}  # closings after which all was handed over
         self._trouble: dict[str, str] = {}
         self.room = Room(lambda: free(engine.volumes.copies.parent))
@@ -55,6 +57,7 @@ class TaskVolumes:
         self._homes = {home.spec.name: home for home in assignments.homes.values()}
         self._copies.want(assignments.homes)
         self._news.set()
+        self._looks.fire(None)
         elsewhere = {name for name, home in self._homes.items() if home.node_id != self._node_id()}
         gone = {
             id: replace(task, desired_state=TaskState.SHUTDOWN)
@@ -85,10 +88,17 @@ class TaskVolumes:
             for other in users_of(self._engine, name)
             if other is not container and _slot(other) == slot and self._is_ending(other)
         ]
-        while any(other.goes_on for other in before):
-            await asyncio.sleep(LOOK)
-            if self._is_ending(container):
-                raise Unavailable("it was ended while it waited for the task before it")
+        if going := [other for other in before if other.goes_on]:
+            ended = asyncio.create_task(_ended(going))
+            ended.add_done_callback(lambda _: self._looks.fire(None))
+            try:
+                while not self._is_ending(container):
+                    if ended.done():
+                        return
+                    await self._looks.future()
+            finally:
+                ended.cancel()
+            raise Unavailable("it was ended while it waited for the task before it")
 
     def _is_ending(self, container: Container) -> bool:
         task = self._tasks.get(container.labels.get(TASK_LABEL, ""))
@@ -187,6 +197,12 @@ class TaskVolumes:
             log.warning("a volume cannot move yet", volume=name, reason=trouble)
             self._copies.changed.set()
         self._trouble[name] = trouble
+
+
+async def _ended(containers: Iterable[Container]) -> None:
+    for container in containers:
+        async for _ in container.runs():
+            pass
 
 
 def _slot(container: Container) -> str:

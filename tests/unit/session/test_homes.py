@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from datetime import UTC, datetime
 from types import SimpleNamespace
 from typing import Any, cast
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
@@ -16,8 +17,11 @@ from common.model.shared import Mount, VolumeOptions
 from common.wire import Assignments, Message, VolumeStates
 from tests.harness.serving import working
 from tests.harness.wait import eventually
+from worker.engine.container.container import TASK_LABEL, Container
+from worker.engine.container.record import State
 from worker.session import homes
 from worker.session.homes import TaskVolumes
+from worker.session.naming import TASK
 
 
 class Copies:
@@ -117,6 +121,35 @@ async def test_what_was_lost_does_not_begin_anew_beside_copies(world: World) -> 
     world.copies.told["data"] = VolumeState()
     with pytest.raises(Unavailable, match="volume data is not here any more: a copy takes its place soon"):
         await world.made.ready(task(), ["data"])
+
+
+def container_of(task_id: str, status: str) -> Container:
+    labels = {TASK_LABEL: task_id, TASK: f"db.3.{task_id}"}
+    point = SimpleNamespace(rw=True, type="volume", name="data")
+    record: Any = SimpleNamespace(id=task_id, config=SimpleNamespace(labels=labels), mounts=[point])
+    return Container(record, replace(State(), status=status), Mock())
+
+
+@pytest.mark.parametrize("first", ["old", "new"])
+async def test_a_task_waits_for_the_one_before_it_until_either_ends(world: World, first: str) -> None:
+    old, new = world.containers[:] = container_of("old", "running"), container_of("new", "created")
+    assigned = Assignments(tasks={"new": task(id="new")}, homes={"home": home()})
+    world.made.want(assigned)
+    waiting = asyncio.create_task(world.made.alone(new))
+    with old.restarted():
+        for status in ("exited", "running"):
+            old.set_state(status=status)
+            world.made.want(assigned)
+            for _ in range(10):
+                await asyncio.sleep(0)
+    assert not waiting.done(), "neither a restart nor other news end the wait"
+    if first == "old":
+        old.set_state(status="exited")
+        await asyncio.wait_for(waiting, 60)
+    else:
+        world.made.want(replace(assigned, tasks={}))
+        with pytest.raises(Unavailable, match="it was ended while it waited"):
+            await asyncio.wait_for(waiting, 60)
 
 
 async def test_the_managers_hear_all_and_then_what_changes(world: World) -> None:
