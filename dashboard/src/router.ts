@@ -5,7 +5,11 @@ import { parse } from "./address";
 export { link } from "./address";
 
 const fragment = signal(location.hash);
-addEventListener("hashchange", () => (fragment.value = location.hash));
+const seen = new Map<string, number>(); // how far one had read, by address
+addEventListener("hashchange", () => {
+  seen.set(fragment.value, scrollY); // now: events of scrolling come a frame late, when the address may be another
+  fragment.value = location.hash;
+});
 
 export const place = computed(() => parse(fragment.value));
 
@@ -13,11 +17,9 @@ export function go(to: string): void {
   location.hash = to;
 }
 
-const seen = new Map<string, number>(); // how far one has read, by address
 history.scrollRestoration = "manual"; // the browser would do it before the page is drawn
-addEventListener("scroll", () => seen.set(location.hash, scrollY), { passive: true });
 
-/** To the top of a page that one comes to, and to where one was by the browser's way back. */
+/** To the top of a page that one comes to, and to where one was by the browser's way back. Before it is painted. */
 export function settle(): void {
   const back: unknown = history.state;
   scrollTo(0, back ? (seen.get(location.hash) ?? 0) : 0);

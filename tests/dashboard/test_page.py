@@ -92,19 +92,33 @@ def test_lists_show_states_at_every_width(visit, serve, width):
     expect(page.get_by_text("Nothing matches")).to_be_visible()
 
 
+# Where each page is at the moment in which its title comes.
+_NOTE_PLACES = """() => {
+  const title = () => document.querySelector("h1").textContent;
+  let last = title();
+  window.places = {};
+  new MutationObserver(() => {
+    if (title() !== last) places[(last = title())] = scrollY;
+  }).observe(document.body, { subtree: true, childList: true, characterData: true });
+}"""
+
+
 def test_a_page_begins_at_its_top_and_the_way_back_leads_to_where_one_was(visit, serve):
     served = serve(400)
     page = visit(f"{served.address}#/tasks", **PHONE)
     expect(page.locator("tbody a").first).to_be_visible()
     page.evaluate("scrollTo(0, 6000)")
-    row = page.locator("tbody a").filter(has_text=".").last
+    page.evaluate(_NOTE_PLACES)
+    row = page.locator('tr[aria-rowindex="155"] a').first  # one in sight: which is the last changes with each scroll
+    expect(row).to_be_in_viewport(ratio=1)
     name = row.inner_text()
     row.click()
     expect(page.locator("h1")).to_have_text(name)
     assert page.evaluate("scrollY") == 0
     page.go_back()
     expect(page.locator("h1")).to_have_text("Tasks")
-    assert page.evaluate("scrollY") >= 6000
+    assert page.evaluate("scrollY") == 6000
+    assert page.evaluate("places") == {name: 0, "Tasks": 6000}, "no page is ever shown at another place"
 
 
 def test_users_texts_are_texts(visit, serve):

@@ -1,4 +1,4 @@
-import { useEffect, useRef, useState } from "preact/hooks";
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { connection } from "../live";
 import { offered, pages } from "../pages";
 import { link, place, settle } from "../router";
@@ -66,7 +66,7 @@ export function Frame() {
   const main = useRef<HTMLElement>(null);
   const { page, rest } = place.value;
   useSearchKey();
-  useEffect(() => {
+  useLayoutEffect(() => {
     setOpen(false);
     settle();
   }, [page, rest.join("/")]);
