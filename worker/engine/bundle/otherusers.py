@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
@@ -11,14 +11,16 @@ from typing import Any
 from common.settings import Settings
 from common.subids import COUNT
 from worker.engine.bundle import bundlemounts
-from worker.engine.container.container import Container
+from worker.engine.container.record import MountPoint
 from worker.node.users import Users
 
 _PINGS = "net.ipv4.ping_group_range"
 
 
 @contextmanager
-def applied(spec: dict[str, Any], container: Container, settings: Settings, users: Users | None) -> Iterator[None]:
+def applied(
+    spec: dict[str, Any], bundle: Path, settings: Settings, users: Users | None, points: Iterable[MountPoint] = ()
+) -> Iterator[None]:
     """Make the spec that of such a container, for as long as the runtime creates it. Not for one that has the machine's users."""
     if users is None:
         yield
@@ -32,9 +34,8 @@ def applied(spec: dict[str, Any], container: Container, settings: Settings, user
     if sysctls.get(_PINGS) == "0 2147483647":
         sysctls[_PINGS] = f"0 {COUNT - 1}"  # more groups it does not have
     ours = (f"{settings.root}/", f"{settings.state}/")
-    bundle = container.bundle
     # A mounted image is translated by its layers. Newer kernels would do it once more, and all its files would be nobody's.
-    images = {point.destination for point in container.record.image_roots.values()}
+    images = {point.destination for point in points if point.type == "image"}
     for number, mount in enumerate(spec["mounts"]):
         if mount["type"] == "bind" and mount["source"].startswith(ours) and mount["destination"] not in images:
             with suppress(OSError):  # a volume on a file system that cannot translate: its ids are what they are

@@ -55,7 +55,7 @@ async def create_run(parts: Parts, container: Container) -> int:
         runtime = container.host.runtime if has_runtime(parts.settings, container.host.runtime) else ""
         await _add_seccomp(parts, container, spec, runtime)
         check_users(container.host, parts.settings)  # it may be older than the setting
-        with otherusers.applied(spec, container, parts.settings, users):
+        with otherusers.applied(spec, container.bundle, parts.settings, users, container.record.mounts):
             write_file(container.bundle / "config.json", msgspec.json.encode(spec), durable=False)
             pid = await parts.runtime.create(_launch(container, runtime, machines_dev=_has_machines_dev(spec)))
         if users is not None:
