@@ -68,7 +68,10 @@ async def _list(engine: Engine, manager: Manager, request: web.Request) -> web.R
     filters = Filters.parse(text, _LIST_FILTERS)
     own = () if _is_confined() else engine.networks.list()
     found = [network for network in own if network.scope == "local" and _wanted(network, filters)]
-    cluster = await manager.get("/networks", None, **({"filters": text} if text else {}))
+    if left := manager.rest.left:
+        cluster = [each for each in left.networks if _wanted(msgspec.convert(each, NetworkInspect), filters)]
+    else:
+        cluster = await manager.get("/networks", None, **({"filters": text} if text else {}))
     if (
         cluster is None and not _is_confined()
     ):  # no manager here: as Docker's workers, show those that containers are on
@@ -83,7 +86,7 @@ async def _inspect(engine: Engine, manager: Manager, request: web.Request) -> we
     local = None if _is_confined() else _local(engine, reference)
     if local is not None and scope in ("", local.scope):
         return answer(local)
-    if scope not in ("", "swarm"):
+    if scope not in ("", "swarm") or (not scope and _is_surely_none(manager, reference)):
         raise _not_found(reference)
     path = f"/networks/{quote(reference, safe='')}"
     cluster: dict[str, Any] | None = await manager.get(path, None, verbose=request.query.get("verbose", ""))
@@ -91,6 +94,13 @@ async def _inspect(engine: Engine, manager: Manager, request: web.Request) -> we
         return answer(_used(engine, reference))
     found = _with_containers(engine, cluster)
     return answer(await _confined(engine, manager, found) if _is_confined() else found)
+
+
+def _is_surely_none(manager: Manager, reference: str) -> bool:
+    """Whether a manager that rests has no such network: compose asks for each before it makes it."""
+    left = manager.rest.left
+    names = [each[key].lower() for each in left.networks for key in ("Id", "Name")] if left else ()
+    return left is not None and not any(name.startswith(reference.lower()) for name in names)
 
 
 def _is_confined() -> bool:

@@ -16,6 +16,7 @@ from worker.api.events import Events
 from worker.api.versions.asked import ENGINE_API, MIN_API
 from worker.membership.manager import Manager
 from worker.membership.membership import Membership
+from worker.membership.rest import INFO
 from worker.node import host
 from worker.node.node import Engine
 
@@ -112,7 +113,8 @@ class System:
         known = self._membership.info()
         if not self._membership.manages:
             return known
-        told: dict[str, Any] = await self._manager.get("/shoal/v1/swarm-info", _PENDING)
+        left = self._manager.rest.left
+        told: dict[str, Any] = left.info if left else await self._manager.get(INFO, _PENDING)
         return known | told | ({"Error": known["Error"]} if known["Error"] else {})
 
     async def auth(self, request: web.Request) -> web.Response:

@@ -197,8 +197,7 @@ class Membership:
         identity are sealed, as long as no manager says otherwise.
         """
         another = identity.node_id != self.node_id or identity.cluster_id != self._identity.cluster_id
-        self._process.want(None)
-        await self._process.stopped()  # whoever asks for the manager from now on meets the new one
+        await self.pause_manager()  # whoever asks for the manager from now on meets the new one
         if another:
             self._file.unlock_key = unlock_key
             self._misplaced, self._double = "", False
@@ -218,6 +217,14 @@ class Membership:
         await self._look_around()
         self._run_manager()
         self._begin_anew()
+
+    async def pause_manager(self) -> None:
+        """Return once its process has ended. The node stays what it is."""
+        self._process.want(None)
+        await self._process.stopped()
+
+    def resume_manager(self) -> None:
+        self._run_manager()
 
     def _run_manager(self, force_new: bool = False) -> None:
         self._process.want(ManagerStart(self._identity, force_new) if self.manages else None)

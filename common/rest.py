@@ -1,0 +1,14 @@
+"""Whether a node's own manager may end until somebody needs it (worker/membership/rest.py), as that manager tells it."""
+
+from __future__ import annotations
+
+import msgspec
+
+PATH = "/shoal/v1/rest"  # on the manager's UNIX socket
+
+
+class Duty(msgspec.Struct, frozen=True, kw_only=True):
+    """`session`: its node has one with it. `idle`: nothing would happen, or be lost, if it did not run."""
+
+    session: bool
+    idle: bool

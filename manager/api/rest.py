@@ -1,0 +1,43 @@
+"""Whether this manager has anything to do beside answering requests. Its node lets it rest where it has not."""
+
+from __future__ import annotations
+
+from aiohttp import web
+
+from common import http
+from common.model import Cluster, Config, Network, Node, Secret, Stack, VolumeHome
+from common.rest import PATH, Duty
+from manager.api.context import Context, Endpoints
+from manager.loops.driver import Driver
+from manager.store.base import KINDS, OfRegistry, View
+
+# Objects that only lie there. Any other kind keeps the manager at work, also one that is added later.
+_STILL = Cluster | Node | Network | Secret | Config | Stack | VolumeHome | OfRegistry
+
+
+class Rest(Endpoints):
+    """`on_own_disk`: the state outlives this process, and nobody else changes it."""
+
+    def __init__(self, context: Context, driver: Driver, *, on_own_disk: bool) -> None:
+        super().__init__(context)
+        self._driver = driver
+        self._on_own_disk = on_own_disk
+
+    def routes(self) -> list[web.RouteDef]:
+        return [web.get(PATH, self.duty)]
+
+    async def duty(self, _: web.Request) -> web.Response:
+        context = self._context
+        session = context.node_id in context.dispatcher.sessions
+        idle = session and self._on_own_disk and self._driver.idle and is_still(context.store.view())
+        return http.answer(Duty(session=session, idle=idle))
+
+
+def is_still(view: View) -> bool:
+    """Whether all that the state holds stays as it is until somebody asks."""
+    return (
+        not any(view.count(kind) for kind in KINDS if not issubclass(kind, _STILL))
+        and all(node.status.state == "ready" and not node.guests for node in view.all(Node))
+        and not any(stack.follow for stack in view.all(Stack))
+        and not any(home.spec.backup or home.leaving for home in view.all(VolumeHome))
+    )
