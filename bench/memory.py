@@ -1,4 +1,5 @@
-"""Memory (PSS) of the daemons: idle, and what each container adds beside its own processes."""
+"""Memory (PSS) of the daemons: idle as they are installed, what each container adds beside its own processes, and idle after
+`swarm init`, when a manager runs."""
 
 from __future__ import annotations
 
@@ -6,25 +7,27 @@ import time
 from pathlib import Path
 
 from bench.figure import Figure
-from bench.peers import IMAGE, Peer, docker, shoal
+from bench.peers import IMAGE, INIT, Peer, docker, shoal
+from tests.harness.wait import until
 
 CONTAINERS = 50
+RESTS = "the manager rests"  # in the log
 SETTLED = 0.02  # a figure that changes less than this share in a second has settled
 
 
 def main() -> list[Figure]:
-    with shoal(new=True) as (ours, _), docker() as theirs:
+    with shoal(new=True) as (ours, daemon), docker() as theirs:
+        until(lambda: RESTS in daemon.tail(), "the manager rests")
         idle, each = measure(ours)
+        ours.client.post("/swarm/init", INIT)
+        values = {"idle_pss_mb": idle, "per_container_mb": each, "idle_manager_pss_mb": settled(ours)}
         if theirs is None:
-            return [
-                Figure(name="idle_pss_mb", value=idle, unit="MB"),
-                Figure(name="per_container_mb", value=each, unit="MB"),
-            ]
-        theirs.swarm()
+            return [Figure(name=name, value=value, unit="MB") for name, value in values.items()]
         their_idle, their_each = measure(theirs)
+        theirs.swarm()
         return [
-            Figure(name="idle_pss_mb", value=idle, unit="MB", peer="docker", peer_value=their_idle),
-            Figure(name="per_container_mb", value=each, unit="MB", peer="docker", peer_value=their_each),
+            Figure(name=name, value=value, unit="MB", peer="docker", peer_value=peer)
+            for (name, value), peer in zip(values.items(), (their_idle, their_each, settled(theirs)), strict=True)
         ]
 
 

@@ -18,6 +18,7 @@ from tests.harness.images import busybox_archive
 from tests.harness.machine import run
 
 IMAGE = "busybox:latest"
+INIT = {"ListenAddr": "127.0.0.1:2377", "AdvertiseAddr": "127.0.0.1"}
 _FAST = Path("/dev/shm")
 # Clients start as users start them: unbuffered output and modules compiled anew at each start are for developers.
 PLAIN = {name: value for name, value in os.environ.items() if not name.startswith("PYTHON")}
@@ -43,7 +44,7 @@ class Peer:
     def swarm(self) -> None:
         """Make it a cluster of one, where it is not one from the start."""
         if self.name == "docker" and self.client.get("/info")["Swarm"]["LocalNodeState"] != "active":
-            self.client.post("/swarm/init", {"ListenAddr": "127.0.0.1:2377", "AdvertiseAddr": "127.0.0.1"})
+            self.client.post("/swarm/init", INIT)
 
 
 @contextmanager

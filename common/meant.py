@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from difflib import get_close_matches
 
 _LONGEST = 40  # characters: comparing takes long for longer ones
 
 
 def meant(word: str, known: Collection[str]) -> str:
     """The nearest of `known`; "" where none is near. Capitals, and _ for -, are no difference."""
+    from difflib import get_close_matches  # only for errors: daemons do without
+
     folded = {_folded(one): one for one in known}
     word = _folded(word[:_LONGEST])
     near = get_close_matches(word, folded, 1) or [one for one in folded if sorted(one) == sorted(word)]

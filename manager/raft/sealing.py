@@ -15,11 +15,6 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Protocol
 
-from cryptography.exceptions import InvalidTag
-from cryptography.hazmat.primitives.ciphers.aead import AESGCM
-from cryptography.hazmat.primitives.hashes import SHA256
-from cryptography.hazmat.primitives.kdf.hkdf import HKDF
-
 from common.errors import ShoalError
 
 _MAGIC = b"SHK1"
@@ -60,6 +55,11 @@ class Clear:
 
 class AesSeal:
     def __init__(self, key: bytes, salt: bytes) -> None:
+        # Imported with the first use: a node that is alone seals no log, and does without their 7 MB.
+        from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+        from cryptography.hazmat.primitives.hashes import SHA256
+        from cryptography.hazmat.primitives.kdf.hkdf import HKDF
+
         self.key_id = key_id(key)
         start = _HEADER.pack(_MAGIC, self.key_id, salt, 0)[:-4]
         self.header = start + zlib.crc32(start).to_bytes(4, "little")
@@ -70,6 +70,8 @@ class AesSeal:
         return nonce + self._cipher.encrypt(nonce, data, place.to_bytes(8, "little"))
 
     def open(self, place: int, data: bytes | memoryview) -> bytes:
+        from cryptography.exceptions import InvalidTag
+
         try:
             return self._cipher.decrypt(data[:_NONCE], data[_NONCE:], place.to_bytes(8, "little"))
         except (InvalidTag, ValueError):

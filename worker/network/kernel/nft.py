@@ -38,9 +38,16 @@ class Nft:
             failed = self._library.nft_run_cmd_from_buffer(self._context, script.encode())
             output = self._library.nft_ctx_get_output_buffer(self._context)
             error = self._library.nft_ctx_get_error_buffer(self._context)
+            self._drop_cache()
         if failed:
             raise NftError(error.decode(errors="replace").strip()[:2000])
         return str(output.decode(errors="replace"))
+
+    def _drop_cache(self) -> None:
+        """The library keeps what it has read of the kernel, half a megabyte for each table, which the next change outdates. It has
+        no call to let go of that, but does so after an error."""
+        self._library.nft_run_cmd_from_buffer(self._context, b"?")
+        self._library.nft_ctx_get_error_buffer(self._context)  # which empties it
 
     def close(self) -> None:
         """Waits up to 20 ms for the kernel where something was deleted. Without the lock: freeing shares no state."""
