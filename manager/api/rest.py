@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 from aiohttp import web
 
 from common import http
@@ -13,6 +15,7 @@ from manager.store.base import KINDS, OfRegistry, View
 
 # Objects that only lie there. Any other kind keeps the manager at work, also one that is added later.
 _STILL = Cluster | Node | Network | Secret | Config | Stack | VolumeHome | OfRegistry
+_AT_WORK: list[Any] = [kind for kind in KINDS if not issubclass(kind, _STILL)]
 
 
 class Rest(Endpoints):
@@ -36,7 +39,7 @@ class Rest(Endpoints):
 def is_still(view: View) -> bool:
     """Whether all that the state holds stays as it is until somebody asks."""
     return (
-        not any(view.count(kind) for kind in KINDS if not issubclass(kind, _STILL))
+        not any(map(view.count, _AT_WORK))
         and all(node.status.state == "ready" and not node.guests for node in view.all(Node))
         and not any(stack.follow for stack in view.all(Stack))
         and not any(home.spec.backup or home.leaving for home in view.all(VolumeHome))

@@ -98,6 +98,15 @@ class Daemon:
             return b" 200 " in client.recv(64)
         return False
 
+    def manager(self) -> int | None:
+        """The pid of the manager's process, which has the settings' file in its command line."""
+        wanted = f"manager\0{self.state}/settings.json\0".encode()
+        for file in Path("/proc").glob("[0-9]*/cmdline"):
+            with suppress(OSError):
+                if wanted in file.read_bytes():
+                    return int(file.parent.name)
+        return None
+
     def tail(self, lines: int = 40) -> str:
         return "\n".join(self.log.read_text(errors="replace").splitlines()[-lines:]) if self.log.exists() else ""
 

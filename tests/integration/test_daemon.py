@@ -64,16 +64,9 @@ def children(pid: int) -> list[int]:
 
 
 def manager_of(node: Daemon) -> int:
-    """The pid of the manager child."""
-
-    def found() -> int | None:
-        assert node.process is not None
-        for pid in children(node.process.pid):
-            if b"manager" in Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0"):
-                return pid
-        return None
-
-    return until(found, "the manager runs") or 0
+    """The pid of the manager child, which a request keeps from its rest."""
+    node.ask("/nodes")
+    return until(node.manager, "the manager runs") or 0
 
 
 @contextmanager
@@ -91,9 +84,9 @@ def following(node: Daemon, *arguments: str) -> Iterator[subprocess.Popen[str]]:
 def test_sigterm_stops_the_daemon_and_nothing_else(node: Daemon) -> None:
     pid = start(node, "web")
     assert node.process is not None
-    until(lambda: (node.state / "manager.sock").exists(), "the manager listens")
-    started = children(node.process.pid)
-    assert started
+    manager, started = manager_of(node), children(node.process.pid)
+    assert manager in started
+    assert (node.state / "manager.sock").exists()
     assert node.stop() == 0
     assert not node.socket.exists()
     assert not (node.state / "manager.sock").exists()

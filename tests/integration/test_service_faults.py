@@ -14,33 +14,16 @@ from tests.harness.wait import until
 SEED = 20240501
 
 
-def manager_pid(services: Services) -> int:
-    """The manager is the daemon's child with the state folder in its command line."""
-    wanted = f"{services.daemon.state}/settings.json"
-    for entry in Path("/proc").iterdir():
-        if entry.name.isdigit():
-            words = _command(entry)
-            if wanted in words and "manager" in words:
-                return int(entry.name)
-    raise AssertionError("no manager runs")
-
-
-def _command(entry: Path) -> list[str]:
-    try:
-        return (entry / "cmdline").read_bytes().decode(errors="replace").split("\0")
-    except OSError:
-        return []
-
-
 def test_a_manager_that_dies_is_started_again_and_touches_no_task(services: Services) -> None:
     services.create("web", "--replicas", "3")
     before = services.until_running("web", 3)
-    killed = manager_pid(services)
+    killed = services.daemon.manager()
+    assert killed
     os.kill(killed, signal.SIGKILL)
     os.kill(before[0]["Status"]["ContainerStatus"]["PID"], signal.SIGKILL)
     until(lambda: services.daemon.docker_result("service", "ls").returncode == 0, "a manager answers again")
     after = services.until_running("web", 3, lambda task: task["ID"] != before[0]["ID"])
-    assert manager_pid(services) != killed
+    assert services.daemon.manager() not in (None, killed)
     assert {task["ID"] for task in before[1:]} <= {task["ID"] for task in after}
 
 

@@ -68,10 +68,7 @@ async def _list(engine: Engine, manager: Manager, request: web.Request) -> web.R
     filters = Filters.parse(text, _LIST_FILTERS)
     own = () if _is_confined() else engine.networks.list()
     found = [network for network in own if network.scope == "local" and _wanted(network, filters)]
-    if left := manager.rest.left:
-        cluster = [each for each in left.networks if _wanted(msgspec.convert(each, NetworkInspect), filters)]
-    else:
-        cluster = await manager.get("/networks", None, **({"filters": text} if text else {}))
+    cluster = await _of_cluster(manager, text, filters)
     if (
         cluster is None and not _is_confined()
     ):  # no manager here: as Docker's workers, show those that containers are on
@@ -79,6 +76,13 @@ async def _list(engine: Engine, manager: Manager, request: web.Request) -> web.R
     return answer(
         [*(msgspec.structs.replace(network, containers={}, status=UNSET) for network in found), *(cluster or ())]
     )
+
+
+async def _of_cluster(manager: Manager, text: str, filters: Filters) -> list[dict[str, Any]] | None:
+    if left := manager.rest.left:
+        return [each for each in left.networks if _wanted(msgspec.convert(each, NetworkInspect), filters)]
+    found: list[dict[str, Any]] | None = await manager.get("/networks", None, **({"filters": text} if text else {}))
+    return found
 
 
 async def _inspect(engine: Engine, manager: Manager, request: web.Request) -> web.Response:
