@@ -1,7 +1,8 @@
 """The child process that does file work for the daemon: `python -m worker.images.child '<job as JSON>'`.
 
 Answers with one JSON line on standard output: {"ok": …} or {"error": code, "message": …}; the jobs "get" and "export"
-go on with a tar. A hostile archive can at worst make this process end; it dies with the daemon.
+go on with a tar. That, and the one of "put", is in frames (frames.py) where the job says so: a daemon of an earlier release
+runs this file between an upgrade and its restart. A hostile archive can at worst make this process end; it dies with the daemon.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from typing import Any
 
 from common.errors import InvalidArgument, ShoalError
 from worker.images import containerpath, members
+from worker.images.frames import Framer, unframed
 from worker.images.layerwork import apply_stream, first_bytes, follow, make_layer, read_chunks, read_layer
 from worker.images.rootview import enter
 from worker.images.tar.applier import Options
@@ -65,7 +67,7 @@ def _put(job: Job) -> Any:
     options = Options(whiteouts=False, owner=_owner(job), keep_kind=job["keep_kind"], keep_links=job["keep_links"])
     root = enter(job)
     _widen(_STDIN)
-    chunks = read_chunks(_STDIN)
+    chunks = unframed(sys.stdin.buffer.read) if job.get("frames") else read_chunks(_STDIN)
     containerpath.put(root, job["path"], Source(decompress(first_bytes(chunks), chunks)), options)
     return None
 
@@ -114,8 +116,10 @@ def _run(job: Job) -> None:
         _widen(_STDOUT)
         head, chunks = stream(job)
         _say({"ok": head})
+        framer = Framer()
         for chunk in chunks:
-            _write(chunk)
+            _write(framer.frame(chunk) if job.get("frames") else chunk)
+        _write(framer.rest())
     else:
         _say({"ok": _JOBS[job["do"]](job)})
 

@@ -17,12 +17,15 @@ from typing import Any
 from weakref import WeakKeyDictionary
 
 from common import errors
+from worker.images.frames import DATA, HEAD, ZEROES, Framer, zeroes
 
 _PACKAGES = str(Path(__file__).resolve().parents[2])
 _CHUNK = 1 << 18
+_ZEROES = bytes(_CHUNK)  # about what a socket takes at once: asyncio copies the rest
 _LINE_LIMIT = 64 << 20  # bytes of an answer: the index of an archive with 100,000 members fits
 # glibc would give the memory of each piece back to the kernel, and get it again page by page for the next one.
 _KEEP_PIECES = {"MALLOC_MMAP_THRESHOLD_": str(2 << 20), "MALLOC_TRIM_THRESHOLD_": str(4 << 20)}
+_INCOMPLETE = "packing the files failed on the way: the archive is not complete"
 _ERRORS = {
     kind.code: kind
     for kind in (errors.InvalidArgument, errors.NotFound, errors.TooLarge, errors.NoSpace, errors.Forbidden)
@@ -67,11 +70,20 @@ async def _run(do: str, source: Source, job: dict[str, Any]) -> Any:
 @asynccontextmanager
 async def stream_job(do: str, **job: Any) -> AsyncIterator[tuple[Any, AsyncGenerator[bytes, None]]]:
     """Start a job whose answer is followed by bytes: (answer, chunks). Leaving early ends the child."""
-    process = await _start({"do": do, **job}, None)
+    process = await _start({"do": do, "frames": True, **job}, None)
     try:
         yield await _answer(process), _chunks(process)
     finally:
         await _end(process)
+
+
+async def framed(source: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    """An archive as the job "put" takes it with `frames`."""
+    framer = Framer()
+    async for chunk in source:
+        if frame := framer.frame(chunk):
+            yield frame
+    yield framer.rest()
 
 
 async def _start(job: dict[str, Any], source: Source) -> Process:
@@ -157,10 +169,19 @@ def child_environment() -> dict[str, str]:
 async def _chunks(process: Process) -> AsyncGenerator[bytes, None]:
     """The bytes behind the answer. Raises ShoalError where the child failed on its way: what came is not complete."""
     assert process.stdout is not None
-    while chunk := await process.stdout.read(_CHUNK):
-        yield chunk
+    with suppress(asyncio.IncompleteReadError):  # the end; its status says whether that is too early
+        while True:
+            kind, count = HEAD.unpack(await process.stdout.readexactly(HEAD.size))
+            if kind == DATA:
+                yield await process.stdout.readexactly(count)
+            elif kind == ZEROES:
+                for piece in zeroes(count, _ZEROES):
+                    yield piece
+                    await asyncio.sleep(0)  # a client that keeps up never makes its writer wait
+            else:  # its words about an error
+                raise errors.ShoalError(_INCOMPLETE)
     if await process.wait() != 0:
-        raise errors.ShoalError("packing the files failed on the way: the archive is not complete")
+        raise errors.ShoalError(_INCOMPLETE)
 
 
 async def _end(process: Process) -> None:
