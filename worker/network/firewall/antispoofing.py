@@ -9,12 +9,15 @@ and IP are the host's business, not a container's.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from ipaddress import IPv6Address
+from typing import NamedTuple
 
 import structlog
 
 from worker.network.checks import Table
+from worker.network.kernel import expressions as nf
+from worker.network.kernel.netlink import NETLINK_NETFILTER, Message, Socket
 from worker.network.kernel.nft import Nft, NftError
 from worker.network.model.records import Endpoint
 
@@ -56,22 +59,52 @@ table bridge {name} {{
 """
 
 
-def elements(name: str, endpoints: Iterable[Endpoint], verb: str = "add") -> str:
-    """Commands that guard (or no longer guard) the endpoints' ports."""
+class _Value(NamedTuple):
+    """As nft's language has it, and as the kernel does."""
+
+    text: str
+    packed: bytes
+
+
+class _Element(NamedTuple):
+    set: str
+    key: tuple[_Value, ...]
+    value: _Value = _Value("", b"")  # in a map
+
+    @property
+    def text(self) -> str:
+        return " : ".join(filter(None, (" . ".join(part.text for part in self.key), self.value.text)))
+
+    @property
+    def packed(self) -> list[bytes]:
+        return [part.packed for part in self.key]
+
+
+def elements(name: str, endpoints: Iterable[Endpoint]) -> str:
+    """Commands that guard the endpoints' ports."""
     sets: dict[str, list[str]] = {}
+    for element in _elements(endpoints):
+        sets.setdefault(element.set, []).append(element.text)
+    return "".join(f"add element bridge {name} {kind} {{ {', '.join(found)} }}\n" for kind, found in sets.items())
+
+
+def _elements(endpoints: Iterable[Endpoint]) -> Iterator[_Element]:
     for endpoint in endpoints:
-        port = f'"{endpoint.host_interface}"'
-        sets.setdefault("ports", []).append(port)
-        sets.setdefault("macs", []).append(f"{port} . {endpoint.mac}")
+        port, mac = _Value(f'"{endpoint.host_interface}"', nf.interface(endpoint.host_interface)), _mac(endpoint.mac)
+        yield _Element("ports", (port,))
+        yield _Element("macs", (port, mac))
         if usual := endpoint.usual_mac:
-            sets.setdefault("chosen", []).append(f"{port} . {usual}" + f" : {endpoint.mac}" * (verb == "add"))
+            yield _Element("chosen", (port, _mac(usual)), mac)
         for interface in endpoint.addresses:
             if interface.version == 4:
-                sets.setdefault("own4", []).append(f"{port} . {endpoint.mac} . {interface.ip}")
+                yield _Element("own4", (port, mac, _Value(str(interface.ip), interface.packed)))
         for address in _addresses6(endpoint):
-            sets.setdefault("own6", []).append(f"{port} . {address}")
-            sets.setdefault("told6", []).append(f"{port} . 0x{address.packed.hex()}")
-    return "".join(f"{verb} element bridge {name} {kind} {{ {', '.join(found)} }}\n" for kind, found in sets.items())
+            yield _Element("own6", (port, _Value(str(address), address.packed)))
+            yield _Element("told6", (port, _Value(f"0x{address.packed.hex()}", address.packed)))
+
+
+def _mac(text: str) -> _Value:
+    return _Value(text, bytes.fromhex(text.replace(":", "")))
 
 
 def _addresses6(endpoint: Endpoint) -> list[IPv6Address]:
@@ -79,7 +112,7 @@ def _addresses6(endpoint: Endpoint) -> list[IPv6Address]:
     own = [IPv6Address(interface.ip.packed) for interface in endpoint.addresses if interface.version == 6]
     if not endpoint.ipv6:
         return own
-    mac = bytes.fromhex(endpoint.mac.replace(":", ""))
+    mac = _mac(endpoint.mac).packed
     local = bytes((mac[0] ^ 2, *mac[1:3], 0xFF, 0xFE, *mac[3:]))
     return [*own, IPv6Address(b"\xfe\x80" + bytes(6) + local)]
 
@@ -90,6 +123,9 @@ class AntiSpoofing:
     def __init__(self, name: str) -> None:
         self._name = name
         self._nft = Nft()
+        self._socket = Socket(
+            NETLINK_NETFILTER
+        )  # for what each container's start and end do: by nft that takes five times as long
         self._guarded: dict[str, Endpoint] = {}  # by the port's name
         self._able = True
 
@@ -107,14 +143,22 @@ class AntiSpoofing:
     def add(self, endpoints: Iterable[Endpoint]) -> None:
         new = {e.host_interface: e for e in endpoints if e.host_interface not in self._guarded}
         if new and self._able:
-            self._nft.apply(elements(self._name, new.values()))
+            self._send(
+                nf.new_element(nf.BRIDGE, self._name, e.set, e.packed, e.value.packed) for e in _elements(new.values())
+            )
             self._guarded |= new
 
     def remove(self, endpoints: Iterable[Endpoint]) -> None:
         """Idempotent."""
         gone = [self._guarded.pop(e.host_interface) for e in endpoints if e.host_interface in self._guarded]
         if gone and self._able:
-            self._nft.apply(elements(self._name, gone, "delete"))
+            self._send(nf.delete_element(nf.BRIDGE, self._name, e.set, e.packed) for e in _elements(gone))
+
+    def _send(self, messages: Iterable[Message]) -> None:
+        try:
+            self._socket.send_batch(nf.SUBSYSTEM, *messages)
+        except OSError as error:
+            raise NftError(f"the table bridge {self._name} cannot be changed: {error.strerror}") from None
 
     def table(self) -> Table | None:
         """What the kernel should have; None where it cannot."""
@@ -128,4 +172,5 @@ class AntiSpoofing:
 
     def close(self) -> None:
         """Leave the table as it is: containers go on without the daemon."""
+        self._socket.close()
         self._nft.close()

@@ -1,5 +1,6 @@
 """nf_tables rules by hand, expression by expression, for what nft's language is no good for: it has no words for some rules, and those
-that move raw packet bytes into marks it compiles in one byte order or another, by its version.
+that move raw packet bytes into marks it compiles in one byte order or another, by its version. And sets' elements, for who changes them
+often: nft reads all tables, chains and sets from the kernel before each change.
 
 Pure, but for `read`. Names and numbers are those of linux/netfilter/nf_tables.h. Every expression works with one register.
 """
@@ -7,7 +8,7 @@ Pure, but for `read`. Names and numbers are those of linux/netfilter/nf_tables.h
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from worker.network.kernel.netlink import (
     CREATE,
@@ -20,13 +21,14 @@ from worker.network.kernel.netlink import (
     text,
 )
 
-INET, NETDEV = 1, 5
+INET, NETDEV, BRIDGE = 1, 5, 7
 SUBSYSTEM = 10  # of nf_tables, in a batch
 MARK, INPUT_NAME = 3, 6  # keys of `meta`
 CT_DIRECTION, CT_MARK, CT_ZONE = 1, 3, 17  # keys of `ct`
 ORIGINAL = b"\0"  # a direction
 
 _GET_CHAIN, _NEW_RULE, _GET_RULE = (SUBSYSTEM << 8 | number for number in (4, 6, 7))
+_NEW_ELEMENT, _DELETE_ELEMENT = (SUBSYSTEM << 8 | number for number in (12, 14))
 _APPEND = 0x800
 _REGISTER = 1  # 16 bytes
 _NAME_SIZE = 16
@@ -40,6 +42,22 @@ def rule(family: int, table: str, chain: str, *expressions: bytes) -> Message:
     """For `Socket.send_batch`: one more rule at the chain's end."""
     body = struct.pack(">BBH", family, 0, 0) + text(1, table) + text(2, chain) + nested(4, *expressions)
     return Message(_NEW_RULE, body, CREATE | _APPEND)
+
+
+def new_element(family: int, table: str, name: str, key: Sequence[bytes], value: bytes = b"") -> Message:
+    """For `Socket.send_batch`: one more in the set, or with a value in the map, of this name. `key`: the parts of a concatenation."""
+    data = (nested(2, attribute(1, value)),) if value else ()
+    return Message(_NEW_ELEMENT, _element(family, table, name, key, *data), CREATE)
+
+
+def delete_element(family: int, table: str, name: str, key: Sequence[bytes]) -> Message:
+    return Message(_DELETE_ELEMENT, _element(family, table, name, key))
+
+
+def _element(family: int, table: str, name: str, key: Sequence[bytes], *more: bytes) -> bytes:
+    joined = b"".join(part + bytes(-len(part) % 4) for part in key)  # each begins a register
+    element = nested(1, nested(1, attribute(1, joined)), *more)
+    return struct.pack(">BBH", family, 0, 0) + text(1, table) + text(2, name) + nested(3, element)
 
 
 def load_meta(key: int) -> bytes:

@@ -11,7 +11,7 @@ import socket
 import struct
 import threading
 from collections.abc import Collection, Iterator, Sequence
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from types import TracebackType
 
 NETLINK_ROUTE = 0
@@ -134,12 +134,15 @@ class Socket:
         """Send to nf_tables, where all are done or none. Raises OSError."""
         edge = struct.pack(">BBH", 0, 0, subsystem)
         begin, end = (Message(kind, edge).pack(0, REQUEST) for kind in (_BATCH_BEGIN, _BATCH_END))
-        packed = [message.pack(number, REQUEST | ACK) for number, message in enumerate(messages, 1)]
+        packed = [message.pack(number, REQUEST) for number, message in enumerate(messages, 1)]
         self._socket.send(b"".join((begin, *packed, end)))
-        for kind, payload in self._receive():
-            number = -struct.unpack_from("=i", payload)[0] if kind == _ERROR else 0
-            if number:
-                raise OSError(number, os.strerror(number))
+        errors = []  # the kernel is done by now, and has answered what failed, each by itself
+        with suppress(BlockingIOError):
+            while True:
+                answers = self._receive(socket.MSG_DONTWAIT)
+                errors += [-struct.unpack_from("=i", payload)[0] for kind, payload in answers if kind == _ERROR]
+        if first := next(filter(None, errors), 0):
+            raise OSError(first, os.strerror(first))
 
     def dump(self, message: Message) -> Iterator[bytes]:
         """All answers' payloads of a dump request."""
@@ -163,8 +166,8 @@ class Socket:
             return payload
         raise OSError("netlink gave no answer")
 
-    def _receive(self) -> Iterator[tuple[int, bytes]]:
-        data, offset = self._socket.recv(_BUFFER), 0
+    def _receive(self, flags: int = 0) -> Iterator[tuple[int, bytes]]:
+        data, offset = self._socket.recv(_BUFFER, flags), 0
         while offset + 16 <= len(data):
             length, kind, _, _, _ = _HEADER.unpack_from(data, offset)
             yield kind, data[offset + 16 : offset + length]
