@@ -41,7 +41,9 @@ _NEWADDR, _DELADDR, _GETADDR, _NEWROUTE, _GETROUTE = 20, 21, 22, 24, 26
 _IFINFO = struct.Struct("=BxHiII")
 _UP = 1
 _IFLA_ADDRESS, _IFLA_IFNAME, _IFLA_MTU, _IFLA_MASTER, _IFLA_LINKINFO, _IFLA_IFALIAS = 1, 3, 4, 10, 18, 20
-_IFLA_LINK = 5
+_IFLA_LINK, _IFLA_NUM_TX_QUEUES, _IFLA_NUM_RX_QUEUES = 5, 31, 32
+# A veth uses one anyway. Unless it is told so, the kernel makes one for each processor, and then waits until the others are gone again.
+_ONE_QUEUE = u32(_IFLA_NUM_TX_QUEUES, 1) + u32(_IFLA_NUM_RX_QUEUES, 1)
 _IFLA_NET_NS_FD, _IFLA_STATS64, _IFLA_AF_SPEC, _IFLA_PROTINFO = 28, 23, 26, 12
 _NO_LINK_LOCAL = nested(_IFLA_AF_SPEC, nested(socket.AF_INET6, u8(8, 1)))  # IFLA_INET6_ADDR_GEN_MODE: none
 _AF_BRIDGE, _BRPORT_ISOLATED = 7, 33
@@ -83,8 +85,8 @@ def new_bridge(name: str, mac: str, mtu: int) -> Message:
 def new_veth(host_name: str, master: int, mtu: int, *, peer_name: str, peer_mac: str, peer_namespace: int) -> Message:
     """A pair: one end on the bridge `master` of the socket's namespace, the other in the namespace of a descriptor."""
     peer = _ifinfo() + text(_IFLA_IFNAME, peer_name) + attribute(_IFLA_ADDRESS, _mac(peer_mac)) + u32(_IFLA_MTU, mtu)
-    peer += u32(_IFLA_NET_NS_FD, peer_namespace)
-    body = _ifinfo() + text(_IFLA_IFNAME, host_name) + u32(_IFLA_MTU, mtu) + u32(_IFLA_MASTER, master)
+    peer += u32(_IFLA_NET_NS_FD, peer_namespace) + _ONE_QUEUE
+    body = _ifinfo() + text(_IFLA_IFNAME, host_name) + u32(_IFLA_MTU, mtu) + u32(_IFLA_MASTER, master) + _ONE_QUEUE
     body += nested(_IFLA_LINKINFO, text(1, "veth"), nested(2, attribute(1 | 0x8000, peer)))
     return Message(_NEWLINK, body, CREATE | EXCL)
 

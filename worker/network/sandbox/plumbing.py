@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -135,9 +135,8 @@ def _wire(path: Path, inside: Socket, wires: Sequence[Wire], routes: Sequence[Ro
                 _pair(host, descriptor, wire)
     finally:
         os.close(descriptor)
-    for wire in wires:
-        _dress(path, inside, wire.endpoint)
-    _route(inside, routes)
+    indices = {wire.endpoint.interface: _dress(path, inside, wire.endpoint) for wire in wires}
+    _route(inside, routes, indices)
 
 
 def _pair(host: Socket, namespace: int, wire: Wire) -> None:
@@ -178,23 +177,26 @@ def _set_port(host: Socket, port: int, wire: Wire) -> None:
         host.send(station(port, usual))
 
 
-def _dress(path: Path, inside: Socket, endpoint: Endpoint) -> None:
-    found = rtnl.link(inside, endpoint.interface)
-    assert found, f"{endpoint.interface} is missing in {path}"
+def _dress(path: Path, inside: Socket, endpoint: Endpoint) -> int:
+    """The interface's index."""
+    index = _index(inside, endpoint.interface)
     for name, value in endpoint.sysctls.items():
         file = name.replace("IFNAME", endpoint.interface)
         namespaces.run_in(path, lambda file=file, value=value: sysctl(file, value))  # type: ignore[misc]
     inside.send(
-        rtnl.set_up(found.index, link_local=bool(endpoint.ipv6)),
-        *(rtnl.new_address(found.index, address) for address in endpoint.addresses),
+        rtnl.set_up(index, link_local=bool(endpoint.ipv6)),
+        *(rtnl.new_address(index, address) for address in endpoint.addresses),
     )
+    return index
 
 
-def _route(inside: Socket, routes: Sequence[Route]) -> None:
-    messages = []
+def _route(inside: Socket, routes: Sequence[Route], known: Mapping[str, int] = {}) -> None:
+    """`known`: indices of interfaces that need not be asked for."""
     for route in routes:
-        found = rtnl.link(inside, route.interface)
-        assert found, f"{route.interface} is missing"
-        messages.append(rtnl.default_route(route.gateway, found.index))
-    if messages:
-        inside.send(*messages)
+        inside.send(rtnl.default_route(route.gateway, known.get(route.interface) or _index(inside, route.interface)))
+
+
+def _index(inside: Socket, interface: str) -> int:
+    found = rtnl.link(inside, interface)
+    assert found, f"{interface} is missing in a sandbox"
+    return found.index
