@@ -29,6 +29,16 @@ def write_file(path: Path, data: bytes, *, mode: int = 0o600, durable: bool = Tr
         sync_folder(path.parent)
 
 
+def write_in_place(path: Path, data: bytes, mode: int) -> None:
+    """For a file that is mounted somewhere, or that nobody reads yet. Not durable, and a reader may see a part."""
+    fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, mode)
+    try:
+        os.fchmod(fd, mode)
+        write_all(fd, data)
+    finally:
+        os.close(fd)
+
+
 def append_file(path: Path, data: bytes) -> None:
     """Add `data`, on disk when this returns. A crash or a full disk may leave a part of it."""
     fd = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CLOEXEC)

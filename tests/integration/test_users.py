@@ -201,6 +201,11 @@ def test_the_machines_null_device_stays_roots(flags: tuple[str, ...], tmp_path: 
             read = "test -t 0 || cat /dev/stdin; stat -L -c %F /dev/stdin"
             assert made.docker(*command, "sh", "-c", read) == f"{kind}\n"
             assert _owner(made) == (0, 0, 0o666), command
+        for user in ("0:0", "0:6"):  # root may change whatever it is given
+            made.docker(
+                "run", "--rm", "--user", user, "busybox", "sh", "-c", "chown 9 /dev/stdin; chmod 0 /dev/stdin; true"
+            )
+            assert _owner(made) == (0, 0, 0o666), user
         until(lambda: made.docker("inspect", "-f", "{{.State.Health.Status}}", "web") == "healthy\n", "it is healthy")
         built = made.shoal("build", "-", stdin="FROM busybox\nUSER 5:6\nRUN cat\n")
         assert built.returncode == 0, built.stderr

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import msgspec
 
-from common.durable import sync_folder, write_file
+from common.durable import sync_folder, write_file, write_in_place
 from common.errors import NotFound
 from worker.images.catalog import Stored
 from worker.images.layers import Layers
@@ -128,7 +128,7 @@ class Roots:
         for name in ("diff", "work", "merged"):
             (aside / name).mkdir(mode=0o755)
         (aside / "upper").symlink_to("diff")
-        (aside / _MOUNT_ID).write_text(record.container)
+        write_in_place(aside / _MOUNT_ID, record.container.encode(), 0o644)
         if record.chains:
             top = os.stat(self._layers.folder(record.chains[-1]))
             os.chown(aside / "upper", top.st_uid, top.st_gid)

@@ -31,6 +31,7 @@ class Launch(msgspec.Struct, frozen=True, kw_only=True):
     stdin: bool = False
     stdin_once: bool = False
     machines_dev: bool = False  # its user is not root, and its /dev/null is the machine's
+    machines_root: bool = False  # its user and group are the machine's root
     runtime: str = ""  # an OCI runtime's name; "" the daemon's own
     log: Path | None = None  # file in CRI format; None: no log
     log_max_size: int = -1  # bytes of one file, -1 unlimited

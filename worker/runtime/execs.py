@@ -13,7 +13,7 @@ from common.errors import ShoalError
 from worker.runtime.base import ExecSpec, Streams
 from worker.runtime.faults import EXEC, explain
 from worker.runtime.layout import Layout
-from worker.runtime.monitor import Monitors, SyncPipe, pid_of
+from worker.runtime.monitor import Monitors, SyncPipe, pid_of, without_machines_null
 from worker.runtime.oci import OciRuntime
 from worker.runtime.process import ended, on_end, own_pipes
 from worker.runtime.streams import AttachSocket
@@ -65,7 +65,8 @@ async def start_exec(monitors: Monitors, runtime: OciRuntime, container: Layout,
 async def _start(monitors: Monitors, runtime: OciRuntime, layout: Layout, spec: ExecSpec) -> ExecProcess:
     process = layout.folder / "process.json"
     process.write_text(json.dumps(spec.process))
-    argv = monitors.argv(runtime, [str(runtime.binary)], layout.id, layout, None, tty=spec.tty, stdin=spec.stdin)
+    program = without_machines_null([str(runtime.binary)], tty=spec.tty, stdin=spec.stdin)
+    argv = monitors.argv(runtime, program, layout.id, layout, None, tty=spec.tty, stdin=spec.stdin)
     argv += ["--exec", "--exec-attach", "--exec-process-spec", str(process)]
     argv += ["--runtime-arg", f"--log={layout.runtime_log}", "--runtime-arg", "--log-format=json"]
     with SyncPipe() as sync, SyncPipe() as attach:

@@ -7,10 +7,12 @@ import json
 import os
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from functools import cached_property
 from pathlib import Path
 
 import msgspec
 
+from common.durable import write_in_place
 from common.errors import Conflict
 from worker.runtime.base import Exit, Launch
 
@@ -28,7 +30,10 @@ class _Config(msgspec.Struct, frozen=True):
 
 @dataclass(frozen=True)
 class Layout:
-    """The files of one monitored process (a container, or an exec in a folder of its own) called `id`."""
+    """The files of one monitored process (a container, or an exec in a folder of its own) called `id`.
+
+    One is made for each run: what it has read of the run's launch file and config.json, it does not read again.
+    """
 
     id: str
     folder: Path
@@ -91,8 +96,10 @@ class Layout:
 
     def prepare(self) -> None:
         """Remove what an earlier run left, make the folders for the next one."""
-        self.clear()
-        self.exit_folder.mkdir(parents=True, exist_ok=True)
+        try:
+            self.exit_folder.mkdir(parents=True)
+        except FileExistsError:  # the first thing of a run, and it stays
+            self.clear()
         self.oom_folder.mkdir(exist_ok=True)
 
     def clear(self) -> None:
@@ -112,9 +119,9 @@ class Layout:
             path.unlink(missing_ok=True)
 
     def save_launch(self, launch: Launch) -> None:
-        self.launch_draft.touch(mode=0o600)
-        self.launch_draft.write_bytes(msgspec.json.encode(launch, enc_hook=str))
-        self.launch_draft.rename(self.launch_file)
+        draft = self.launch_draft
+        write_in_place(draft, msgspec.json.encode(launch, enc_hook=str), 0o600)
+        draft.rename(self.launch_file)
 
     def load_launch(self) -> Launch:
         return msgspec.json.decode(self.launch_file.read_bytes(), type=Launch, dec_hook=lambda kind, text: kind(text))
@@ -122,9 +129,13 @@ class Layout:
     def runtime(self) -> str:
         """The name of the container's OCI runtime; "" for the daemon's own."""
         try:
-            return self.load_launch().runtime
+            return self._runtime
         except (OSError, msgspec.MsgspecError):
             return ""
+
+    @cached_property
+    def _runtime(self) -> str:
+        return self.load_launch().runtime
 
     def pid(self) -> int | None:
         return _number(self.pid_file)
@@ -171,9 +182,13 @@ class Layout:
 
     def _read_config(self) -> _Config:
         try:
-            return msgspec.json.decode(self.config.read_bytes(), type=_Config)
+            return self._config
         except (OSError, msgspec.MsgspecError):
             return _Config()
+
+    @cached_property
+    def _config(self) -> _Config:
+        return msgspec.json.decode(self.config.read_bytes(), type=_Config)
 
     def resize(self, height: int, width: int) -> None:
         """Set the terminal's size in characters. Raises Conflict where the process has ended."""

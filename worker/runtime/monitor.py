@@ -10,6 +10,7 @@ import json
 import os
 import shutil
 from collections.abc import Sequence
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
@@ -23,7 +24,6 @@ from worker.runtime.oci import OciRuntime
 from worker.runtime.process import readable, run, version
 
 SYNC_TIMEOUT = 60.0  # seconds until a runtime that says nothing counts as stuck
-# conmon opens the machine's /dev/null where there is no input, and for a terminal also as output: the runtime begins with other streams.
 _INPUT = 'exec "$0" "$@" <"/proc/self/fd/$NOTHING"'
 _OUTPUT = ' >"/proc/self/fd/$NOTHING"'
 
@@ -61,8 +61,6 @@ class Monitors:
         argv += ["--socket-dir-path", str(layout.folder), "--exit-dir", str(layout.exit_folder)]
         argv += ["--container-pidfile", str(layout.pid_file), "--conmon-pidfile", str(layout.monitor_pid_file)]
         argv += ["--log-path", f"k8s-file:{log}" if log else "none", "--no-sync-log", "--log-level", "error"]
-        if tty or not stdin:
-            program = ["/bin/sh", "-c", _INPUT + _OUTPUT * tty, *program]
         argv += ["--runtime", program[0]]
         for argument in (*program[1:], *runtime.global_args):
             argv += ["--runtime-arg", argument]
@@ -76,6 +74,10 @@ class Monitors:
     async def _create(
         self, runtime: OciRuntime, program: Sequence[str], launch: Launch, layout: Layout, log: Path | None
     ) -> int:
+        # crun puts a new container's own null device in the place of the machine's, which changes its owner only for another user than
+        # root. So most containers need no shell before it, which is a thirtieth of a start.
+        if launch.tty or not (launch.machines_root and runtime.is_crun):
+            program = without_machines_null(program, tty=launch.tty, stdin=launch.stdin)
         argv = self.argv(runtime, program, launch.id, layout, log, tty=launch.tty, stdin=launch.stdin)
         argv += ["--persist-dir", str(layout.oom_folder)]
         if log is not None and launch.log_max_size > 0:
@@ -94,12 +96,19 @@ class Monitors:
 
         It drops files of its own (`oom`) where it stands: in `folder`.
         """
-        with nothing(pipe=machines_dev) as empty:
-            files = {**pipes, "NOTHING": empty}
+        with ExitStack() as stack:
+            files = dict(pipes)
+            if any(word.startswith(_INPUT) for word in argv):
+                files["NOTHING"] = stack.enter_context(nothing(pipe=machines_dev))
             environment = {"PATH": os.environ.get("PATH", os.defpath)} | {name: str(fd) for name, fd in files.items()}
             result = await run(argv, env=environment, pass_fds=tuple(files.values()), cwd=folder)
         if result.code:
             raise ShoalError(f"conmon failed ({result.code}): {result.stderr.decode(errors='replace').strip()}")
+
+
+def without_machines_null(program: Sequence[str], *, tty: bool, stdin: bool) -> Sequence[str]:
+    """conmon opens the machine's /dev/null where there is no input, and for a terminal also as output: this begins with other streams."""
+    return ["/bin/sh", "-c", _INPUT + _OUTPUT * tty, *program] if tty or not stdin else program
 
 
 class SyncPipe:

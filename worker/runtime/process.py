@@ -12,6 +12,7 @@ import signal
 import subprocess
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from io import FileIO
 from pathlib import Path
 from typing import NamedTuple
 
@@ -40,7 +41,7 @@ async def run(
     cwd: Path | None = None,
 ) -> Result:
     """Run `argv` to its end in a session of its own; a cancelled caller kills it."""
-    with os.fdopen(os.memfd_create("out"), "rb") as out, os.fdopen(os.memfd_create("err"), "rb") as err:
+    with FileIO(os.memfd_create("out")) as out, FileIO(os.memfd_create("err")) as err:
         child = subprocess.Popen(  # noqa: ASYNC220 - vfork and exec: under 1 ms
             argv,
             env=env,
@@ -60,7 +61,7 @@ async def run(
             code = child.wait()
         out.seek(0)
         err.seek(0)
-        return Result(code, out.read(), err.read())
+        return Result(code, out.readall(), err.readall())
 
 
 async def version(program: str) -> str:

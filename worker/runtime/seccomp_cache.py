@@ -41,6 +41,7 @@ class SeccompCache:
         self._state = settings.state
         self._runtime = runtime
         self._filters: dict[str, str] = {}
+        self._last: tuple[dict[str, Any], str] | None = None  # a profile and its key
         self._compiling = asyncio.Lock()
 
     async def start_up(self) -> None:
@@ -54,12 +55,18 @@ class SeccompCache:
         """The fastest safe form of `profile` (as seccomp.profile() gives it) for a runtime; "" is the daemon's own."""
         if runtime not in ("", self._runtime.name):
             return Seccomp(profile, {})
-        text = json.dumps(profile, sort_keys=True)
-        key = hashlib.sha256(f"{self._runtime.version}\n{text}".encode()).hexdigest()
+        key = self._key(profile)
         data = self._filters.get(key) or await self._load(key, profile)
         if not data:
             return Seccomp(profile, {})
         return Seccomp(_CLOSED, {_ANNOTATION: data})
+
+    def _key(self, profile: dict[str, Any]) -> str:
+        """Nearly all containers come with the same object, which nobody changes."""
+        if self._last is None or self._last[0] is not profile:
+            text = json.dumps(profile, sort_keys=True)
+            self._last = profile, hashlib.sha256(f"{self._runtime.version}\n{text}".encode()).hexdigest()
+        return self._last[1]
 
     async def _load(self, key: str, profile: dict[str, Any]) -> str:
         """The filter in base64, from disk or compiled now; "" where the runtime makes none that could be kept."""

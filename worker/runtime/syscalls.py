@@ -197,6 +197,15 @@ def unshare(flags: int) -> None:
     _checked(_libc.unshare(flags), "")
 
 
+def enter_mounts(namespace: str) -> None:
+    """Bring the calling thread, which has a working directory of its own, into the mount namespace that this file names."""
+    file = os.open(namespace, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        _checked(_libc.setns(file, CLONE_NEWNS), namespace)
+    finally:
+        os.close(file)
+
+
 def die_with_parent(signal: int) -> None:
     """Have the kernel send `signal` to this process when the thread that started it ends."""
     _checked(_libc.prctl(_PR_SET_PDEATHSIG, signal, 0, 0, 0), "")

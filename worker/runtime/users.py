@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterable, Sequence
 from pathlib import Path
+from stat import S_ISREG
 from typing import NamedTuple
 
 from common.errors import InvalidArgument
@@ -58,8 +59,12 @@ def read_inside(rootfs: Path, path: str) -> str:
         fd = open_inside(rootfs, path)
     except OSError:
         return ""
-    with os.fdopen(fd, "rb") as file:
-        return file.read(_MAX_FILE).decode(errors="replace")
+    try:
+        # By its size: room for the largest would be mapped and unmapped each time.
+        found = os.fstat(fd)
+        return os.read(fd, min(found.st_size, _MAX_FILE)).decode(errors="replace") if S_ISREG(found.st_mode) else ""
+    finally:
+        os.close(fd)
 
 
 def open_inside(rootfs: Path, path: str) -> int:

@@ -13,13 +13,14 @@ import shutil
 from collections.abc import AsyncIterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import asynccontextmanager
-from functools import cache, partial
+from functools import cache
 from pathlib import Path
 
-from common.aside import aside
-from worker.runtime.syscalls import CLONE_NEWNS, MS_BIND, MS_PRIVATE, mount, unshare
+from worker.runtime.syscalls import CLONE_NEWNS, MS_BIND, MS_PRIVATE, enter_mounts, mount, unshare
 
 _CONTROLLERS = Path("/sys/fs/cgroup/unified/cgroup.controllers")
+# For this alone: they lose the daemon's working directory. They stay, since the event loop stands still while a thread starts.
+_threads = ThreadPoolExecutor(2, "mount-namespaces")
 
 
 def needed() -> bool:
@@ -33,9 +34,7 @@ def needed() -> bool:
 @asynccontextmanager
 async def hidden() -> AsyncIterator[list[str]]:
     """What begins the command line of a process that sees no such controller. It has to be at work when the block ends."""
-    thread = ThreadPoolExecutor(1)  # for this alone: having left the machine's mounts, it can serve nobody else
-    namespace = thread.submit(_hide)
-    thread.shutdown(wait=False)
+    namespace = _threads.submit(_hide)
     try:
         file = await asyncio.shield(asyncio.wrap_future(namespace))
         yield [_nsenter(), f"--mount=/proc/{os.getpid()}/fd/{file}"]
@@ -46,7 +45,7 @@ async def hidden() -> AsyncIterator[list[str]]:
 def _close(namespace: Future[int]) -> None:
     """Beside the event loop: the namespace ends with its last file, and whoever closes that waits for all of its mounts."""
     if namespace.exception() is None:
-        aside(partial(os.close, namespace.result()), "end of a mount namespace")
+        _threads.submit(os.close, namespace.result())
 
 
 @cache
@@ -58,6 +57,9 @@ def _nsenter() -> str:
 def _hide() -> int:
     """A mount namespace's file. All other mounts stay what they are: a container's mounts in a shared folder show on the host."""
     unshare(CLONE_NEWNS)
-    mount("", str(_CONTROLLERS.parent), flags=MS_PRIVATE)
-    mount("/dev/null", str(_CONTROLLERS), flags=MS_BIND)
-    return os.open("/proc/thread-self/ns/mnt", os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        mount("", str(_CONTROLLERS.parent), flags=MS_PRIVATE)
+        mount("/dev/null", str(_CONTROLLERS), flags=MS_BIND)
+        return os.open("/proc/thread-self/ns/mnt", os.O_RDONLY | os.O_CLOEXEC)
+    finally:
+        enter_mounts("/proc/self/ns/mnt")  # the main thread's

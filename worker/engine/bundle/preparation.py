@@ -57,7 +57,7 @@ async def create_run(parts: Parts, container: Container) -> int:
         check_users(container.host, parts.settings)  # it may be older than the setting
         with otherusers.applied(spec, container.bundle, parts.settings, users, container.record.mounts):
             write_file(container.bundle / "config.json", msgspec.json.encode(spec), durable=False)
-            pid = await parts.runtime.create(_launch(container, runtime, machines_dev=_has_machines_dev(spec)))
+            pid = await parts.runtime.create(_launch(container, runtime, spec))
         if users is not None:
             own_pipes(pid, on_machine(pid, spec["process"]["user"]))
         return pid
@@ -94,14 +94,10 @@ def _default_profile(granted: tuple[str, ...]) -> dict[str, Any] | None:
     return seccomp.profile(granted, None)
 
 
-def _has_machines_dev(spec: dict[str, Any]) -> bool:
-    user = spec["process"]["user"]
+def _launch(container: Container, runtime: str, spec: dict[str, Any]) -> Launch:
+    config, log, user = container.config, container.host.log_config, spec["process"]["user"]
+    root = not (user["uid"] or user["gid"])
     bound = {mount["destination"] for mount in spec["mounts"] if mount["type"] == "bind"}
-    return bool(user["uid"] or user["gid"]) and not bound.isdisjoint(("/dev", "/dev/null"))
-
-
-def _launch(container: Container, runtime: str, *, machines_dev: bool) -> Launch:
-    config, log = container.config, container.host.log_config
     limits = log_limits(log)
     return Launch(
         id=container.id,
@@ -110,7 +106,8 @@ def _launch(container: Container, runtime: str, *, machines_dev: bool) -> Launch
         tty=config.tty,
         stdin=config.open_stdin,
         stdin_once=config.stdin_once,
-        machines_dev=machines_dev,
+        machines_dev=not root and not bound.isdisjoint(("/dev", "/dev/null")),
+        machines_root=root and all(namespace["type"] != "user" for namespace in spec["linux"]["namespaces"]),
         log=None if log.type == "none" else container.log_path,
         log_max_size=limits.size,
         log_max_files=limits.files,

@@ -30,7 +30,7 @@ from worker.network.model.options import (
     check_endpoint,
     endpoint_options,
 )
-from worker.network.model.records import Endpoint
+from worker.network.model.records import Endpoint, parse_interface
 
 _MODES = {"host": "host", "null": "none", "macvlan": "macvlan"}
 
@@ -156,7 +156,7 @@ class LiveNetwork:
         """Mark what a recorded endpoint has as taken."""
         for text in (endpoint.ipv4, endpoint.ipv6):
             if text:
-                self.pools.take_this(ip_interface(text).ip)
+                self.pools.take_this(parse_interface(text).ip)
         self._add(spec, endpoint)
 
     def release(self, container_id: str) -> None:
@@ -164,7 +164,7 @@ class LiveNetwork:
         endpoint = self.endpoints.pop(container_id, None)
         self.container_names.pop(container_id, None)
         if endpoint:
-            self._give(ip_interface(text).ip for text in (endpoint.ipv4, endpoint.ipv6) if text)
+            self._give(parse_interface(text).ip for text in (endpoint.ipv4, endpoint.ipv6) if text)
 
     def inspect(self) -> NetworkInspect:
         spec = self.model.spec
@@ -189,8 +189,8 @@ class LiveNetwork:
     def settings_of(self, endpoint: Endpoint) -> EndpointSettings:
         """What the container asked for together with what it got, as `docker inspect` shows it."""
         asked = endpoint.settings
-        ipv4 = ip_interface(endpoint.ipv4) if endpoint.ipv4 else None
-        ipv6 = ip_interface(endpoint.ipv6) if endpoint.ipv6 else None
+        ipv4 = parse_interface(endpoint.ipv4) if endpoint.ipv4 else None
+        ipv6 = parse_interface(endpoint.ipv6) if endpoint.ipv6 else None
         return EndpointSettings(
             ipam_config=asked.ipam_config,
             links=asked.links,

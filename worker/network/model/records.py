@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from contextlib import suppress
+from functools import lru_cache
 from ipaddress import IPv4Interface, IPv6Interface, ip_interface
 from pathlib import Path
 from typing import TypeVar
@@ -25,6 +26,12 @@ from worker.network.model.ipam import mac_of
 
 T = TypeVar("T")
 Interface = IPv4Interface | IPv6Interface
+
+
+@lru_cache(maxsize=64)
+def parse_interface(text: str) -> Interface:
+    """One of an endpoint's addresses. Its start asks for each a dozen times, and ipaddress is slow."""
+    return ip_interface(text)
 
 
 class Endpoint(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -47,7 +54,7 @@ class Endpoint(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     def usual_mac(self) -> str:
         """The one that follows from its IP address, by which other nodes know it, where it has another one; else ""."""
         first = self.ipv4 or self.ipv6
-        usual = mac_of(ip_interface(first).ip) if first and self.mac else self.mac
+        usual = mac_of(parse_interface(first).ip) if first and self.mac else self.mac
         return "" if usual == self.mac else usual
 
     @property
@@ -55,7 +62,7 @@ class Endpoint(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         """All that its interface has, with the link-local ones that were asked for."""
         asked = self.settings.ipam_config
         local = [f"{ip}/{64 if ':' in ip else 16}" for ip in (asked.link_local_ips if asked else ())]
-        return [ip_interface(text) for text in (self.ipv4, self.ipv6, *local) if text]
+        return [parse_interface(text) for text in (self.ipv4, self.ipv6, *local) if text]
 
 
 class SandboxRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

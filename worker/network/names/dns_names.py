@@ -7,11 +7,10 @@ collected, and taken by `take`; resolver/names.py says what the kinds are.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from ipaddress import ip_interface
 from typing import Any
 
 from common.wire import Backend, Peer, ServiceEndpoint
-from worker.network.model.records import Endpoint
+from worker.network.model.records import Endpoint, parse_interface
 from worker.network.resolver.names import KINDS, checksum
 
 Told = dict[str, dict[str, dict[str, Any]]]  # network → kind → key → value, None where it is gone
@@ -135,7 +134,7 @@ class NameTable:
 
 
 def _addresses(endpoint: Endpoint) -> list[str]:
-    return [str(ip_interface(text).ip) for text in (endpoint.ipv4, endpoint.ipv6) if text]
+    return [str(parse_interface(text).ip) for text in (endpoint.ipv4, endpoint.ipv6) if text]
 
 
 def _service_names(endpoint: ServiceEndpoint) -> Iterator[tuple[str, list[str]]]:

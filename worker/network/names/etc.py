@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from ipaddress import ip_interface
+from itertools import chain
 from pathlib import Path
 
 from common.settings import Settings
 from worker.network.base import SandboxSpec
 from worker.network.model.live import LiveNetwork
-from worker.network.model.records import Endpoint, Records
+from worker.network.model.records import Endpoint, Records, parse_interface
 from worker.network.names import files
 from worker.network.names.files import Resolver
 
@@ -45,7 +45,9 @@ class EtcFiles:
         self, spec: SandboxSpec, endpoints: Sequence[Endpoint], networks: Sequence[LiveNetwork], mode: str
     ) -> str:
         extra = [files.extra_host(text) for text in spec.extra_hosts]
-        gateways = [e.gateway4 or e.gateway6 for e in endpoints] + [str(b.ip) for n in networks for b in n.gateways]
+        gateways = chain(
+            (e.gateway4 or e.gateway6 for e in endpoints), (str(b.ip) for n in networks for b in n.gateways)
+        )
         # An internal network has no way out, but the host's bridge has an address there. In the host's own namespace the host is reached as
         # any host reaches itself.
         gateway = self._settings.host_gateway_ips or [next(filter(None, gateways), "127.0.0.1")]
@@ -66,7 +68,7 @@ def _own(spec: SandboxSpec, endpoints: Sequence[Endpoint]) -> Iterator[tuple[str
     for endpoint in endpoints:
         for text in (endpoint.ipv4, endpoint.ipv6):
             if text:
-                yield str(ip_interface(text).ip), [name for name in names if name]
+                yield str(parse_interface(text).ip), [name for name in names if name]
 
 
 def _host_file() -> str:

@@ -13,6 +13,7 @@ from pathlib import Path
 import msgspec
 
 from common.container_checks import check_line
+from common.durable import write_in_place
 from common.errors import InvalidArgument
 from common.model.container import ContainerConfig, HostConfig
 
@@ -56,8 +57,10 @@ def parse_resolv_conf(text: str) -> Resolver:
 
 def host_resolver() -> Resolver:
     """The host's resolv.conf, or what systemd-resolved forwards to where that names only its stub."""
-    stub, behind = (parse_resolv_conf(_read(path)) for path in _RESOLVED)
-    return behind if stub.servers == ("127.0.0.53",) and behind.servers else stub
+    stub = parse_resolv_conf(_read(_RESOLVED[0]))
+    if stub.servers == ("127.0.0.53",) and (behind := parse_resolv_conf(_read(_RESOLVED[1]))).servers:
+        return behind
+    return stub
 
 
 def is_loopback(server: str) -> bool:
@@ -142,9 +145,7 @@ def hosts(own: Iterable[tuple[str, Sequence[str]]], extra: Iterable[tuple[str, s
 
 
 def write(path: Path, text: str) -> None:
-    with path.open("w") as file:
-        file.write(text)
-    path.chmod(0o644)
+    write_in_place(path, text.encode(), 0o644)
 
 
 def _read(path: str) -> str:

@@ -9,6 +9,7 @@ from common.wire import Peer, ServiceEndpoint
 from worker.network.kernel import conntrack, namespaces
 from worker.network.kernel.namespaces import NamespaceThreads
 from worker.network.model.catalog import Catalog
+from worker.network.model.live import LiveNetwork
 from worker.network.model.options import parse_link
 from worker.network.model.records import Records, SandboxRecord
 from worker.network.names import files
@@ -34,7 +35,11 @@ class Resolving:
 
     def wanted(self, record: SandboxRecord) -> bool:
         """True where one of the sandbox's networks has names."""
-        return bool(self._served(record).zones)
+        return bool(self._named(record))
+
+    def _named(self, record: SandboxRecord) -> list[LiveNetwork]:
+        networks = (self._catalog.get(endpoint.network_id) for endpoint in record.endpoints)
+        return [network for network in networks if network and network.embedded_dns]
 
     async def open(self, record: SandboxRecord, sockets: DnsSockets | None = None) -> None:
         """Make the sandbox's names known, and serve it where it wants that; `sockets` where it is new and has them already."""
@@ -118,11 +123,9 @@ class Resolving:
 
     def _served(self, record: SandboxRecord) -> Served:
         """A sandbox on internal networks only asks nobody: it is to reach nothing outside."""
-        networks = (self._catalog.get(endpoint.network_id) for endpoint in record.endpoints)
         zones = [
             (network.id, network.name, [(str(subnet.network_address), subnet.prefixlen) for subnet in network.subnets])
-            for network in networks
-            if network and network.embedded_dns
+            for network in self._named(record)
         ]
         spec = record.spec
         outside = any(endpoint.gateway4 or endpoint.gateway6 for endpoint in record.endpoints)

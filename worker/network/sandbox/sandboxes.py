@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
-from ipaddress import ip_address, ip_interface
+from ipaddress import ip_address
 from pathlib import Path
 from shutil import rmtree
 
@@ -27,7 +27,7 @@ from worker.network.kernel.namespaces import NamespaceThreads
 from worker.network.kernel.netlink import Socket
 from worker.network.model.catalog import Catalog
 from worker.network.model.live import LiveNetwork
-from worker.network.model.records import Endpoint, Records, SandboxRecord
+from worker.network.model.records import Endpoint, Records, SandboxRecord, parse_interface
 from worker.network.names.dns_sockets import DnsSockets
 from worker.network.names.etc import EtcFiles
 from worker.network.names.resolving import Resolving
@@ -131,7 +131,7 @@ class Sandboxes:
         for endpoint in gone:
             network = self._catalog.get(endpoint.network_id)
             if network is not None and network.index and endpoint.host_interface and (usual := endpoint.usual_mac):
-                addresses = [ip_interface(text).ip for text in (endpoint.ipv4, endpoint.ipv6) if text]
+                addresses = [parse_interface(text).ip for text in (endpoint.ipv4, endpoint.ipv6) if text]
                 await self._threads.run(partial(announce, network.options.interface, addresses, usual))
 
     async def connect(self, container_id: str, attachment: Attachment) -> EndpointSettings:
@@ -373,7 +373,7 @@ class Sandboxes:
         for version in (4, 6):
             if endpoint := self._gateway_endpoint(record, version):
                 address = endpoint.ipv4 if version == 4 else endpoint.ipv6
-                targets[version] = str(ip_interface(address).ip)
+                targets[version] = str(parse_interface(address).ip)
         return targets
 
     def _gateway_endpoint(self, record: SandboxRecord, version: int) -> Endpoint | None:
