@@ -4,13 +4,16 @@ import struct
 import subprocess
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from ipaddress import ip_network
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from worker.network.firewall import antispoofing, firewall
 from worker.network.firewall.firewall import Publication
+from worker.network.kernel import expressions as nf
 from worker.network.kernel import namespaces, nft
 from worker.network.kernel.netlink import NETLINK_NETFILTER, Message, Socket, attribute, attributes, runs
 from worker.network.model.live import BridgeRules
@@ -23,6 +26,15 @@ from worker.network.wireguard import seal
 OTHER = Path(__file__).resolve().parents[2] / ".venv/nft"  # packaging/nft
 NAME = "shoal_test"
 GET_RULES, GET_SETS, GET_ELEMENTS = (10 << 8 | number for number in (7, 10, 13))
+GUEST = Endpoint(
+    network_id="n",
+    endpoint_id="e",
+    interface="eth0",
+    host_interface="veth1",
+    mac="02:42:0a:01:00:02",
+    ipv4="10.1.0.2/24",
+    ipv6="fd01::2/64",
+)
 
 
 def host_table() -> str:
@@ -40,16 +52,7 @@ def host_table() -> str:
 
 
 def guard() -> str:
-    guest = Endpoint(
-        network_id="n",
-        endpoint_id="e",
-        interface="eth0",
-        host_interface="veth1",
-        mac="02:42:0a:01:00:02",
-        ipv4="10.1.0.2/24",
-        ipv6="fd01::2/64",
-    )
-    return antispoofing.table(NAME) + antispoofing.elements(NAME, [guest])
+    return antispoofing.table(NAME) + antispoofing.elements(NAME, [GUEST])
 
 
 def service_ports() -> str:
@@ -130,3 +133,35 @@ def kernel() -> list[tuple[object, ...]]:
             }
             found.append((GET_SETS, its[2], its.get(5), elements))
     return found
+
+
+def test_ports_that_are_guarded_one_by_one_are_as_nft_makes_them() -> None:
+    """Their elements go to the kernel without nft."""
+    chosen = replace(GUEST, host_interface="veth2", mac="06:00:00:00:00:07", ipv4="10.1.0.3/24", ipv6="")
+    gone = replace(chosen, host_interface="veth3", ipv6="fd01::3/64")
+
+    def one_by_one(_: str) -> None:
+        with closing(antispoofing.AntiSpoofing(NAME)) as live:
+            live.rebuild([])
+            live.add([GUEST, gone])
+            live.add([chosen])
+            live.remove([gone])
+
+    text = antispoofing.table(NAME) + antispoofing.elements(NAME, [GUEST, chosen])
+    assert made_by(one_by_one, "") == made_by(nft.apply_here, text)
+
+
+@pytest.mark.parametrize("wrong", [1, 1000])
+def test_a_batch_is_refused_for_its_later_messages_too(wrong: int) -> None:
+    right, other = (nf.new_element(nf.BRIDGE, NAME, name, [nf.interface("veth1")]) for name in ("ports", "none"))
+
+    def refused_at_first(text: str) -> None:
+        nft.apply_here(text)
+        with Socket(NETLINK_NETFILTER) as sock:
+            with pytest.raises(FileNotFoundError):
+                sock.send_batch(nf.SUBSYSTEM, right, *[other] * wrong)
+            with pytest.raises(FileNotFoundError):  # nothing of it was done
+                sock.send_batch(nf.SUBSYSTEM, nf.delete_element(nf.BRIDGE, NAME, "ports", [nf.interface("veth1")]))
+            sock.send_batch(nf.SUBSYSTEM, right)
+
+    made_by(refused_at_first, antispoofing.table(NAME))

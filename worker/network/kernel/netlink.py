@@ -6,12 +6,13 @@ Owns the framing only; what the messages mean is in rtnl.py (links, addresses, r
 
 from __future__ import annotations
 
+import errno
 import os
 import socket
 import struct
 import threading
 from collections.abc import Collection, Iterator, Sequence
-from contextlib import nullcontext, suppress
+from contextlib import nullcontext
 from types import TracebackType
 
 NETLINK_ROUTE = 0
@@ -136,13 +137,20 @@ class Socket:
         begin, end = (Message(kind, edge).pack(0, REQUEST) for kind in (_BATCH_BEGIN, _BATCH_END))
         packed = [message.pack(number, REQUEST) for number, message in enumerate(messages, 1)]
         self._socket.send(b"".join((begin, *packed, end)))
-        errors = []  # the kernel is done by now, and has answered what failed, each by itself
-        with suppress(BlockingIOError):
-            while True:
+        if errors := list(self._complaints()):
+            raise OSError(errors[0], os.strerror(errors[0]))
+
+    def _complaints(self) -> Iterator[int]:
+        """Error numbers. The kernel is done with a batch when it is sent, and has answered what failed, each by itself."""
+        while True:
+            try:
                 answers = self._receive(socket.MSG_DONTWAIT)
-                errors += [-struct.unpack_from("=i", payload)[0] for kind, payload in answers if kind == _ERROR]
-        if first := next(filter(None, errors), 0):
-            raise OSError(first, os.strerror(first))
+                yield from (-struct.unpack_from("=i", payload)[0] for kind, payload in answers if kind == _ERROR)
+            except BlockingIOError:
+                return
+            except OSError as error:
+                if error.errno != errno.ENOBUFS:  # more than the socket holds: those that it has are read all the same
+                    raise
 
     def dump(self, message: Message) -> Iterator[bytes]:
         """All answers' payloads of a dump request."""
