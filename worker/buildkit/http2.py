@@ -308,6 +308,12 @@ def _connection(*, client: bool) -> H2Connection:
             client, header_encoding="utf-8", validate_outbound_headers=False, normalize_outbound_headers=False
         )
     )
-    ours = {SettingCodes.INITIAL_WINDOW_SIZE: _WINDOW, SettingCodes.MAX_CONCURRENT_STREAMS: _MAX_STREAMS}
-    made.local_settings = Settings(client, {**made.local_settings, **ours})
+    settings = {
+        SettingCodes.INITIAL_WINDOW_SIZE: _WINDOW,
+        SettingCodes.MAX_CONCURRENT_STREAMS: _MAX_STREAMS,
+        SettingCodes.MAX_HEADER_LIST_SIZE: made.DEFAULT_MAX_HEADER_LIST_SIZE,
+    }
+    made.local_settings = Settings(
+        client, settings
+    )  # in the first frame: a change would be another one, and its answer
     return made
