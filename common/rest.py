@@ -8,7 +8,7 @@ PATH = "/shoal/v1/rest"  # on the manager's UNIX socket
 
 
 class Duty(msgspec.Struct, frozen=True, kw_only=True):
-    """`session`: its node has one with it. `idle`: nothing would happen, or be lost, if it did not run."""
+    """`session`: its node has one with it, and was told all. `idle`: nothing would happen, or be lost, if it did not run."""
 
     session: bool
     idle: bool

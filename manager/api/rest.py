@@ -31,7 +31,7 @@ class Rest(Endpoints):
 
     async def duty(self, _: web.Request) -> web.Response:
         context = self._context
-        session = context.node_id in context.dispatcher.sessions
+        session = context.dispatcher.is_told(context.node_id)
         idle = session and self._on_own_disk and self._driver.idle and is_still(context.store.view())
         return http.answer(Duty(session=session, idle=idle))
 
