@@ -199,6 +199,7 @@ def test_power_cut(lab: Lab) -> None:
 def test_daemons_are_killed_alone(lab: Lab) -> None:
     host = lab.managers[0]
     host.docker("run", "-d", "--name", "kept", "busybox", *_SLEEP)
+    host.docker("node", "ls")  # on a node that is alone, it may rest
     first = host.manager
     host.kill_daemon("manager")
     until(lambda: host.manager not in (None, first), "another manager runs")
@@ -222,6 +223,7 @@ def test_freeze(lab: Lab) -> None:
         host.stop()
     host.thaw()
     assert host.answers()
+    host.docker("node", "ls")
     host.freeze("manager")
     assert host.answers()
     assert host.manager
