@@ -2,7 +2,10 @@
 
 import gc
 import os
+from collections.abc import Iterator
 from functools import cache
+from pathlib import Path
+from tempfile import TemporaryDirectory
 from types import ModuleType
 
 import pytest
@@ -29,6 +32,14 @@ if os.access("/dev/shm", os.W_OK):
 
 # What a file starts costs more than what it looks at: chaos and kills, a lab of hosts, a team of daemons, a daemon.
 _COSTLY = ("chaos.run", "joins.run", "kills", "harness.lab", "harness.cluster", "harness.daemon", "harness.services")
+
+
+@pytest.fixture
+def open_path() -> Iterator[Path]:
+    """A folder that other users may enter. Those above `tmp_path` are closed again by each run that begins."""
+    with TemporaryDirectory(prefix="shoal-open-") as folder:
+        os.chmod(folder, 0o755)
+        yield Path(folder)
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

@@ -50,7 +50,7 @@ class Side:
     def containers(self) -> dict[str, list[dict[str, Any]]]:
         """As the API shows them, by service, the oldest first."""
         found = defaultdict(list)
-        for one in sorted(self.shoald.ask("/containers/json", all="1"), key=lambda one: int(one["Created"])):
+        for one in reversed(self.shoald.ask("/containers/json", all="1")):
             name = next(filter(None, map(one["Labels"].get, _LABELS)))
             with suppress(AssertionError):  # it has gone meanwhile
                 found[name.removeprefix(f"{NAME}_")].append(self.shoald.ask(f"/containers/{one['Id']}/json"))

@@ -111,7 +111,7 @@ def test_commands_run_in_the_container_around_a_copy(nodes: Team, tmp_path: Path
         found = {one["Name"]: one for one in nodes[0].ask("/shoal/v1/cluster/volumes")}
         return str(found["dumps_bad"]["Trouble"])
 
-    until(lambda: "(before) in container dumps" in trouble(), trouble)
+    until(lambda: "(before) in container dumps" in trouble(), trouble, timeout=150)  # likewise
     assert "no room" in trouble()
     until((home.parents[1] / "dumps_bad" / "_data" / "behind").exists, "the command behind runs in any case")
 

@@ -78,11 +78,9 @@ def test_services_of_all_nodes_need_no_account_of_their_own(
 
 
 async def test_a_helper_has_no_rights_and_sees_only_its_own_variables(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    open_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for folder in (tmp_path, *tmp_path.parents[:2]):
-        folder.chmod(0o755)
-    program = tmp_path / "docker-credential-cloud"
+    program = open_path / "docker-credential-cloud"
     program.write_text(
         "#!/bin/sh\nread server\n"
         '[ "$1" = get ] || exit 3\n'
@@ -92,7 +90,7 @@ async def test_a_helper_has_no_rights_and_sees_only_its_own_variables(
         """printf '{"ServerURL":"%s","Username":"%s","Secret":"%s"}' "$server" "$(id -u)$(id -G)" "$KEY$OTHERS" """
     )
     program.chmod(0o755)
-    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    monkeypatch.setenv("PATH", f"{open_path}:{os.environ['PATH']}")
     monkeypatch.setenv("OTHERS", "hush")
     account = parse_header(await helper.ask("cloud", "docker.io", {"KEY": "key"}), dict[str, str])
     user = str(helper.USER)

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from examples.lab.hosts import Host
-from examples.lab.layout import OUTSIDE
+from examples.lab.layout import OUTSIDE, LabError
 from tests.harness.lab import Formed, ask, lab
 from tests.harness.pebble import Pebble, pebble
 from tests.harness.services import WEB
@@ -117,8 +117,8 @@ def test_the_next_leader_finishes_the_order_of_the_one_before(made: Formed, auth
         (host.root / f"etc/hold-{step}").touch()
         (host.root / "etc/held").unlink(missing_ok=True)
     serve(made, step)
-    made.cluster.until(lambda: held(made), "a leader is amid the order", timeout=60)
-    leader = held(made)[0]
+    made.cluster.until(lambda: held(made, step), "a leader is amid the order", timeout=60)
+    leader = held(made, step)[0]
     leader.kill()
     others = [host for host in made.managers if host is not leader]
     for host in others:
@@ -131,5 +131,8 @@ def test_the_next_leader_finishes_the_order_of_the_one_before(made: Formed, auth
     made.cluster.until_ready()
 
 
-def held(made: Formed) -> list[Host]:
-    return [host for host in made.managers if (host.root / "etc/held").exists()]
+def held(made: Formed, name: str) -> list[Host]:
+    """Raises LabError, with what is known of the address, where there is none."""
+    if found := [host for host in made.managers if (host.root / "etc/held").exists()]:
+        return found
+    raise LabError(str(address(made, name)))

@@ -16,11 +16,9 @@ echo "a new version is there" >&2
 
 
 @pytest.fixture
-def helper(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
-    for folder in (tmp_path, *tmp_path.parents[:2]):
-        folder.chmod(0o755)  # the program runs as a user of its own
-    monkeypatch.setenv("PATH", f"{tmp_path}:/usr/bin:/bin")
-    return tmp_path / "docker-credential-cloud"
+def helper(monkeypatch: pytest.MonkeyPatch, open_path: Path) -> Path:
+    monkeypatch.setenv("PATH", f"{open_path}:/usr/bin:/bin")
+    return open_path / "docker-credential-cloud"
 
 
 def write(helper: Path, then: str) -> None:
