@@ -31,10 +31,17 @@ class NamespaceThreads:
 
     def __init__(self) -> None:
         self._pool = ThreadPoolExecutor(_THREADS, thread_name_prefix="netns")
+        self._line = ThreadPoolExecutor(1, thread_name_prefix="netns-line")
 
-    async def run(self, function: Callable[[], T], undo: Callable[[T], None] = lambda _: None) -> T:
-        """Run it and wait for its end, even when the caller is cancelled: then `undo` gets the result that nobody will."""
-        future = asyncio.get_running_loop().run_in_executor(self._pool, function)
+    async def run(
+        self, function: Callable[[], T], undo: Callable[[T], None] = lambda _: None, *, in_line: bool = False
+    ) -> T:
+        """Run it and wait for its end, even when the caller is cancelled: then `undo` gets the result that nobody will.
+
+        `in_line`: one after another, for work of many short system calls that waits for nothing but the kernel's one lock for links.
+        Side by side, threads would hand each other the interpreter's lock at every call, which costs more than the calls.
+        """
+        future = asyncio.get_running_loop().run_in_executor(self._line if in_line else self._pool, function)
         try:
             return await asyncio.shield(future)
         except asyncio.CancelledError:
@@ -44,6 +51,7 @@ class NamespaceThreads:
             raise
 
     def close(self) -> None:
+        self._line.shutdown(wait=True)
         self._pool.shutdown(wait=True)
 
 

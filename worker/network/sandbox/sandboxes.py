@@ -307,15 +307,10 @@ class Sandboxes:
             wires = [await self._wire(self._network(e), e) for e in record.endpoints] if record.mode == "bridge" else []
             path = self._records.namespace(record.id)
             self._guard.add(self.guarded(record))
-            build = partial(
-                plumbing.open_sandbox,
-                path,
-                wires,
-                self._routes(record),
-                dns=self._resolving.wanted(record),
-                users=record.spec.users,
-            )
-            await self._resolving.open(record, await self._threads.run(build, undo=_close))
+            dns, users = self._resolving.wanted(record), record.spec.users
+            build = partial(plumbing.open_sandbox, path, wires, self._routes(record), dns=dns, users=users)
+            sockets = await self._threads.run(build, undo=_close, in_line=not (dns or users))  # nft and processes wait
+            await self._resolving.open(record, sockets)
             await self.lead_back(record)
         await self._publisher.move(record.ports, {}, self._targets(record))
         self._standing.add(record.id)
