@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Iterable
+from functools import cached_property
 from typing import Protocol
 
 from h2.config import H2Configuration
@@ -134,7 +135,6 @@ class Link:
     def __init__(self, wire: Wire, serve: Serve | None = None) -> None:
         self._wire = wire
         self._serve = serve
-        self._h2 = _connection(client=serve is None)
         self._frames = Frames(at_server=serve is not None)
         self._streams: dict[int, Stream] = {}
         self._tasks: dict[int, asyncio.Task[None]] = {}
@@ -144,10 +144,13 @@ class Link:
         self._unsent = bytearray()
         self._due = asyncio.Event()  # there is something in it
 
+    @cached_property
+    def _h2(self) -> H2Connection:
+        """Not before it is needed: buildx connects twice only to see whether it can."""
+        return _connection(client=self._serve is None)
+
     async def run(self) -> None:
         """Until the peer is gone; then every stream is lost and every task of `serve` ended."""
-        self._h2.initiate_connection()
-        self._h2.increment_flow_control_window(4 * _WINDOW)
         async with asyncio.TaskGroup() as group:
             writing = group.create_task(self._write())
             try:
@@ -316,4 +319,6 @@ def _connection(*, client: bool) -> H2Connection:
     made.local_settings = Settings(
         client, settings
     )  # in the first frame: a change would be another one, and its answer
+    made.initiate_connection()
+    made.increment_flow_control_window(4 * _WINDOW)
     return made

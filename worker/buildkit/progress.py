@@ -125,7 +125,8 @@ class Board:
                 return
             self._news.clear()
             await self._news.wait()
-            await within(_GATHER, self._closed)
+            if not self._closed.is_set():
+                await within(_GATHER, self._closed)
 
     def take(self) -> StatusResponse | None:
         """What is new since the last time; None where nothing is."""
