@@ -158,8 +158,11 @@ class CacheStore:
         """After builds: count, make durable, keep within the limit. Until cancelled."""
         while True:
             await self._wake.wait()
-            if not self._tools.snapshots.has_new():
+            while not self._tools.snapshots.has_new():
                 await asyncio.sleep(_LATER)
+                # A build that has begun meanwhile has the spare helper: counting beside it would start another process.
+                if not any(self._tools.caches.held(mount.name) for mount in self._tools.caches.uncounted()):
+                    break
             self._wake.clear()
             try:
                 await self.settle()
