@@ -14,7 +14,7 @@ from pathlib import Path
 from urllib.parse import quote_plus
 
 from common.errors import InvalidArgument, TooLarge
-from common.listing import MAX_LISTING, opening, piece, record
+from common.listing import MAX_LISTING, opening, piece, record, records
 from worker.build.base import BuildContext
 from worker.build.helpers import Helpers
 from worker.build.mirrors import Lacking, update
@@ -26,6 +26,7 @@ from worker.buildkit.session_messages import DATA, FAILURE, FINISH, REQUEST, STA
 _PATH = "/moby.filesync.v1.FileSync/DiffCopy"
 _DESCRIPTION = b"\x12"  # how a packet begins that has nothing before its `stat`
 _AT_ONCE = 500  # requests that are encoded before others have their turn
+_SHORT, _SMALL = 512, 16 << 10  # bytes of a listing, and of a file
 _INCOMPLETE = "the client ended the transfer of its files before they were complete"
 Advance = Callable[[int], None]
 Packets = Pipe[Packet, Packet]
@@ -59,7 +60,9 @@ async def fetch(
 
         try:
             # Most folders have no .dockerignore: no process has to be asked to put nothing into an empty folder.
-            context = await send(()) if listing or os.listdir(folder) else BuildContext(folder=folder)
+            context = (
+                await send(_surely_wanted(listing)) if listing or os.listdir(folder) else BuildContext(folder=folder)
+            )
         except Lacking as lacking:
             context = await send(lacking.numbers)
         await _finish(pipe)
@@ -76,6 +79,16 @@ async def _listing(pipe: Packets) -> bytes:
         if len(listing) > MAX_LISTING:
             raise TooLarge("the build context has too many files: leave some out by a .dockerignore")
     raise InvalidArgument(_INCOMPLETE)
+
+
+def _surely_wanted(listing: bytes) -> Sequence[int]:
+    """Where there are a few small files and nothing else, as a Dockerfile's are, a mirror wants them each time and need not be asked.
+
+    All or none: a client sends each file only once.
+    """
+    described = [decode(packet, Packet).stat for packet in records(listing)] if len(listing) <= _SHORT else []
+    small = all(one and one.mode <= 0o777 and not one.linkname and 0 < one.size <= _SMALL for one in described)
+    return range(len(described)) if small else ()
 
 
 async def _ask(pipe: Packets, numbers: Sequence[int]) -> None:
