@@ -103,8 +103,9 @@ async def _inspect(engine: Engine, manager: Manager, request: web.Request) -> we
 def _is_surely_none(manager: Manager, reference: str) -> bool:
     """Whether a manager that rests has no such network: compose asks for each before it makes it."""
     left = manager.rest.left
-    names = [each[key].lower() for each in left.networks for key in ("Id", "Name")] if left else ()
-    return left is not None and not any(name.startswith(reference.lower()) for name in names)
+    return left is not None and not any(
+        each["Id"].startswith(reference) or each["Name"] == reference for each in left.networks
+    )
 
 
 def _is_confined() -> bool:

@@ -305,10 +305,10 @@ class Link:
 
 
 def _connection(*, client: bool) -> H2Connection:
-    """The headers that we send are in good form: h2 would take longer to look them through than to send them."""
+    """A server's headers are our own words, which h2 would take longer to look through than to send. A client's have users' text."""
     made = H2Connection(
         H2Configuration(
-            client, header_encoding="utf-8", validate_outbound_headers=False, normalize_outbound_headers=False
+            client, header_encoding="utf-8", validate_outbound_headers=client, normalize_outbound_headers=client
         )
     )
     settings = {
@@ -316,9 +316,8 @@ def _connection(*, client: bool) -> H2Connection:
         SettingCodes.MAX_CONCURRENT_STREAMS: _MAX_STREAMS,
         SettingCodes.MAX_HEADER_LIST_SIZE: made.DEFAULT_MAX_HEADER_LIST_SIZE,
     }
-    made.local_settings = Settings(
-        client, settings
-    )  # in the first frame: a change would be another one, and its answer
+    # In the first frame: a change would be another one, and its answer.
+    made.local_settings = Settings(client, settings)
     made.initiate_connection()
     made.increment_flow_control_window(4 * _WINDOW)
     return made

@@ -34,9 +34,8 @@ _SPEED = 200 << 10  # bytes of a step's output that clients are told in a second
 _MOST = 2 << 20  # the same in all
 _LAST = 8 << 10  # what is always told of the output's end
 _KEPT = 128 << 10  # bytes of output that stay, for who asks for the story of a build that has ended
-_GATHER = (
-    0.05  # seconds for which news wait for more: clients draw ten times a second, and answer each message with a ping
-)
+# Seconds for which news wait for more: clients draw ten times a second, and answer each message with a ping.
+_GATHER = 0.05
 _CLIPPED = b"\n[output clipped]\n"
 
 

@@ -13,9 +13,10 @@ import shutil
 from collections.abc import AsyncIterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import asynccontextmanager
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 
+from common.aside import aside
 from worker.runtime.syscalls import CLONE_NEWNS, MS_BIND, MS_PRIVATE, enter_mounts, mount, unshare
 
 _CONTROLLERS = Path("/sys/fs/cgroup/unified/cgroup.controllers")
@@ -45,7 +46,7 @@ async def hidden() -> AsyncIterator[list[str]]:
 def _close(namespace: Future[int]) -> None:
     """Beside the event loop: the namespace ends with its last file, and whoever closes that waits for all of its mounts."""
     if namespace.exception() is None:
-        _threads.submit(os.close, namespace.result())
+        aside(partial(os.close, namespace.result()), "end of a mount namespace")
 
 
 @cache

@@ -123,9 +123,8 @@ class AntiSpoofing:
     def __init__(self, name: str) -> None:
         self._name = name
         self._nft = Nft()
-        self._socket = Socket(
-            NETLINK_NETFILTER
-        )  # for what each container's start and end do: by nft that takes five times as long
+        # For what each container's start and end do: by nft that takes five times as long.
+        self._socket = Socket(NETLINK_NETFILTER)
         self._guarded: dict[str, Endpoint] = {}  # by the port's name
         self._able = True
 
