@@ -156,7 +156,8 @@ async def _paused(engine: Engine, container: Container, *, wanted: bool) -> Asyn
             yield
         finally:
             if stands:
-                await engine.runtime.resume(container.id)
+                with suppress(Conflict, NotFound):  # a process that is ending cannot be frozen, and has ended by now
+                    await engine.runtime.resume(container.id)
 
 
 async def _stands(engine: Engine, container: Container) -> bool:

@@ -1,0 +1,25 @@
+"""The pause around a commit."""
+
+import asyncio
+from types import SimpleNamespace
+from typing import Any
+
+from common.errors import Conflict
+from worker.api.archive import _paused
+
+
+async def test_a_container_may_end_while_it_is_paused() -> None:
+    steps: list[str] = []
+
+    async def pause(id: str) -> None:
+        steps.append("pause")
+
+    async def resume(id: str) -> None:
+        steps.append("resume")
+        raise Conflict(f"OCI runtime resume failed: the container `{id}` is not running")
+
+    engine: Any = SimpleNamespace(runtime=SimpleNamespace(pause=pause, resume=resume))
+    container: Any = SimpleNamespace(id="a", running=True, paused=False, lock=asyncio.Lock())
+    async with _paused(engine, container, wanted=True):
+        steps.append("commit")
+    assert steps == ["pause", "commit", "resume"]
