@@ -4,6 +4,7 @@ services:
   db:
     build: .
     hostname: "{{.Task.Slot}}.db"
+    restart: always
     volumes: ["data:/var/lib/etcd"]
     healthcheck: {test: [CMD, healthy], interval: 2s, timeout: 10s, start_period: 5m}
     deploy:

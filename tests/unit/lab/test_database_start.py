@@ -1,0 +1,70 @@
+"""The start of a member in examples/database, against an etcdctl that fails when it is told to."""
+
+import os
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from examples.lab.host import REPO
+
+CLUSTER = "1.db=http://1.db:2380,3.db=http://3.db:2380"
+PROGRAMS = {
+    "hostname": 'echo "$NAME"',
+    "getent": '[ "$OTHERS" ]',
+    "sleep": ":",
+    "etcd": 'echo "$ETCD_INITIAL_CLUSTER_STATE $ETCD_INITIAL_CLUSTER" >started',
+    # `members` is the list. A step named by a file `fail-STEP` is done, and fails once.
+    "etcdctl": f"""
+        case $2 in
+        list) cat members ;;
+        remove) sed -i "/^$3,/d" members ;;
+        add) ! grep -q "$6" members || exit 1
+             echo "new$$, unstarted, , $6, , true" >>members ;;
+        esac
+        ! rm "fail-$2" 2>/dev/null || exit 1
+        [ $2 != add ] || printf 'ETCD_INITIAL_CLUSTER="{CLUSTER}"\\nETCD_INITIAL_CLUSTER_STATE="existing"\\n'
+    """,
+}
+
+
+def start(folder: Path, name: str, *, others: bool = True) -> str:
+    """What etcd is started with."""
+    for program, text in PROGRAMS.items():
+        (folder / program).write_text(f"#!/bin/sh\n{text}\n")
+        (folder / program).chmod(0o755)
+    (folder / "members").write_text(f"old, started, {name}, http://{name}:2380, http://{name}:2379, false\n")
+    settings = {"NAME": name, "OTHERS": "yes" * others, "ETCD_DATA_DIR": str(folder / "data")}
+    settings["PATH"] = f"{folder}:{os.defpath}"
+    subprocess.run([REPO / "examples/database/start"], cwd=folder, env=settings, check=True, timeout=60)
+    return (folder / "started").read_text().strip()
+
+
+def members(folder: Path) -> list[str]:
+    return [line[:3] for line in (folder / "members").read_text().splitlines()]
+
+
+@pytest.mark.parametrize("step", ["list", "remove", "add"])
+def test_a_member_joins_whichever_step_fails(tmp_path, step):
+    (tmp_path / f"fail-{step}").touch()
+    assert start(tmp_path, "3.db") == f"existing {CLUSTER}"
+    assert members(tmp_path) == ["new"]
+
+
+def test_only_the_first_member_begins_a_database_and_only_alone(tmp_path):
+    assert start(tmp_path, "1.db", others=False) == "new 1.db=http://1.db:2380"
+    assert start(tmp_path, "1.db") == f"existing {CLUSTER}"
+    assert start(tmp_path, "3.db", others=False) == f"existing {CLUSTER}"
+
+
+def test_what_a_failed_start_left_is_no_member(tmp_path):
+    (tmp_path / "data/member/snap").mkdir(parents=True)
+    assert start(tmp_path, "3.db") == f"existing {CLUSTER}"
+    assert not (tmp_path / "data").exists()
+
+
+def test_a_member_with_its_log_goes_on(tmp_path):
+    (tmp_path / "data/member/wal").mkdir(parents=True)
+    assert start(tmp_path, "3.db") == ""
+    assert members(tmp_path) == ["old"]
+    assert (tmp_path / "data/member/wal").exists()
