@@ -17,6 +17,7 @@ from examples.lab.processes import until
 
 PORT = 2377
 PATIENCE = 5.0  # seconds after which a manager that does not answer is passed over
+_TASK = "{{.Name}} on {{.Node}}, wanted {{.DesiredState}}: {{.CurrentState}} {{.Error}}"
 
 
 class Machine(Protocol):
@@ -188,11 +189,12 @@ class Cluster(Generic[M]):
     def picture(self) -> str:
         """Nodes, services and tasks as a manager sees them, for a reader whose wait was in vain."""
         parts = []
-        for command in (("node", "ls"), ("service", "ls")):
-            try:
-                parts.append(self.ask(*command))
-            except LabError as error:
-                parts.append(str(error))
+        try:
+            parts += [self.ask("node", "ls"), self.ask("service", "ls")]
+            if services := self.ask("service", "ls", "--quiet").split():
+                parts.append(self.ask("service", "ps", "--no-trunc", "--format", _TASK, *services))
+        except LabError as error:
+            parts.append(str(error))
         return "\n".join(parts)
 
 
