@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import codecs
 import csv
+import difflib
 import ipaddress
 import json
 import os
@@ -34,8 +35,8 @@ from common.model import Deployment
 from worker.runtime.syscalls import die_with_parent
 
 _NOBODY = 65534
-_LATER = (csv, ipaddress, yaml, common.masking, textfiles)  # what functions import once they need it
-_ENCODINGS = ("utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be")
+_LATER = (csv, difflib, ipaddress, yaml, common.masking, textfiles)  # what functions import once they need it
+_ENCODINGS = ("utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be", "idna", "punycode")
 
 
 def read_project(path: str, stack: str) -> Deployment:

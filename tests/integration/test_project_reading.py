@@ -1,0 +1,59 @@
+"""The process that reads compose files for a daemon can load no module once it is confined: it must have all that a file may need."""
+
+import ast
+import subprocess
+import sys
+from collections.abc import Iterator
+from importlib.util import find_spec
+from pathlib import Path
+
+import pytest
+
+from common.errors import InvalidArgument
+from common.model import Deployment
+from worker.projects import file
+from worker.projects.reading import read_project
+
+
+async def read(folder: Path, keys: str, encoding: str = "utf-8") -> Deployment:
+    folder.chmod(0o755)
+    (folder / file.NAME).write_text(f"services: {{web: {{image: busybox, {keys}}}}}\n", encoding=encoding)
+    return await file.read(folder, file.NAME, "shop")
+
+
+@pytest.mark.parametrize(
+    ("keys", "encoding"),
+    [
+        ("x-shoal: {web: bücher.example}, expose: [80]", "utf-8"),
+        ("x-shoal: {web: xn--bcher-kva.example}, expose: [80]", "utf-8"),
+        ("x-shoal: {schedule: {cron: '0 3 * * *', timezone: Europe/Berlin}}", "utf-8"),
+        ("command: echo Grüße", "utf-16"),
+    ],
+)
+async def test_it_reads_what_a_free_process_reads(tmp_path, keys, encoding):
+    confined = await read(tmp_path, keys, encoding)
+    assert confined == read_project(str(tmp_path / file.NAME), "shop")
+
+
+async def test_it_says_what_was_meant(tmp_path):
+    with pytest.raises(InvalidArgument, match="did you mean 'command'"):
+        await read(tmp_path, "comand: sleep 1")
+
+
+def late_imports(module: str) -> Iterator[str]:
+    """What the module's functions import."""
+    tree = ast.parse(Path(find_spec(module).origin).read_text())
+    for function in (node for node in ast.walk(tree) if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)):
+        for node in ast.walk(function):
+            if isinstance(node, ast.Import):
+                yield from (alias.name for alias in node.names)
+            elif isinstance(node, ast.ImportFrom):
+                yield node.module
+
+
+def test_it_has_all_that_functions_import_late():
+    code = "import sys, worker.projects.reading; print(*sys.modules)"
+    loaded = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout.split()
+    late = {name for module in loaded if module.startswith(("common.", "worker.")) for name in late_imports(module)}
+    assert "yaml" in late
+    assert late - {*loaded} == set()
