@@ -16,6 +16,7 @@ from common.ids import object_id
 from common.model import Network, NetworkInspect, NetworkSpec, Node, Service, Task
 from common.model.network import PeerInfo
 from common.moments import date
+from common.networkfilters import FILTERS, PRUNE_FILTERS, is_wanted
 from common.wire import Backend, ServiceEndpoint
 from manager.allocator import networks as allocation
 from manager.allocator.addresses import Addresses
@@ -28,9 +29,6 @@ from manager.store.base import Change, Delete, Put, View
 from manager.validation.confinement import check_name
 from manager.validation.network import check_network
 from manager.validation.use import check_network_unused, guests, is_network_unused
-
-PRUNE_FILTERS = ("until", "label", "label!")
-FILTERS = ("driver", "id", "label", "name", "scope", "type", "dangling")
 
 
 class Networks(Endpoints):
@@ -46,8 +44,8 @@ class Networks(Endpoints):
     async def list(self, request: web.Request) -> web.Response:
         filters = Filters.parse(request.query.get("filters"), FILTERS)
         view = self._context.view
-        shown = [n for n in view.all(Network) if not predefined(n) and _wanted(view, n, filters)]
-        return http.answer([inspected(network) for network in shown])
+        listed = ((inspected(n), _tasks_or_guests(view, n)) for n in view.all(Network) if not predefined(n))
+        return http.answer([shown for shown, used in listed if is_wanted(shown, filters, used=used)])
 
     async def inspect(self, request: web.Request) -> web.Response:
         view = self._context.view
@@ -136,18 +134,6 @@ def _prunable(view: View, network: Network, filters: Filters) -> bool:
         and is_network_unused(view, network)
         and filters.labels(network.spec.labels)
         and all(network.created_at < limit for limit in limits)
-    )
-
-
-def _wanted(view: View, network: Network, filters: Filters) -> bool:
-    return (
-        filters.match("name", network.spec.name)
-        and filters.match("id", network.id)
-        and filters.exact("driver", network.spec.driver)
-        and filters.exact("scope", "swarm")
-        and filters.exact("type", "custom")
-        and filters.labels(network.spec.labels)
-        and filters.flag("dangling") in (None, not _tasks_or_guests(view, network))
     )
 
 

@@ -24,7 +24,7 @@ from worker.api.uploads import upload
 from worker.build.changes import merge_config
 from worker.engine.container.container import Container
 from worker.engine.container.record import MountPoint
-from worker.images.jobs import framed, run_job, stream_job
+from worker.images.jobs import run_job, stream_job
 from worker.node.node import Engine
 from worker.node.users import namespace_of
 from worker.runtime.users import lookup
@@ -80,7 +80,7 @@ class _Files:
                 user = await asyncio.to_thread(lookup, Path(view["root"]), container.config.user)
                 owner = (user.uid, user.gid)
             with _naming(request, container):
-                await run_job("put", framed(upload(request)), frames=True, path=path, owner=owner, **keep, **view)
+                await run_job("put", upload(request), frames=True, path=path, owner=owner, **keep, **view)
         self._engine.events.publish("container", "extract-to-dir", container.id, {**container.attributes, "path": path})
         return http.empty(200)
 

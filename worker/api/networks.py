@@ -23,6 +23,7 @@ from common.model import NetworkInspect, NetworkSpec
 from common.model.base import EngineSpec
 from common.model.container import EndpointSettings
 from common.moments import date
+from common.networkfilters import BUILTIN, FILTERS, PRUNE_FILTERS, is_wanted
 from common.places import LOOK, Found, LookRequest, not_attachable
 from worker.api.cluster import forward
 from worker.api.confined import services_seen
@@ -30,10 +31,6 @@ from worker.api.versions.asked import version
 from worker.engine.container.container import SERVICE_LABEL
 from worker.membership.manager import Manager
 from worker.node.node import Engine
-
-_LIST_FILTERS = ("dangling", "driver", "id", "label", "name", "scope", "type")
-_PRUNE_FILTERS = ("until", "label", "label!")
-_BUILTIN = ("bridge", "host", "none")
 
 
 class ConnectRequest(EngineSpec, frozen=True, kw_only=True):
@@ -65,14 +62,14 @@ def routes(engine: Engine, manager: Manager) -> list[web.RouteDef]:
 
 async def _list(engine: Engine, manager: Manager, request: web.Request) -> web.Response:
     text = request.query.get("filters", "")
-    filters = Filters.parse(text, _LIST_FILTERS)
+    filters = Filters.parse(text, FILTERS)
     own = () if _is_confined() else engine.networks.list()
-    found = [network for network in own if network.scope == "local" and _wanted(network, filters)]
+    found = [network for network in own if network.scope == "local" and is_wanted(network, filters)]
     cluster = await _of_cluster(manager, text, filters)
     if (
         cluster is None and not _is_confined()
     ):  # no manager here: as Docker's workers, show those that containers are on
-        found += [network for network in engine.networks.list() if _on_cluster(network) and _wanted(network, filters)]
+        found += [network for network in engine.networks.list() if _on_cluster(network) and is_wanted(network, filters)]
     return answer(
         [*(msgspec.structs.replace(network, containers={}, status=UNSET) for network in found), *(cluster or ())]
     )
@@ -80,7 +77,7 @@ async def _list(engine: Engine, manager: Manager, request: web.Request) -> web.R
 
 async def _of_cluster(manager: Manager, text: str, filters: Filters) -> list[dict[str, Any]] | None:
     if left := manager.rest.left:
-        return [each for each in left.networks if _wanted(msgspec.convert(each, NetworkInspect), filters)]
+        return [each for each in left.networks if is_wanted(msgspec.convert(each, NetworkInspect), filters)]
     found: list[dict[str, Any]] | None = await manager.get("/networks", None, **({"filters": text} if text else {}))
     return found
 
@@ -216,7 +213,7 @@ async def _disconnect(engine: Engine, manager: Manager, request: web.Request) ->
 
 async def _prune(engine: Engine, manager: Manager, request: web.Request) -> web.Response:
     text = request.query.get("filters", "")
-    filters = Filters.parse(text, _PRUNE_FILTERS)
+    filters = Filters.parse(text, PRUNE_FILTERS)
     wanted = {name for container in engine.containers.list() for name in container.record.endpoints}
     removed = [network for network in engine.networks.list() if _prunable(network, filters, wanted)]
     for network in removed:
@@ -234,22 +231,9 @@ async def _prune_cluster(manager: Manager, filters: str) -> Sequence[str]:
     return msgspec.json.decode(told, type=_Pruned).networks_deleted
 
 
-def _wanted(network: NetworkInspect, filters: Filters) -> bool:
-    builtin = network.name in _BUILTIN and network.scope == "local"
-    return (
-        filters.match("name", network.name)
-        and filters.match("id", network.id)
-        and filters.exact("driver", network.driver)
-        and filters.exact("scope", network.scope)
-        and filters.exact("type", "builtin" if builtin else "custom")
-        and filters.labels(network.labels)
-        and filters.flag("dangling") in (None, not builtin and not network.containers)
-    )
-
-
 def _prunable(network: NetworkInspect, filters: Filters, wanted: set[str]) -> bool:
     """Unused by any container, running or not."""
-    unused = network.scope == "local" and network.name not in _BUILTIN and not network.containers
+    unused = network.scope == "local" and network.name not in BUILTIN and not network.containers
     unused = unused and not {network.name, network.id} & wanted
     return unused and filters.labels(network.labels) and _older(network, filters.values("until"))
 

@@ -60,7 +60,7 @@ async def _run(do: str, source: Source, job: dict[str, Any]) -> Any:
         if source is None or isinstance(source, Path):
             answer = await _answer(process)
         else:
-            answer = await _feed(process, source)
+            answer = await _feed(process, _framed(source) if job.get("frames") else source)
         await process.wait()
     finally:
         await _end(process)
@@ -77,8 +77,7 @@ async def stream_job(do: str, **job: Any) -> AsyncIterator[tuple[Any, AsyncGener
         await _end(process)
 
 
-async def framed(source: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-    """An archive as the job "put" takes it with `frames`."""
+async def _framed(source: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
     framer = Framer()
     async for chunk in source:
         if frame := framer.frame(chunk):

@@ -176,7 +176,7 @@ class Membership:
         if self._identity.remains:
             await self._clear(self._identity)
         await self._look_around()
-        self._run_manager()
+        self.run_manager()
 
     def refused(self, reason: str) -> None:
         """Managers do not take this node in, for this reason; empty once one does."""
@@ -207,7 +207,7 @@ class Membership:
         else:
             await self._clear(identity)
         self._take(identity)
-        self._run_manager(force_new)
+        self.run_manager(force_new)
         if another:
             self._begin_anew()
 
@@ -215,7 +215,7 @@ class Membership:
         """Go on with the keys that the identity holds sealed; the file stays as it is. Raises Unauthorized."""
         self._take(self._file.unlock(self._identity, key))
         await self._look_around()
-        self._run_manager()
+        self.run_manager()
         self._begin_anew()
 
     async def pause_manager(self) -> None:
@@ -223,10 +223,8 @@ class Membership:
         self._process.want(None)
         await self._process.stopped()
 
-    def resume_manager(self) -> None:
-        self._run_manager()
-
-    def _run_manager(self, force_new: bool = False) -> None:
+    def run_manager(self, force_new: bool = False) -> None:
+        """Have its process run where this node manages, also after a pause."""
         self._process.want(ManagerStart(self._identity, force_new) if self.manages else None)
 
     async def _clear(self, identity: Identity) -> None:
@@ -299,7 +297,7 @@ class Membership:
             log.warning("this machine's address has changed", address=found.identity.advertise)
             await self.become(found.identity)
         elif before != self._double:
-            self._run_manager()
+            self.run_manager()
 
     def _until_renewal(self) -> float | None:
         """Seconds; None where there is nothing to renew."""

@@ -108,7 +108,7 @@ class Rest:
 
     async def _end(self) -> None:
         """Requests go on once the session is back, so that they find the node as it was. Or they find out what is wrong."""
-        self._membership.resume_manager()
+        self._membership.run_manager()
         with suppress(TimeoutError):
             async with asyncio.timeout(PATIENCE):
                 while not await self._has_session():  # noqa: ASYNC110 (a process that starts cannot tell by an event)

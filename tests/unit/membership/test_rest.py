@@ -36,7 +36,7 @@ class Node:
         await asyncio.sleep(0.2)
         self.listens_at = None
 
-    def resume_manager(self) -> None:
+    def run_manager(self) -> None:
         assert not self.runs
         self.listens_at = self.time() + self.start
         self.starts += 1
