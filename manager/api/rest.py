@@ -30,10 +30,11 @@ class Rest(Endpoints):
         return [web.get(PATH, self.duty)]
 
     async def duty(self, _: web.Request) -> web.Response:
-        context = self._context
+        context, view = self._context, self._context.store.view()
         session = context.dispatcher.is_told(context.node_id)
-        idle = session and self._on_own_disk and self._driver.idle and is_still(context.store.view())
-        return http.answer(Duty(session=session, idle=idle))
+        idle = session and self._on_own_disk and self._driver.idle and is_still(view)
+        networks = {network.id: network.spec.name for network in view.all(Network)}
+        return http.answer(Duty(session=session, idle=idle, networks=networks))
 
 
 def is_still(view: View) -> bool:

@@ -68,6 +68,12 @@ def test_the_first_answer_after_a_rest_is_that_of_a_node_that_is_well(node: Daem
     assert {"shoal_worker_session_up 1", "shoal_worker_manager_up 1"} <= {line.removesuffix(".0") for line in lines}
 
 
+def test_a_network_that_is_not_listed_is_found_by_its_id(node: Daemon) -> None:
+    id = node.ask("/networks/host", scope="swarm")["Id"]
+    rest(node)
+    assert node.ask(f"/networks/{id}")["Name"] == "host"
+
+
 def test_it_rests_again_after_a_project_whose_volume_stays(node: Daemon, tmp_path: Path) -> None:
     file = tmp_path / "compose.yaml"
     service = "{image: busybox, command: sleep 1000, stop_signal: SIGKILL, volumes: ['data:/data']}"

@@ -101,7 +101,7 @@ def _is_surely_none(manager: Manager, reference: str) -> bool:
     """Whether a manager that rests has no such network: compose asks for each before it makes it."""
     left = manager.rest.left
     return left is not None and not any(
-        each["Id"].startswith(reference) or each["Name"] == reference for each in left.networks
+        id.startswith(reference) or name == reference for id, name in left.network_names.items()
     )
 
 

@@ -32,10 +32,11 @@ log = structlog.get_logger()
 
 
 class Left(NamedTuple):
-    """What a manager answered before it went to rest: its part of `info`, and the cluster's networks."""
+    """What a manager answered before it went to rest: its part of `info`, the list of networks, and Duty.networks."""
 
     info: dict[str, Any]
     networks: list[dict[str, Any]]
+    network_names: dict[str, str]
 
 
 class Rest:
@@ -102,8 +103,9 @@ class Rest:
     async def _last_answers(self) -> Left | None:
         """None where it is not idle."""
         with suppress(ShoalError):
-            if (await self._duty()).idle:
-                return Left(*[msgspec.json.decode(await self._get(path)) for path in (INFO, "/networks")])
+            if (duty := await self._duty()).idle:
+                info, networks = [msgspec.json.decode(await self._get(path)) for path in (INFO, "/networks")]
+                return Left(info, networks, duty.networks)
         return None
 
     async def _end(self) -> None:

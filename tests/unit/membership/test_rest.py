@@ -45,7 +45,7 @@ class Node:
         if self.listens_at is None or self.time() < self.listens_at:
             raise Unavailable("nobody listens")
         await self.asked(path)
-        duty = Duty(session=self.time() >= self.listens_at + SESSION, idle=self.idle)
+        duty = Duty(session=self.time() >= self.listens_at + SESSION, idle=self.idle, networks={"n1": "host"})
         return msgspec.json.encode({PATH: duty, INFO: {"Nodes": 1}, "/networks": [{"Name": "ingress"}]}[path])
 
 
@@ -75,7 +75,7 @@ async def request(rest: Rest, *, lingers: bool = True, seconds: float = 0) -> No
 @trial
 async def test_a_request_wakes_it_and_waits_for_the_session(node: Node, rest: Rest) -> None:
     await asyncio.sleep(SOON + 1)
-    assert (node.runs, rest.left) == (False, Left({"Nodes": 1}, [{"Name": "ingress"}]))
+    assert (node.runs, rest.left) == (False, Left({"Nodes": 1}, [{"Name": "ingress"}], {"n1": "host"}))
     listener, began = asyncio.ensure_future(rest.over()), node.time()
     await asyncio.sleep(10)
     assert (node.runs, listener.done()) == (False, False)
