@@ -14,6 +14,7 @@ DEFAULT_FOLDER = Path("/run/shoal-lab")
 BRIDGE = "lab0"
 OUTSIDE = "10.77.0.1"  # the bridge's own address: where clients outside of all hosts live
 OUTSIDE6 = "fd77::1"
+OUTSIDE_MAC = "02:6c:61:62:00:01"  # a bridge without one takes that of a port, and another one when hosts come and go
 _MOST = 80  # hosts of one role
 
 

@@ -121,7 +121,7 @@ class Rack:
 def _bridge() -> str:
     return f"""\
 link set lo up
-link add {layout.BRIDGE} type bridge
+link add {layout.BRIDGE} address {layout.OUTSIDE_MAC} type bridge
 addr add {layout.OUTSIDE}/24 dev {layout.BRIDGE}
 addr add {layout.OUTSIDE6}/64 dev {layout.BRIDGE} nodad
 link set {layout.BRIDGE} up

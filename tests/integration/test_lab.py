@@ -11,7 +11,7 @@ import pytest
 
 from examples.lab.groups import Group
 from examples.lab.hosts import REPO, Host, Lab
-from examples.lab.layout import Blueprint, Folder, LabError
+from examples.lab.layout import BRIDGE, Blueprint, Folder, LabError
 from tests.harness.lab import lab as make
 from tests.harness.machine import run
 from tests.harness.wait import until
@@ -194,6 +194,18 @@ def test_power_cut(lab: Lab) -> None:
     assert host.docker("ps", "-q") == ""
     assert host.docker("ps", "-aq", "--filter", "name=lost") != ""
     host.docker("rm", "-f", "lost", "paused")
+
+
+def test_the_outside_keeps_its_mac_address_while_hosts_go(lab: Lab) -> None:
+    """Or the hosts that stay would not reach it for half a minute."""
+
+    def mac() -> str:
+        return json.loads(lab.outside("ip", "-json", "link", "show", BRIDGE))[0]["address"]
+
+    before = mac()
+    for host in lab.hosts:
+        host.kill()
+        assert mac() == before
 
 
 def test_daemons_are_killed_alone(lab: Lab) -> None:
