@@ -7,6 +7,7 @@ from pathlib import Path
 from tests.harness.daemon import REPO, daemon
 from tests.harness.images import busybox_archive
 from tests.harness.plugins import Client
+from tests.harness.wait import until
 
 PROGRAMS = REPO / ".venv" / "ansible" / "bin"
 
@@ -31,4 +32,4 @@ def test_playbooks(tmp_path: Path) -> None:
         assert changes("up.yml") == 10
         assert changes("up.yml") == 0
         assert changes("down.yml") == 9
-        assert shoald.docker("ps", "-aq") == ""
+        until(lambda: shoald.docker("ps", "-aq") == "", "the task of the removed service has ended, too")
