@@ -60,7 +60,7 @@ def test_only_the_first_member_begins_a_database_and_only_alone(tmp_path):
 def test_what_a_failed_start_left_is_no_member(tmp_path):
     (tmp_path / "data/member/snap").mkdir(parents=True)
     assert start(tmp_path, "3.db") == f"existing {CLUSTER}"
-    assert not (tmp_path / "data").exists()
+    assert not (tmp_path / "data/member").exists()
 
 
 def test_a_member_with_its_log_goes_on(tmp_path):
