@@ -20,6 +20,7 @@ from common.identity.building import certificate, private_text, signed
 from common.model import Certificate, WebAddress
 from tests.harness.wait import eventually
 from tests.harness.webproxy import HERE, PORT, Front, front, service, through
+from worker.web import process as processes
 from worker.web import proxy
 from worker.web.authority import Authority, provisional
 from worker.web.plan import Needs
@@ -129,6 +130,18 @@ async def test_a_connection_that_a_former_process_has_kept_leads_to_todays_tasks
             assert await socket.receive_str() == f"{TASKS[1]} hello"
         await eventually(lambda: not shop.proxy.processes.former and b"/socket" in log.read_bytes())
         assert log.read_bytes().count(b"/last") == 2
+
+
+async def test_a_change_is_done_once_the_former_process_takes_no_connection(
+    shop: Front, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It does not know the new address. On a busy machine it hears late that it is replaced."""
+    later, send, former = asyncio.get_running_loop().call_later, processes._signal, shop.proxy.processes.id
+    with monkeypatch.context() as patched:
+        patched.setattr(processes, "_signal", lambda *what: later(0.5, send, *what))
+        await shop.lead(service("s1", SHOP, WebAddress(host="new.example.com", headers={"X-New": "1"})))
+    assert shop.proxy.processes.id != former
+    assert _is_deaf(tmp_path / "web" / f"{former}.sock")
 
 
 def _is_deaf(path: Path) -> bool:

@@ -23,10 +23,11 @@ from worker.node.host import memory_bytes
 from worker.runtime.process import on_end
 from worker.runtime.syscalls import MNT_DETACH, MS_NODEV, MS_NOEXEC, MS_NOSUID, mount, unmount
 from worker.web.configuration import CONFIG, INSIDE, JAIL
-from worker.web.runtime import Runtime
+from worker.web.runtime import ANSWER, Runtime
 
 PROGRAM = "haproxy"
 START = 120.0  # seconds until it serves: a thousand certificates take their time
+_LOOK = 0.005
 _NEXT = "next.sock"
 _TALK = 1 << 20  # bytes
 _NOBODY = 65534
@@ -122,11 +123,20 @@ class Processes:
                 child.wait()
                 raise Unavailable(await said.alert()) from None
         (self._folder / _NEXT).rename(self._folder / f"{child.pid}.sock")
-        if self.id:
+        if before := self.id:
             self._take_inside()
         self.stop()
         self.id, self._children[child.pid] = child.pid, child
         self._follow(child.pid)
+        if before:
+            await self._until_deaf(before)
+
+    async def _until_deaf(self, process: int) -> None:
+        """Until it has acted on its signal it takes connections, and lacks the new certificates. Then all of its sockets close."""
+        with suppress(Unavailable, TimeoutError):
+            async with asyncio.timeout(ANSWER):
+                while await self.runtime(process).process():  # noqa: ASYNC110 (it tells nobody)
+                    await asyncio.sleep(_LOOK)
 
     def _take_inside(self) -> None:
         """What HAProxy asks itself is answered by the new process from now on, and so are the last requests of former ones."""
