@@ -157,7 +157,7 @@ def test_an_upload_that_breaks_off_leaves_nothing(shoald: Daemon, path: str) -> 
         until(lambda: file_workers(shoald), "a process works on the upload")
     until(lambda: not file_workers(shoald), "the process has ended")
     until(lambda: not list((shoald.root / "images/tmp").iterdir()), "the upload is gone")
-    assert not list((shoald.root / "layers").glob("tmp-*"))
+    until(lambda: not list((shoald.root / "layers").glob("tmp-*")), "the half layer is gone")
     assert shoald.docker("images", "-q") == before
     shoald.docker("rm", "half")
 
