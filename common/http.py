@@ -134,6 +134,14 @@ async def bounded(stream: StreamReader, limit: int, what: str) -> bytes:
     return bytes(data)
 
 
+async def read_prefix(stream: StreamReader, size: int) -> bytes:
+    """Read the first `size` bytes of a stream, or all of it if it is shorter. `stream.read(size)` may return fewer."""
+    try:
+        return await stream.readexactly(size)
+    except asyncio.IncompleteReadError as error:
+        return error.partial
+
+
 def flag(request: web.Request, name: str, default: bool = False) -> bool:
     """A boolean query parameter as Docker reads it: absent → default; "", 0, no, false, none → False; else True."""
     text = request.query.get(name)

@@ -14,6 +14,7 @@ from yarl import URL
 
 from common import trust
 from common.errors import ShoalError, Unavailable
+from common.http import read_prefix
 from common.masking import plain
 from manager.notices.message import Message, body, mail
 from manager.notices.target import MAIL, PORTS, Target, server
@@ -51,7 +52,7 @@ async def _post(form: str, target: Target, message: Message) -> str:
             url.with_user(None), data=msgspec.json.encode(content), headers=headers, allow_redirects=False
         ) as response,
     ):
-        said = (await response.content.read(4 * _ANSWER)).decode(errors="replace")
+        said = (await read_prefix(response.content, 4 * _ANSWER)).decode(errors="replace")
         if response.status in range(300, 400):
             said = "it leads to another address, which is not followed: give that one"
         answer = f"{response.status} {response.reason or ''}: {said}".rstrip(": ")

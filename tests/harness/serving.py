@@ -35,3 +35,14 @@ async def working(*work: Coroutine[Any, Any, object]) -> AsyncIterator[list[asyn
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
+
+
+def chunked_response(body: bytes, status: int = 200) -> web.Response:
+    """Return a response that is sent byte by byte. The event loop runs in between, so a client receives partial data."""
+
+    async def generate_chunks() -> AsyncIterator[bytes]:
+        for byte in body:
+            yield bytes([byte])
+            await asyncio.sleep(0)
+
+    return web.Response(body=generate_chunks(), status=status)

@@ -12,6 +12,7 @@ import aiohttp
 from yarl import URL
 
 from common.errors import InvalidArgument, ShoalError, TooLarge, Unavailable
+from common.http import read_prefix
 from common.reasons import reason
 from common.reference import Reference
 from worker.distribution import challenge, retry
@@ -74,7 +75,7 @@ class Repository:
                 return answer
             async with answer:
                 told = answer.headers.getall("WWW-Authenticate", [])
-                text = await answer.content.read(MAX_JSON)
+                text = await read_prefix(answer.content, MAX_JSON)
             if answer.status == 401 and ours and not last and await self._authorizer.answer(told, scope, header):
                 continue
             lacks = any(found.fields.get("error") == "insufficient_scope" for found in challenge.parse(told))

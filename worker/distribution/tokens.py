@@ -9,7 +9,8 @@ from typing import Any
 import aiohttp
 import msgspec
 
-from common.errors import Forbidden, Unsupported
+from common.errors import Forbidden, Unavailable, Unsupported
+from common.http import bounded, read_prefix
 from worker.distribution import challenge
 from worker.distribution.credentials import Credentials
 from worker.node.refusal import Refusal
@@ -78,18 +79,23 @@ class Authorizer:
             answer = await self._http.plain("GET", realm, params=query, headers=headers)
         found = await _read(answer, realm)
         self.identity_token = str(found.get("refresh_token") or given.identity_token)
-        return str(found.get("token") or found.get("access_token") or "")
+        if not (token := found.get("token") or found.get("access_token")):
+            raise Unavailable(
+                f"authorization server {answer.url.host} did not include a token in the response: "
+                "check the registry's token service and any proxy in front of it"
+            )
+        return str(token)
 
 
 async def _read(answer: aiohttp.ClientResponse, realm: str) -> dict[str, Any]:
     async with answer:
-        data = await answer.content.read(_MAX)
         if answer.status in (401, 403):
             raise Forbidden(
                 f"unauthorized: incorrect username or password: {answer.url.host} gives no token ({answer.status})"
             )
         if answer.status >= 400:
-            raise Refusal(answer.status, data, realm)
+            raise Refusal(answer.status, await read_prefix(answer.content, _MAX), realm)
+        data = await bounded(answer.content, _MAX, f"the response of authorization server {answer.url.host}")
     try:
         return msgspec.json.decode(data, type=dict[str, Any])
     except msgspec.MsgspecError:

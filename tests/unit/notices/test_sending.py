@@ -15,7 +15,7 @@ from manager.notices.sending import send
 from manager.notices.target import Target
 from tests.harness.certificates import Authority
 from tests.harness.letterbox import Letterbox
-from tests.harness.serving import serving
+from tests.harness.serving import chunked_response, serving
 
 TRIAL = trial("ops", "c", "m1", EPOCH)
 
@@ -68,3 +68,15 @@ async def test_a_password_for_mail_needs_encryption(tmp_path: Path) -> None:
         with pytest.raises(Unavailable, match="offers no encryption"):
             await send("mail", Target(address=f"smtp://me@{place}", password="pw", **people), TRIAL)
     assert [kept["to"] for kept in letterbox.messages()] == [["d@e.f", "g@h.i"]]
+
+
+@pytest.mark.parametrize(("body", "shown"), [("no such channel", "no such channel"), ("x" * 1000, "x" * 200)])
+async def test_error_response_is_reported_when_it_arrives_in_chunks(body: str, shown: str) -> None:
+    async def reject(_: web.Request) -> web.Response:
+        return chunked_response(body.encode(), status=404)
+
+    app = web.Application()
+    app.router.add_post("/", reject)
+    async with serving(app) as address:
+        with pytest.raises(Unavailable, match=f"404 Not Found: {shown}"):
+            await send("webhook", Target(address=f"http://{address}/"), TRIAL)

@@ -1,0 +1,64 @@
+"""The registry client's HTTP behavior, tested against a server on loopback."""
+
+import json
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+import pytest
+from aiohttp import web
+from aiohttp.typedefs import Handler
+
+from common.errors import Unavailable
+from common.reference import parse_reference
+from common.settings import Settings
+from tests.harness.serving import chunked_response, serving
+from worker.distribution.credentials import Credentials
+from worker.distribution.endpoints import Endpoint
+from worker.distribution.repository import Repository
+from worker.distribution.transport import Transport, Wire
+from worker.node.refusal import Refusal
+
+TOKEN = "t" * 100
+
+
+@asynccontextmanager
+async def serve_repository(handler: Handler) -> AsyncIterator[Repository]:
+    app = web.Application()
+    app.router.add_route("*", "/{path:.*}", handler)
+    transport = Transport(Settings())
+    async with serving(app) as address, transport.use():
+        host = address.replace("127.0.0.1", "localhost")
+        wire = Wire(transport, Endpoint(f"http://{host}", False))
+        yield Repository(wire, parse_reference(f"{host}/app"), Credentials())
+
+
+def require_token(token_response: bytes) -> Handler:
+    async def handle(request: web.Request) -> web.Response:
+        if request.path == "/token":
+            return chunked_response(token_response)
+        if request.headers.get("Authorization") == f"Bearer {TOKEN}":
+            return web.Response(body=b"manifest")
+        return web.Response(status=401, headers={"WWW-Authenticate": f'Bearer realm="http://{request.host}/token"'})
+
+    return handle
+
+
+async def test_token_response_is_read_completely() -> None:
+    async with serve_repository(require_token(json.dumps({"token": TOKEN}).encode())) as repository:
+        assert (await repository.manifest("latest")).data == b"manifest"
+
+
+@pytest.mark.parametrize("body", [b"{}", b'{"token": ""}', b"<html>"])
+async def test_token_response_without_token_is_reported(body: bytes) -> None:
+    async with serve_repository(require_token(body)) as repository:
+        with pytest.raises(Unavailable, match="server localhost did not include a token in the response"):
+            await repository.manifest("latest")
+
+
+async def test_error_response_is_read_completely() -> None:
+    async def handle(_: web.Request) -> web.Response:
+        return chunked_response(b'{"errors": [{"code": "DENIED", "message": "quota exceeded"}]}', status=403)
+
+    async with serve_repository(handle) as repository:
+        with pytest.raises(Refusal, match="denied: quota exceeded"):
+            await repository.manifest("latest")
