@@ -65,7 +65,11 @@ def _session(make: Callable[[tuple[Any, ...]], socket.socket] | None = None) -> 
     # Digests are of what is stored: nothing on the way is to compress it.
     headers = {"User-Agent": f"shoal/{VERSION}", "Accept-Encoding": "identity"}
     connector = aiohttp.TCPConnector(limit_per_host=16, socket_factory=make)
-    return aiohttp.ClientSession(connector=connector, timeout=_TIMEOUT, headers=headers, auto_decompress=False)
+    # All users of the node share this session, and Harbor rejects uploads that carry its session cookie.
+    cookies = aiohttp.DummyCookieJar()
+    return aiohttp.ClientSession(
+        connector=connector, timeout=_TIMEOUT, headers=headers, cookie_jar=cookies, auto_decompress=False
+    )
 
 
 class Wire:

@@ -27,7 +27,7 @@ async def serve_repository(handler: Handler) -> AsyncIterator[Repository]:
     app.router.add_route("*", "/{path:.*}", handler)
     transport = Transport(Settings())
     async with serving(app) as address, transport.use():
-        host = address.replace("127.0.0.1", "localhost")
+        host = address.replace("127.0.0.1", "localhost")  # aiohttp ignores cookies from IP addresses
         wire = Wire(transport, Endpoint(f"http://{host}", False))
         yield Repository(wire, parse_reference(f"{host}/app"), Credentials())
 
@@ -62,3 +62,16 @@ async def test_error_response_is_read_completely() -> None:
     async with serve_repository(handle) as repository:
         with pytest.raises(Refusal, match="denied: quota exceeded"):
             await repository.manifest("latest")
+
+
+async def test_cookies_are_not_sent_back() -> None:
+    received: list[str | None] = []
+
+    async def handle(request: web.Request) -> web.Response:
+        received.append(request.headers.get("Cookie"))
+        return web.Response(headers={"Set-Cookie": "sid=0123abcd; Path=/"})
+
+    async with serve_repository(handle) as repository:
+        await repository.manifest("latest")
+        await repository.ask("POST", f"{repository.base}/blobs/uploads/")
+    assert received == [None, None]
