@@ -8,6 +8,7 @@ from common.errors import InvalidArgument
 
 MTU = "com.docker.network.driver.mtu"
 SHORT = "mtu"  # the same option
+MIN_IPV6_MTU = 1280  # the kernel disables IPv6 on an interface with a smaller MTU
 
 
 def chosen_mtu(options: Mapping[str, str]) -> int | None:

@@ -324,7 +324,7 @@ class LocalNetworks:
                 await self._guests.leave_all(container_id)
         for network in self._catalog:
             if network.mode == "bridge" and (network.endpoints or not network.cluster):
-                await self._bridges.realise(network)
+                await self._bridges.realise(network, recovering=True)
             elif network.macvlan and network.endpoints:
                 await self._realise_again(network)
             elif network.cluster and not network.model.spec.ingress:
@@ -333,7 +333,7 @@ class LocalNetworks:
     async def _realise_again(self, network: LiveNetwork) -> None:
         """The parent is the host's, and may be gone: containers then are without that network."""
         try:
-            await self._bridges.realise(network)
+            await self._bridges.realise(network, recovering=True)
         except InvalidArgument as error:
             log.warning("a macvlan network is without its parent", network=network.name, error=error.message)
 

@@ -82,7 +82,7 @@ def make_bridge(wanted: Bridge) -> int:
         _bridge_sysctls(wanted.name, ipv6=ipv6)
         addresses = (rtnl.new_address(found.index, address) for address in wanted.addresses)
         # Without a link-local address the kernel cannot ask for the neighbours of packets that it forwards.
-        sock.send(rtnl.set_up(found.index, link_local=True), *addresses)
+        sock.send(rtnl.set_up(found.index), *addresses)
         if found.alias != wanted.alias:
             sock.send(rtnl.set_alias(found.index, wanted.alias))
         if wanted.exact:

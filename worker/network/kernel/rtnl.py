@@ -116,11 +116,6 @@ def new_vxlan(name: str, mtu: int, *, vni: int, port: int, local: Address | None
     return Message(_NEWLINK, body + nested(_IFLA_LINKINFO, text(1, "vxlan"), nested(2, data)), CREATE | EXCL)
 
 
-def no_link_local(index: int) -> Message:
-    """For a link that is down yet."""
-    return Message(_SETLINK, _ifinfo(index) + _NO_LINK_LOCAL)
-
-
 def flood_no_unicast(index: int) -> Message:
     """Let a bridge port learn no addresses, and get what it is known to lead to, and broadcasts, only."""
     body = _ifinfo(index, family=_AF_BRIDGE) + nested(_IFLA_PROTINFO, u8(8, 0), u8(9, 0))
@@ -140,13 +135,13 @@ def set_alias(index: int, alias: str) -> Message:
     return Message(_SETLINK, _ifinfo(index) + attribute(_IFLA_IFALIAS, alias.encode()[:255]))
 
 
-def set_up(index: int, *, link_local: bool = False) -> Message:
-    return Message(_SETLINK, _ifinfo(index, _UP, _UP) + (b"" if link_local else _NO_LINK_LOCAL))
+def set_up(index: int) -> Message:
+    return Message(_SETLINK, _ifinfo(index, _UP, _UP))
 
 
 def set_up_port(name: str, master: int = 0) -> Message:
-    """Bring a bridge port up (of the bridge `master`, which it then joins), without an IPv6 address of its own."""
-    body = _ifinfo(flags=_UP, change=_UP) + text(_IFLA_IFNAME, name) + _NO_LINK_LOCAL
+    """Bring a bridge port up (of the bridge `master`, which it then joins)."""
+    body = _ifinfo(flags=_UP, change=_UP) + text(_IFLA_IFNAME, name)
     return Message(_SETLINK, body + (u32(_IFLA_MASTER, master) if master else b""))
 
 
@@ -193,6 +188,15 @@ def route(subnet: IPv6Network, index: int, source: Address, metric: int) -> Mess
     body = struct.pack("=BBBBBBBBI", socket.AF_INET6, subnet.prefixlen, 0, 0, _MAIN_TABLE, 3, 0, 1, 0)
     body += attribute(1, subnet.network_address.packed) + u32(4, index) + attribute(7, source.packed)
     return Message(_NEWROUTE, body + u32(6, metric), CREATE | REPLACE)
+
+
+def disable_link_local(sock: Socket, name: str) -> None:
+    """Prevent a link from generating an IPv6 link-local address. Call this before the link is brought up.
+
+    A link with an MTU below 1280 has no IPv6. The kernel then rejects the whole message, so this setting is sent separately.
+    """
+    message = Message(_SETLINK, _ifinfo() + text(_IFLA_IFNAME, name) + _NO_LINK_LOCAL)
+    sock.send_many([message], ignore=(errno.EAFNOSUPPORT,))
 
 
 def link(sock: Socket, name: str) -> Link | None:

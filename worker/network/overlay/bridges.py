@@ -9,8 +9,8 @@ import hashlib
 from collections.abc import Iterable
 from functools import partial
 
-from common.errors import ShoalError
-from common.mtu import chosen_mtu
+from common.errors import InvalidArgument, ShoalError
+from common.mtu import MIN_IPV6_MTU, chosen_mtu
 from worker.network.kernel import links
 from worker.network.kernel.links import Bridge
 from worker.network.kernel.namespaces import NamespaceThreads
@@ -29,9 +29,14 @@ class Bridges:
         self._threads = threads
         self._overlays = overlays
 
-    async def realise(self, network: LiveNetwork, *, fresh: bool = False) -> int:
-        """Make the network's bridge, or repair it, once; return its index. `fresh`: Conflict where its name is in use."""
+    async def realise(self, network: LiveNetwork, *, fresh: bool = False, recovering: bool = False) -> int:
+        """Make the network's bridge, or repair it, once; return its index. `fresh`: Conflict where its name is in use.
+
+        Raises InvalidArgument if the MTU is too small for IPv6, unless the daemon is `recovering` an existing network.
+        """
         async with network.lock:
+            if not recovering:
+                await self._check_ipv6_mtu(network)
             return await self._realise(network, fresh=fresh)
 
     async def follow(self, networks: Iterable[LiveNetwork]) -> None:
@@ -66,11 +71,28 @@ class Bridges:
             if network.index and not network.endpoints:
                 await self._unrealise(network)
 
+    async def _check_ipv6_mtu(self, network: LiveNetwork) -> None:
+        if not any(subnet.version == 6 for subnet in network.subnets):
+            return
+        if network.macvlan:
+            _, mtu = await self._find_macvlan_parent(network)
+        else:
+            mtu = network.mtu if network.index else await self._overlays.mtu(network)
+        if mtu < MIN_IPV6_MTU:
+            raise InvalidArgument(
+                f"network {network.name} has an MTU of {mtu} on this node, but IPv6 requires at least {MIN_IPV6_MTU}: "
+                "create the network without IPv6, or raise the MTU of the network or of the node's interface",
+                ("network", network.id),
+            )
+
+    async def _find_macvlan_parent(self, network: LiveNetwork) -> tuple[int, int]:
+        """Return the index of the parent interface and the MTU of the network."""
+        index, mtu = await self._threads.run(partial(links.existing, network.model.spec.options[PARENT]))
+        return index, chosen_mtu(network.model.spec.options) or mtu
+
     async def _realise(self, network: LiveNetwork, *, fresh: bool) -> int:
         if network.macvlan:
-            parent = network.model.spec.options[PARENT]
-            network.index, mtu = await self._threads.run(partial(links.existing, parent))
-            network.mtu = chosen_mtu(network.model.spec.options) or mtu
+            network.index, network.mtu = await self._find_macvlan_parent(network)
             return network.index
         own = self._overlays.own(network) if network.cluster else None
         if not network.index or network.own != own:

@@ -61,8 +61,8 @@ def _make(sock: Socket, tunnel: Tunnel) -> int:
         links.remove_link(tunnel.interface)
         _new(sock, tunnel)
         index = _find(sock, tunnel)
+    rtnl.disable_link_local(sock, tunnel.interface)
     sock.send(
-        rtnl.no_link_local(index),
         rtnl.set_alias(index, tunnel.alias),
         rtnl.set_mtu(index, tunnel.mtu),
         rtnl.set_up_port(tunnel.interface, tunnel.bridge),

@@ -53,7 +53,7 @@ def open_sandbox(
 
     def inside() -> tuple[Socket, DnsSockets | None]:
         sock = Socket()
-        sock.send(rtnl.set_up(_LOOPBACK, link_local=True))
+        sock.send(rtnl.set_up(_LOOPBACK))
         return sock, DnsSockets.open_here() if dns else None
 
     sock, sockets = namespaces.create(path, inside, users)
@@ -85,6 +85,7 @@ def mend(path: Path, wires: Sequence[Wire], routes: Sequence[Route]) -> None:
                 _wire(path, inside, [wire], ())
                 continue
             if port is not None:
+                rtnl.disable_link_local(host, endpoint.host_interface)
                 host.send(rtnl.set_up_port(endpoint.host_interface, wire.bridge), rtnl.set_mtu(port.index, wire.mtu))
                 _set_port(host, port.index, wire)
             inside.send(rtnl.set_mac(found.index, endpoint.mac), rtnl.set_mtu(found.index, wire.mtu))
@@ -157,7 +158,7 @@ def _pair(host: Socket, namespace: int, wire: Wire) -> None:
         peer_namespace=namespace,
     )
     try:
-        host.send(pair, rtnl.set_up_port(endpoint.host_interface))
+        host.send(pair)
     except OSError as error:
         if error.errno != errno.EXFULL:
             raise
@@ -166,6 +167,8 @@ def _pair(host: Socket, namespace: int, wire: Wire) -> None:
             "use another network, or another node",
             ("network", endpoint.network_id),
         ) from None
+    rtnl.disable_link_local(host, endpoint.host_interface)
+    host.send(rtnl.set_up_port(endpoint.host_interface))
     if (wire.isolated or endpoint.usual_mac) and (port := rtnl.link(host, endpoint.host_interface)):
         _set_port(host, port.index, wire)
 
@@ -183,10 +186,9 @@ def _dress(path: Path, inside: Socket, endpoint: Endpoint) -> int:
     for name, value in endpoint.sysctls.items():
         file = name.replace("IFNAME", endpoint.interface)
         namespaces.run_in(path, lambda file=file, value=value: sysctl(file, value))  # type: ignore[misc]
-    inside.send(
-        rtnl.set_up(index, link_local=bool(endpoint.ipv6)),
-        *(rtnl.new_address(index, address) for address in endpoint.addresses),
-    )
+    if not endpoint.ipv6:
+        rtnl.disable_link_local(inside, endpoint.interface)
+    inside.send(rtnl.set_up(index), *(rtnl.new_address(index, address) for address in endpoint.addresses))
     return index
 
 

@@ -14,6 +14,7 @@ from pathlib import Path
 import msgspec
 
 from common.errors import Conflict, Unsupported
+from common.mtu import MIN_IPV6_MTU
 from worker.network.kernel import links, rtnl
 from worker.network.kernel.netlink import Socket
 from worker.network.kernel.rtnl import Address, Link
@@ -22,7 +23,6 @@ from worker.network.wireguard.config import Changes, Config, changes
 from worker.network.wireguard.keys import PREFIX
 
 _KERNEL, _TUN = "wireguard", "tun"
-_SMALLEST = 1280  # what IPv6 needs
 
 
 class Wanted(msgspec.Struct, frozen=True, kw_only=True):
@@ -100,7 +100,7 @@ def read(name: str) -> Found | None:
 
 def mtu_above(underlay: int, version: int) -> int:
     """Of a device whose packets go over hosts of this IP version: IP, UDP and WireGuard's own header and tag are taken off."""
-    return max(underlay - (60 if version == 4 else 80), _SMALLEST)
+    return max(underlay - (60 if version == 4 else 80), MIN_IPV6_MTU)
 
 
 def _make(sock: Socket, name: str) -> Link:
@@ -152,7 +152,8 @@ def _dress(sock: Socket, index: int, wanted: Wanted) -> None:
     with suppress(FileNotFoundError):
         links.sysctl(f"net/ipv6/conf/{wanted.name}/disable_ipv6", "0")
     addresses = [IPv6Interface(address) for address in wanted.addresses]
-    sock.send(rtnl.no_link_local(index), rtnl.set_mtu(index, wanted.mtu), rtnl.set_up(index))
+    rtnl.disable_link_local(sock, wanted.name)
+    sock.send(rtnl.set_mtu(index, wanted.mtu), rtnl.set_up(index))
     sock.send(*(rtnl.new_address(index, address) for address in addresses))
     sock.send(rtnl.route(PREFIX, index, wanted.addresses[0], metric=index))
     former = [found for number, found in rtnl.interfaces(sock) if number == index and found not in addresses]
