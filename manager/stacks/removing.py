@@ -16,13 +16,14 @@ from manager.stacks.plan import Step
 from manager.stacks.revisions import find_stack
 from manager.stacks.volumes import own_volumes
 from manager.state.homes import known_by
+from manager.state.volume_references import find_referencing_services
 from manager.store.base import Change, Delete, Put, View
 
 
 def remove(
     view: View, name: str, *, volumes: bool = False, ids: Callable[[], str] = object_id
 ) -> tuple[list[Change], list[Step]]:
-    """`volumes`: those that the stack's files declared, too, on all nodes. Raises NotFound."""
+    """`volumes`: those that the stack's current file declares, too, on all nodes. Raises NotFound."""
     services = [service for service in view.find(Service, "stack", name) if not service.pending_delete]
     changes = [change for service in services for change in removal(view, service)]
     gone = [Step(kind="service", name=service.spec.name, action="remove") for service in services]
@@ -48,13 +49,21 @@ def _wish(view: View, volume: str, stack: str, ids: Callable[[], str]) -> list[C
 
 
 def _volumes(view: View, stack: Stack | None, services: Iterable[Service], name: str) -> set[str]:
-    """Names of those that are the stack's own: of services by their label, also where another client deployed them."""
-    found = own_volumes((service.spec for service in services), name)
-    for revision in stack.revisions if stack else ():
-        declared = revision.project.get("volumes", {})
-        names = Names(name, {"volumes": declared})
-        found |= {names.of("volumes", key, "") for key, entry in declared.items() if not is_external(entry, "")}
-    return {volume for source in found - {""} for volume in known_by(view, source)}
+    """Return the volumes that the current revision declares or that the services' mounts label as the stack's own.
+
+    A volume is kept if the current revision marks it as external, or if a service outside the stack references it.
+    """
+    owned, external = own_volumes((service.spec for service in services), name), set[str]()
+    declared = stack.present.project.get("volumes", {}) if stack else {}
+    names = Names(name, {"volumes": declared})
+    for key, entry in declared.items():
+        (external if is_external(entry, "") else owned).update(known_by(view, names.of("volumes", key, "")))
+    return {
+        volume
+        for source in owned - {""}
+        for volume in known_by(view, source) - external
+        if all(service.spec.labels.get(NAMESPACE) == name for service in find_referencing_services(view, volume))
+    }
 
 
 def _members(view: View, kind: type[Any], stack: str) -> list[Any]:

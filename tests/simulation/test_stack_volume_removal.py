@@ -1,0 +1,56 @@
+"""Which volumes `down -v` deletes, on the simulated cluster."""
+
+from typing import Any
+
+from common.model import Deployment, Volume
+from manager.stacks.deploying import deploy
+from manager.stacks.prepared import prepare
+from manager.stacks.removing import remove
+from manager.state.vault import Vault
+from tests.simulation.cluster import Simulation
+
+EXTERNAL = {"external": True, "name": "shop_data"}
+
+
+def deploy_stack(
+    cluster: Simulation, stack: str, volumes: dict[str, Any], service: str = "db", only: list[str] | None = None
+) -> None:
+    """Deploy one service that mounts all the volumes. With `only`, the other services of the stack stay unchanged."""
+    spec = {"image": "busybox", "volumes": [f"{name}:/{name}" for name in volumes], "deploy": {"replicas": 0}}
+    deployment = Deployment(project={"services": {service: spec}, "volumes": volumes}, only=only or [])
+    cluster.commit(*deploy(cluster.view, prepare(stack, deployment), Vault(bytes(32)), ids=cluster.new_id).changes)
+
+
+def deleted_volumes(cluster: Simulation) -> set[str]:
+    changes, steps = remove(cluster.view, "shop", volumes=True)
+    names = {change.object.spec.name for change in changes if isinstance(change.object, Volume)}
+    assert names == {step.name for step in steps if step.kind == "volume"}
+    return names
+
+
+def test_volume_that_became_external_is_kept() -> None:
+    cluster = Simulation()
+    deploy_stack(cluster, "shop", {"data": {}, "cache": {}})
+    deploy_stack(cluster, "shop", {"data": EXTERNAL, "cache": {}})
+    assert deleted_volumes(cluster) == {"shop_cache"}
+
+
+def test_external_volume_is_kept_while_an_older_service_still_mounts_it_as_its_own() -> None:
+    cluster = Simulation()
+    deploy_stack(cluster, "shop", {"data": {}, "cache": {}})
+    deploy_stack(cluster, "shop", {"data": EXTERNAL}, service="postgres", only=["postgres"])
+    assert deleted_volumes(cluster) == {"shop_cache"}
+
+
+def test_volume_that_only_an_earlier_revision_declares_is_kept() -> None:
+    cluster = Simulation()
+    deploy_stack(cluster, "shop", {"data": {}, "cache": {}})
+    deploy_stack(cluster, "shop", {"cache": {}})
+    assert deleted_volumes(cluster) == {"shop_cache"}
+
+
+def test_volume_that_another_stack_mounts_is_kept() -> None:
+    cluster = Simulation()
+    deploy_stack(cluster, "shop", {"data": {}, "cache": {}})
+    deploy_stack(cluster, "reports", {"data": EXTERNAL})
+    assert deleted_volumes(cluster) == {"shop_cache"}
