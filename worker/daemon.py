@@ -230,12 +230,13 @@ def own_routes(
 
 
 def _routes(engine: Engine, manager: Manager, membership: Membership) -> list[web.RouteDef]:
-    modules = (archive, build, containers, execs, images, streams, usage, volumes)
+    modules = (archive, build, containers, execs, images, streams, usage)
     return [
         *absent.routes(),
         *registries.routes(engine, manager),
         *registry.routes(engine.registry.directory),
         *chain.from_iterable(module.routes(engine) for module in modules),
+        *volumes.routes(engine, manager),
         *system.routes(engine, manager, membership),
         *address.routes(engine.settings, membership),
         *authority.routes(engine),

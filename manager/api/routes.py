@@ -30,6 +30,7 @@ from manager.api.tasks import Tasks
 from manager.api.tokens import Tokens
 from manager.api.usage import History
 from manager.api.users import Users
+from manager.api.volume_references import VolumeReferences
 from manager.api.volumes import Volumes
 from manager.api.watch import Watching
 from manager.api.web import Web
@@ -68,6 +69,7 @@ def routes(context: Context) -> list[web.RouteDef]:
         History,
         Web,
         Volumes,
+        VolumeReferences,
         Targets,
         Balance,
     )
@@ -76,5 +78,5 @@ def routes(context: Context) -> list[web.RouteDef]:
 
 def peer_routes(context: Context) -> list[web.RouteDef]:
     """For other nodes, by the TLS port."""
-    parts = (Guests, Registry, Doctor, Checkups)
+    parts = (Guests, Registry, Doctor, Checkups, VolumeReferences)
     return [route for part in parts for route in part(context).routes()]

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from aiohttp import web
 
-from common import checkup, doctor, http, places, registry
+from common import checkup, doctor, http, places, registry, volume_references
 from common.errors import Forbidden, Unauthorized
 from common.identity.requests import JOIN, RENEW, REVIVE, ROOTS
 from common.identity.tls import LOCKED, Peer, peer_of
@@ -24,7 +24,8 @@ from manager.store.base import Changed, Store, View
 SESSION, RAFT, SNAPSHOT = "/shoal/v1/session", "/shoal/v1/raft", "/shoal/v1/raft/snapshot"
 ANYBODY = frozenset({ROOTS, JOIN, REVIVE})
 NODES = (
-    frozenset({RENEW, SESSION, places.PATH, places.LOOK, doctor.NODES, checkup.CLUSTER}) | registry.PATHS
+    frozenset({RENEW, SESSION, places.PATH, places.LOOK, doctor.NODES, checkup.CLUSTER, volume_references.PATH})
+    | registry.PATHS
 )  # all else is for managers
 GROUP = frozenset({RAFT, SNAPSHOT})
 PEER: web.RequestKey[Peer] = web.RequestKey("peer", Peer)

@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any
 
 import msgspec
 from aiohttp import web
 
-from common import http, limits
-from common.errors import Unsupported
+from common import http, limits, volume_references
+from common.compose.names import NAMESPACE
+from common.errors import Forbidden, NotFound, Unavailable, Unsupported
 from common.filters import Filters
 from common.model.base import EngineSpec
+from common.volume_references import ReferenceQuery, VolumeCandidate
+from worker.membership.manager import Manager
 from worker.node.node import Engine
+from worker.session.keeping import SLOT, VERSION
 from worker.volumes.base import ANONYMOUS, VolumeInfo
 
 _LIST_FILTERS = ("name", "label", "label!", "dangling", "driver")
@@ -28,8 +33,8 @@ class CreateRequest(EngineSpec, frozen=True, kw_only=True):
     cluster_volume_spec: dict[str, Any] | None = None
 
 
-def routes(engine: Engine) -> list[web.RouteDef]:
-    handlers = _Volumes(engine)
+def routes(engine: Engine, manager: Manager) -> list[web.RouteDef]:
+    handlers = _Volumes(engine, manager)
     return [
         web.get("/volumes", handlers.list),
         web.post("/volumes/create", handlers.create),
@@ -41,8 +46,9 @@ def routes(engine: Engine) -> list[web.RouteDef]:
 
 
 class _Volumes:
-    def __init__(self, engine: Engine) -> None:
+    def __init__(self, engine: Engine, manager: Manager) -> None:
         self._engine = engine
+        self._manager = manager
         self._volumes = engine.volumes
 
     async def list(self, request: web.Request) -> web.Response:
@@ -54,8 +60,13 @@ class _Volumes:
             if filters.match("name", info.name)
             and filters.labels(info.labels or {})
             and filters.exact("driver", info.driver)
-            and (dangling is None or dangling is not bool(self._volumes.users(info.name)))
         ]
+        if dangling is not None:
+            try:
+                unused = await self._find_unused(shown)
+            except Unavailable:  # scripts delete what is listed as dangling, so omit whatever a service could reference
+                unused = {info.name for info in shown if not (self._volumes.users(info.name) or _as_candidate(info))}
+            shown = [info for info in shown if (info.name in unused) is dangling]
         return http.answer({"Volumes": shown, "Warnings": None})
 
     async def create(self, request: web.Request) -> web.Response:
@@ -82,17 +93,55 @@ class _Volumes:
         return http.empty()
 
     async def prune(self, request: web.Request) -> web.Response:
-        """Anonymous volumes that no container names; with the filter all=true named ones too."""
+        """Anonymous volumes that no container or service references; with the filter all=true named ones too."""
         filters = Filters.parse(request.query.get("filters"), _PRUNE_FILTERS)
         every = filters.flag("all")
+        selected = [
+            info
+            for info in msgspec.convert(await self._volumes.disk_usage(), list[VolumeInfo])
+            if filters.labels(info.labels or {}) and (every or ANONYMOUS in (info.labels or {}))
+        ]
+        try:
+            unused = await self._find_unused(selected)
+        except Unavailable as error:
+            raise Unavailable(
+                f"no volume was pruned, because no manager could confirm which volumes services use ({error.message}): "
+                "try again later, or delete volumes by name with `shoal volume rm`"
+            ) from None
         removed, space = [], 0
-        for usage in await self._volumes.disk_usage():
-            info = msgspec.convert(usage, VolumeInfo)
-            if self._volumes.users(info.name) or not filters.labels(info.labels or {}):
-                continue
-            if every or ANONYMOUS in (info.labels or {}):
+        for info in selected:
+            if info.name in unused and not self._volumes.users(info.name):
                 await self._volumes.remove(info.name)
                 removed.append(info.name)
                 space += max((info.usage_data or {}).get("Size", 0), 0)
         self._engine.events.publish("volume", "prune", "", {"reclaimed": str(space)})
         return http.answer({"VolumesDeleted": removed, "SpaceReclaimed": space})
+
+    async def _find_unused(self, volumes: Sequence[VolumeInfo]) -> set[str]:
+        """Return the names of the volumes that no container and no service references. Raises Unavailable without a manager."""
+        idle = {info.name: info for info in volumes if not self._volumes.users(info.name)}
+        candidates = [candidate for info in idle.values() if (candidate := _as_candidate(info))]
+        if not candidates or self._manager.rest.left:  # an idle manager is stopped only if there are no services
+            return set(idle)
+        try:
+            response = await self._manager.ask_any("POST", volume_references.PATH, ReferenceQuery(volumes=candidates))
+        except (NotFound, Forbidden):
+            # Managers of the previous release lack the endpoint. Keep every volume that was created for a service.
+            primaries = self._volumes.numbers()
+            return {
+                name
+                for name, info in idle.items()
+                if name not in primaries and {NAMESPACE, SLOT}.isdisjoint(info.labels or {})
+            }
+        return idle.keys() - msgspec.json.decode(response, type=set[str])
+
+
+def _as_candidate(info: VolumeInfo) -> VolumeCandidate | None:
+    """Return None for an anonymous volume that no future task inherits."""
+    labels = info.labels or {}
+    if ANONYMOUS not in labels:
+        return VolumeCandidate(name=info.name)
+    if SLOT not in labels or not labels.get(VERSION, "").isdecimal():
+        return None
+    service_id = labels[SLOT].partition(".")[0]
+    return VolumeCandidate(name=info.name, service_id=service_id, spec_version=int(labels[VERSION]))

@@ -149,7 +149,7 @@ def rm(session: Session, force: bool, cluster: bool, names: tuple[str, ...]) -> 
 def prune(session: Session, everything: bool, filters: dict[str, list[str]], force: bool) -> None:
     agree(
         force,
-        f"This will remove {'all' if everything else 'anonymous'} local volumes not used by at least one container.",
+        f"This will remove {'all' if everything else 'anonymous'} local volumes not used by at least one container or service.",
     )
     if everything:
         filters["all"] = ["true"]

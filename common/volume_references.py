@@ -1,0 +1,21 @@
+"""The request with which a node asks a manager which of its volumes services still reference."""
+
+from __future__ import annotations
+
+import msgspec
+
+PATH = "/shoal/v1/volume-references"
+
+
+class VolumeCandidate(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """Identifies a volume that no container uses. `service_id` and `spec_version` are set only for anonymous volumes."""
+
+    name: str
+    service_id: str = ""
+    spec_version: int = 0
+
+
+class ReferenceQuery(msgspec.Struct, frozen=True, kw_only=True):
+    """The response is a JSON list with the names of the referenced volumes."""
+
+    volumes: list[VolumeCandidate]

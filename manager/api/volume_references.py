@@ -1,0 +1,34 @@
+"""Reports to nodes which of their volumes services reference, so that a prune keeps them."""
+
+from __future__ import annotations
+
+from aiohttp import web
+
+from common import http
+from common.compose.names import RENEWED
+from common.model import Service
+from common.volume_references import PATH, ReferenceQuery, VolumeCandidate
+from manager.api.context import Endpoints
+from manager.state.volume_references import find_referencing_services
+from manager.store.base import View
+
+
+class VolumeReferences(Endpoints):
+    def routes(self) -> list[web.RouteDef]:
+        return [web.post(PATH, self.list_referenced)]
+
+    async def list_referenced(self, request: web.Request) -> web.Response:
+        query = await http.body(request, ReferenceQuery)
+        await self._context.store.barrier()  # a stale view would let the node delete a new service's volume
+        view = self._context.view
+        return http.answer([volume.name for volume in query.volumes if _is_referenced(view, volume)])
+
+
+def _is_referenced(view: View, volume: VolumeCandidate) -> bool:
+    if not volume.service_id:
+        return bool(find_referencing_services(view, volume.name))
+    service = view.get(Service, volume.service_id)
+    if service is None or service.pending_delete:
+        return False
+    renewed = service.spec.labels.get(RENEWED, "")  # `up -V` abandons the anonymous volumes of earlier versions
+    return not renewed.isdecimal() or volume.spec_version >= int(renewed)
