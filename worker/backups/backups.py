@@ -283,7 +283,6 @@ class Backups:
     async def check(self, place: Place, *, data: bool = False, key: str = "") -> Messages:
         """`data`: read all of it, too."""
         restic = self._restic(await self._existing(place, key))
-        await restic.read("unlock")  # what killed runs left; those of living ones stay
         async with aclosing(restic.lines("check", *(["--read-data"] if data else []))) as lines:
             async for line in lines:
                 yield {"stream": f"{line.decode(errors='replace')}\n"}

@@ -7,7 +7,7 @@ import pwd
 import re
 import sys
 from collections.abc import AsyncGenerator, Mapping, Sequence
-from contextlib import nullcontext
+from contextlib import aclosing, nullcontext
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -30,7 +30,8 @@ NOT_REMOVED = "blob not removed, server response: 403"
 _MEANT: Sequence[tuple[str, int, type[ShoalError], str]] = (  # what restic says, its exit code, and what we do
     ("wrong password", _WRONG_KEY, Forbidden, "the key does not open the repository at {place}: give the right one by --key-file"),
     ("is there a repository at", _NO_REPOSITORY, NotFound, "there is no repository at {place}, or it cannot be read: {said}"),
-    ("already locked", _LOCKED, Conflict, "another node uses the repository at {place} at the moment: try again later"),
+    ("already locked", _LOCKED, Conflict,
+     "the repository at {place} is locked by another operation: try again later. A failed node's lock expires after 30 minutes"),
     ("no space left on device", 0, NoSpace, "the disk that holds {place} is full: free some space, or choose another target"),
     (NOT_REMOVED, 0, Forbidden, "the server of {place} lets nothing be removed: take `keep` out of the plan, and remove old backups there"),
     ("host key verification failed", 0, Unavailable,
@@ -54,7 +55,23 @@ class Restic:
         self.place = target.where
 
     async def lines(self, *arguments: str, name: str = "", folder: Path | None = None) -> AsyncGenerator[bytes, None]:
-        """What it writes, line by line. `folder` is /volumes/NAME to it. Raises ShoalError where it fails."""
+        """What it writes, line by line. `folder` is /volumes/NAME to it. Raises ShoalError where it fails.
+
+        If the repository is locked, stale locks are removed and the command runs once more. `restic unlock` removes a lock only if its
+        process on this node has exited, or if it was not refreshed for 30 minutes. Live processes refresh their locks every 5 minutes.
+        """
+        try:
+            async with aclosing(self._run(*arguments, name=name, folder=folder)) as output:
+                async for line in output:
+                    yield line
+        except Conflict:
+            async for _ in self._run("unlock"):
+                pass
+            async with aclosing(self._run(*arguments, name=name, folder=folder)) as output:
+                async for line in output:
+                    yield line
+
+    async def _run(self, *arguments: str, name: str = "", folder: Path | None = None) -> AsyncGenerator[bytes, None]:
         require("restic")
         private_folder(self._cache)
         private_folder(self._room)

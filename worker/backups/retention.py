@@ -57,7 +57,6 @@ async def _ids(restic: Restic) -> set[str]:
 
 async def prune(restic: Restic) -> None:
     """Raises Conflict where others use the repository."""
-    await restic.read("unlock")
     await restic.read("prune")
 
 
