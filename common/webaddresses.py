@@ -11,7 +11,7 @@ import msgspec
 
 from common.compose.names import AS_PROJECT, NAMESPACE
 from common.model import ServiceSpec, WebAddress
-from common.notation.web import LABEL, from_labels
+from common.notation.web import LABEL, from_labels, normalize_hostname
 
 if TYPE_CHECKING:
     from common.traefik.labels import Found
@@ -25,7 +25,7 @@ _OTHERS = {  # ports of well-known programs that speak something else than HTTP
 
 
 def addresses(spec: ServiceSpec) -> tuple[WebAddress, ...]:
-    return (*named(spec), *_local(spec))
+    return (*named(spec), *normalize_routes(_local(spec)))
 
 
 def named(spec: ServiceSpec) -> tuple[WebAddress, ...]:
@@ -37,7 +37,19 @@ def named(spec: ServiceSpec) -> tuple[WebAddress, ...]:
     if spec.traefik:
         there = {address.at for address in found}
         found = (*found, *(address for address in of_traefik(spec).addresses if address.at not in there))
-    return found
+    return tuple(normalize_routes(found))
+
+
+def normalize_routes(routes: Iterable[WebAddress]) -> Iterator[WebAddress]:
+    """Yield the routes with their hostnames in lowercase ASCII, omitting invalid hostnames.
+
+    Labels, and specs that an earlier release stored, hold names as they were typed. Certificates and HAProxy's map files
+    accept only the normalized form.
+    """
+    for route in routes:
+        if host := normalize_hostname(route.host):
+            also = [*filter(None, map(normalize_hostname, route.also))]
+            yield msgspec.structs.replace(route, host=host, also=also)
 
 
 def labelled(spec: ServiceSpec) -> tuple[WebAddress, ...]:

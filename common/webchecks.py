@@ -8,7 +8,7 @@ from urllib.parse import urlsplit
 
 from common.errors import InvalidArgument
 from common.model.web import PLAIN, WebAddress
-from common.notation.web import parse_address
+from common.notation.web import normalize_hostname, parse_address
 
 MAX_PORT = 65535
 _CHOICES = {
@@ -28,8 +28,11 @@ def check_address(address: WebAddress) -> None:
         if parse_address(address.at).get("Host") != address.host:
             raise ValueError(f"{what}: write the name in lower case")
         for name in address.also:
-            parse_address(name)
-        for name in (address.host, *address.also):
+            if not normalize_hostname(name):
+                raise ValueError(
+                    f"{name!r} in also is not a hostname: write a name such as www.example.com, without a scheme, port or path"
+                )
+        for name in (address.host, *map(normalize_hostname, address.also)):
             _check_number(name, address)
         for network in address.allow:
             ip_network(network)

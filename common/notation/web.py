@@ -74,6 +74,14 @@ def parse_address(text: str) -> dict[str, Any]:
     return found
 
 
+def normalize_hostname(name: str) -> str:
+    """Return the lowercase ASCII form of a hostname, or "" if `name` is not a bare hostname."""
+    try:
+        return _ascii(name.strip(), name)
+    except ValueError:
+        return ""
+
+
 def parse_web(text: str) -> dict[str, Any]:
     """What --web takes: the short form, or address=…,port=…,header=NAME:VALUE. Raises ValueError."""
     if "=" not in text.partition("/")[0]:

@@ -24,7 +24,7 @@ from common.model import (
 )
 from common.model.service import NetworkAttachmentConfig
 from common.notation.macs import mac_taken, owner_of, parse_mac
-from common.webaddresses import files_of
+from common.webaddresses import files_of, normalize_routes
 from manager.state.lookup import node_name, search, told
 from manager.state.slots import at_once, in_all
 from manager.store.base import View
@@ -43,7 +43,7 @@ def normalized(view: View, spec: ServiceSpec) -> ServiceSpec:
     if len(set(targets)) < len(targets):
         raise InvalidArgument("invalid networks: a network is named twice")
     template = replace(spec.task_template, networks=networks, runtime="container")
-    web = [_with_files(view, address) for address in spec.web]
+    web = [_with_files(view, address) for address in normalize_routes(spec.web)]
     spec = replace(spec, task_template=template, mode=_counted(spec.mode), web=web)
     return replace(spec, networks=networks if spec.networks else [])
 

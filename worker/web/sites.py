@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 import msgspec
 
 from common.model import WebAddress
+from common.webaddresses import normalize_routes
 from common.wire import Backend, ServiceEndpoint
 from worker.web import words
 
@@ -43,7 +44,7 @@ def sites(endpoints: Iterable[ServiceEndpoint]) -> tuple[Site, ...]:
     """Services share an address only where all of them want that; else the first one that had it keeps it."""
     found: defaultdict[str, list[Pool]] = defaultdict(list)
     for endpoint in sorted(endpoints, key=lambda endpoint: endpoint.service_id):
-        for address in endpoint.web:
+        for address in normalize_routes(endpoint.web):  # an older manager sends hostnames as they were typed
             found[address.at].append(Pool(endpoint.service_id, address, endpoint.wakes))
     return tuple(Site(_name(at), _sharing(found[at])) for at in sorted(found))
 
