@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
+from itertools import chain
 from typing import Any
 
 from msgspec.structs import replace
@@ -18,6 +19,7 @@ from common.capabilities import DEFAULT
 from common.compose.names import NAMESPACE
 from common.errors import Forbidden, InvalidArgument
 from common.model import (
+    Autoscale,
     Config,
     ContainerSpec,
     Network,
@@ -36,7 +38,9 @@ from common.model.shared import Driver, Mount
 from common.reference import parse_reference
 from common.webaddresses import HERE, named
 from manager.allocator.networks import VNI_OPTION
+from manager.state.runs import runs
 from manager.state.seen import SHARED, Owners, is_called_own, is_shared, seen
+from manager.state.slots import iteration
 from manager.store.base import Change, Put, Stored, View
 from manager.store.indices import configs_of, secrets_of, shown_name
 
@@ -145,6 +149,8 @@ class _Rules:
                 for address in named(after.spec):
                     if address not in known and (reason := self._of_address(address)):
                         raise self._refusal(after, reason)
+                if isinstance(before, Service):
+                    self._check_container_access(before, after)
                 template = after.spec.task_template
                 if isinstance(before, Service) and before.spec.task_template == template:
                     return  # who may not make such tasks may still say how many there are
@@ -155,6 +161,18 @@ class _Rules:
             case Volume():
                 for reason in self._of_volume(after.spec.name):
                     raise self._refusal(after, reason)
+
+    def _check_container_access(self, before: Service, after: Service) -> None:
+        """Raise Forbidden if a setting outside the template would act inside a container that the user cannot enter."""
+        template = after.spec.task_template
+        if any(run.args is not None and run.number > iteration(before) for run in runs(after)):
+            for reason in self.reasons(template):
+                raise self._refusal(after, f"{reason}, so only an admin can run it with other arguments")
+        old, new = before.spec.autoscale or Autoscale(), after.spec.autoscale or Autoscale()
+        if new.url and (new.url, new.metric) != (old.url, old.metric):
+            # The URL is requested from the network namespace of each task, including tasks of earlier templates.
+            for reason in chain.from_iterable(map(self.reasons, (template, *after.past_templates.values()))):
+                raise self._refusal(after, f"{reason}, so only an admin can set its autoscale url or metric")
 
     def _of_address(self, address: WebAddress) -> str:
         """What an admin has to allow: whoever has an address gets what people send there."""
