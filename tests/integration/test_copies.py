@@ -127,7 +127,8 @@ async def test_a_copy_takes_the_volumes_place(world: World) -> None:
     world.home("data", "b", "a")
     await two.copies.ready(["data"])
     copy = two.volumes.get("data")
-    assert (copy.labels, (Path(copy.mountpoint) / "file").read_bytes()) == (info.labels, content)
+    labels = {"com.docker.stack.namespace": "shop", "shoal.first-created": info.created_at}
+    assert (copy.labels, (Path(copy.mountpoint) / "file").read_bytes()) == (labels, content)
     assert two.volumes.notes()["data"].number == 2
     await eventually(lambda: one.copies.states()["data"].aside == ["data.before-2"])
     await eventually(lambda: one.copies.states()["data"].number == 2)

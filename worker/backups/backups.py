@@ -26,10 +26,12 @@ from worker.backups.inside import VOLUMES
 from worker.backups.programs import require
 from worker.backups.restic import Restic
 from worker.backups.road import told as told_of
+from worker.backups.series import assign_series, format_series_tag
 from worker.backups.targets import Targets, new_key
 from worker.copies.pause import let_go
 from worker.node.locks import Locks
 from worker.node.node import Engine
+from worker.volumes.base import FIRST_CREATED, first_creation_time
 
 log = structlog.get_logger()
 Messages = AsyncGenerator[dict[str, Any], None]
@@ -122,7 +124,9 @@ class Backups:
 
     async def _back_up(self, name: str, place: Place, key: str, tag: str) -> Messages:
         require("restic", "rsync")
-        self._engine.volumes.get(name)
+        volume = self._engine.volumes.get(name)
+        if tag:  # restic splits the value at commas, so nodes of the previous release also write both tags
+            tag = f"{tag},{format_series_tag(first_creation_time(volume))}"
         found = self._found(place)
         async with self._beginning[found.repository]:
             target, made = await self._begun(found, key)
@@ -265,11 +269,13 @@ class Backups:
             )
         target = await self._existing(place, key)
         own = self._node(), self.tag
-        snapshot = chosen(await self._snapshots(target, name), name, own=own, node=node, latest=latest)
+        snapshots = await self._snapshots(target, name)
+        snapshot = chosen(snapshots, name, own=own, node=node, latest=latest)
+        labels = {FIRST_CREATED: f"{assign_series(snapshots)[snapshot.id].astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"}
         yield _progress(to, "Restoring")
         if set_aside:
             await let_go(self._engine, to)
-        async with self._engine.volumes.restored(to, set_aside=set_aside) as folder:
+        async with self._engine.volumes.restored(to, set_aside=set_aside, labels=labels) as folder:
             arguments = "restore", "--no-lock", "--target", "/", "--include", f"{VOLUMES}/{name}", snapshot.id
             async with aclosing(self._restic(target).documents(*arguments, name=name, folder=folder)) as documents:
                 async for document in documents:

@@ -36,6 +36,7 @@ from worker.images.differences import disk_usage
 from worker.node.locks import Locks
 from worker.node.node import Engine
 from worker.sharing.server import PeerRoute
+from worker.volumes.base import labels_for_replica
 from worker.volumes.notes import Given
 
 EVERY = 60.0  # seconds between the copies of a volume
@@ -382,7 +383,7 @@ class Copies:
             aside = await volumes.set_aside(name, home.number)
             log.warning("a volume of an earlier home was set aside", volume=name, aside=aside)
             return
-        labels, size = volumes.get(name).labels or {}, self._sizes.get(name, 0)
+        labels, size = labels_for_replica(volumes.get(name)), self._sizes.get(name, 0)
         kept = Kept(id=hex_id()[:16], number=given.number - 1, taken=given.at, size=size, labels=labels)
         await self._shelf.adopt(name, kept, lambda place: volumes.give_away(name, place))
 

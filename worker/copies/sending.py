@@ -32,6 +32,7 @@ from worker.engine.lifecycle.holding import LONGEST
 from worker.images.layout import remove_tree
 from worker.node.host import file_system
 from worker.node.node import Engine
+from worker.volumes.base import labels_for_replica
 
 LISTS, SPOOL = "lists", "spool"
 _TIMELESS = ("tmpfs", "ramfs")  # file systems where no write by mmap ever shows in a file's times
@@ -73,7 +74,7 @@ class Sender:
         self._nodes = nodes
         info = engine.volumes.get(name)
         self._data = Path(info.mountpoint)
-        self._labels = info.labels or {}
+        self._labels = labels_for_replica(info)
         self._lists, self._spool = self._data.parent / LISTS, self._data.parent / SPOOL
         self._states: dict[str, str] = {}  # of nodes' copies, by node
         self._failed: dict[str, Exception] = {}

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -11,6 +13,7 @@ import msgspec
 from common.errors import NotFound
 
 ANONYMOUS = "com.docker.volume.anonymous"  # the label by which Docker's clients know an anonymous volume
+FIRST_CREATED = "shoal.first-created"  # label of a moved, promoted or restored volume: when its original was created
 
 
 class VolumeInfo(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
@@ -25,6 +28,18 @@ class VolumeInfo(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
     options: dict[str, str] | None = None
     status: dict[str, Any] | msgspec.UnsetType | None = msgspec.UNSET  # release 0.1.0 stored null
     usage_data: dict[str, int] | None = None
+
+
+def first_creation_time(volume: VolumeInfo) -> datetime:
+    """Return when the volume was created empty, on this node or on the node that its data came from."""
+    with suppress(KeyError, ValueError, OverflowError):
+        return datetime.fromisoformat((volume.labels or {})[FIRST_CREATED]).astimezone(UTC)
+    return datetime.fromisoformat(volume.created_at)
+
+
+def labels_for_replica(volume: VolumeInfo) -> dict[str, str]:
+    """Return the labels that a replica of the volume gets when it is promoted."""
+    return {FIRST_CREATED: volume.created_at, **(volume.labels or {})}
 
 
 def check_driver(name: str) -> None:

@@ -99,7 +99,9 @@ class LocalVolumes:
         return known
 
     @asynccontextmanager
-    async def restored(self, name: str, *, set_aside: bool = False) -> AsyncIterator[Path]:
+    async def restored(
+        self, name: str, *, set_aside: bool = False, labels: Mapping[str, str] | None = None
+    ) -> AsyncIterator[Path]:
         """A folder for the content of a new volume, which is there once the block has ended well. Raises Conflict where there is one, and
         it is not to be set aside, or is in use."""
         _check_name(name)
@@ -112,7 +114,7 @@ class LocalVolumes:
                 await self.set_aside(name, self.number_of(name) or 1)
             async with self._locks[name]:
                 self._check_free(name)
-                await self._create(name, {}, {}, aside)
+                await self._create(name, {}, dict(labels or {}), aside)
         finally:
             await remove_tree(aside)
 

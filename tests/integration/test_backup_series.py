@@ -1,0 +1,100 @@
+"""A volume that is recreated empty starts a new backup series, which must not displace the earlier one."""
+
+import time
+from collections.abc import AsyncIterator
+from pathlib import Path
+from types import SimpleNamespace
+from typing import cast
+
+import pytest
+
+from common.model import Target
+from common.settings import Settings
+from tests.harness.wait import eventually
+from worker.backups.backups import Backups
+from worker.node.events import EventBus
+from worker.node.node import Engine
+from worker.volumes.local import LocalVolumes
+
+
+class Node:
+    """Backs up the volume `data` with the real restic, without a daemon."""
+
+    def __init__(self, directory: Path) -> None:
+        settings, events = Settings(root=directory / "root", state=directory / "state"), EventBus()
+        self.volumes = LocalVolumes(settings, events)
+        engine = SimpleNamespace(
+            settings=settings,
+            events=events,
+            volumes=self.volumes,
+            containers=SimpleNamespace(list=list),
+            sharing=SimpleNamespace(peers=None),
+        )
+        self.backups = Backups(cast(Engine, engine), lambda: "node1", lambda: "1")
+        self.target = self.backups.targets.add(
+            Target(name="disk", repository=str(directory / "repository"), key="secret")
+        )
+
+    @property
+    def directory(self) -> Path:
+        return Path(self.volumes.get("data").mountpoint)
+
+    async def back_up(self) -> str:
+        """Back up as a plan does, and return the short snapshot ID."""
+        messages = [message async for message in self.backups.back_up("data", "disk", tag=self.backups.tag)]
+        return str(messages[-1]["aux"]["ID"][:8])
+
+    async def back_up_without_series(self) -> str:
+        """Back up as a plan of the previous release did, with only the cluster tag."""
+        await self.backups.begin(self.target)
+        saving = self.backups.save("data", self.directory, self.target, "--tag", self.backups.tag)
+        return str([message async for message in saving][-1]["aux"]["ID"][:8])
+
+    async def recreate_volume(self) -> None:
+        await self.volumes.remove("data")
+        second = int(time.time())
+        await eventually(lambda: int(time.time()) > second)  # creation times have a resolution of one second
+        await self.volumes.create("data")
+
+    async def restore(self, at: str = "") -> None:
+        async for _ in self.backups.restore("data", "disk", at=at, set_aside=True):
+            pass
+
+    async def keep_last(self) -> list[str]:
+        """Apply `keep: {last: 1}` and return the remaining snapshots."""
+        await self.backups.thin_out("data", "disk", {"last": 1})
+        return [snapshot.id[:8] for snapshot in await self.backups.snapshots("disk")]
+
+
+@pytest.fixture
+async def node(tmp_path: Path) -> AsyncIterator[Node]:
+    created = Node(tmp_path)
+    await created.volumes.start_up()
+    await created.volumes.create("data")
+    (created.directory / "rows").write_text("precious")
+    yield created
+    await created.volumes.close()
+
+
+async def test_retention_keeps_the_series_of_a_lost_volume(node: Node) -> None:
+    good = await node.back_up()
+    await node.recreate_volume()
+    await node.back_up()
+    newest = await node.back_up()
+    assert await node.keep_last() == [good, newest]
+
+
+async def test_retention_assigns_untagged_snapshots_to_a_series_by_time(node: Node) -> None:
+    good = await node.back_up_without_series()
+    await node.recreate_volume()
+    await node.back_up_without_series()
+    newest = await node.back_up()
+    assert await node.keep_last() == [good, newest]
+
+
+async def test_restored_volume_continues_the_series_of_its_snapshot(node: Node) -> None:
+    await node.back_up()
+    await node.recreate_volume()
+    await node.restore()
+    newest = await node.back_up()
+    assert await node.keep_last() == [newest]
