@@ -141,7 +141,9 @@ def _read_tunnel(network: LiveNetwork) -> Facts:
 
 
 def _origin(local: str, link: int) -> str:
-    return f"from {local}" if local else f"through device {link}"
+    if local:
+        return f"from {local}"
+    return f"through device {link}" if link else "from the route's source address"
 
 
 def _entries(network: LiveNetwork, entries: Forwarding) -> Facts:

@@ -48,6 +48,7 @@ table inet {name} {{
   set served {{ type inet_service; }}
   set hosts4 {{ type ipv4_addr . inet_service; }}
   set hosts6 {{ type ipv6_addr . inet_service; }}
+  set tunnel_ports {{ type inet_service; }}
   map any4 {{ type inet_proto . inet_service : ipv4_addr . inet_service; }}
   map any6 {{ type inet_proto . inet_service : ipv6_addr . inet_service; }}
   map at4 {{ type ipv4_addr . inet_proto . inet_service : ipv4_addr . inet_service; }}
@@ -69,6 +70,7 @@ table inet {name} {{
   chain contained {{
     ip daddr . udp dport @hosts4 drop
     ip6 daddr . udp dport @hosts6 drop
+    udp dport @tunnel_ports fib daddr type local drop comment "VXLAN listens on all addresses, advertised or not"
   }}
   chain sent {{
     type filter hook output priority raw; policy accept;
@@ -77,6 +79,7 @@ table inet {name} {{
   chain untracked {{
     ip daddr . udp dport @hosts4 notrack comment "a tunnel's packets are no connections; those inside are tracked"
     ip6 daddr . udp dport @hosts6 notrack
+    udp dport @tunnel_ports fib daddr type local notrack
   }}
   chain input {{
     type filter hook input priority filter; policy accept;
@@ -145,6 +148,10 @@ def host_elements(name: str, hosts: Iterable[tuple[str, int]], verb: str = "add"
     return "".join(_element(verb, name, f"hosts{version}", found) for version, found in by_version.items())
 
 
+def _tunnel_ports(hosts: Iterable[tuple[str, int]]) -> set[int]:
+    return {port for _, port in hosts}
+
+
 def _texts(ports: Iterable[int]) -> list[str]:
     return [str(port) for port in sorted(ports)]
 
@@ -166,6 +173,7 @@ class Firewall:
         """The text of the table with exactly these networks and ports."""
         elements = "".join(network_elements(self._name, rules) for rules in networks)
         elements += host_elements(self._name, self._hosts) + _element("add", self._name, "served", _texts(self._served))
+        elements += _element("add", self._name, "tunnel_ports", _texts(_tunnel_ports(self._hosts)))
         return table(self._name) + elements + port_elements(self._name, ports)
 
     def rebuild(self, networks: Iterable[BridgeRules], ports: Iterable[Publication]) -> None:
@@ -182,6 +190,8 @@ class Firewall:
         """The (address, UDP port) of all data paths of the cluster."""
         gone, new = self._hosts - hosts, hosts - self._hosts
         if script := host_elements(self._name, gone, "delete") + host_elements(self._name, new):
+            script += f"flush set inet {self._name} tunnel_ports\n"
+            script += _element("add", self._name, "tunnel_ports", _texts(_tunnel_ports(hosts)))
             self._nft.apply(script)
             self._hosts = hosts
 

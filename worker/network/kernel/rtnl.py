@@ -49,6 +49,7 @@ _NO_LINK_LOCAL = nested(_IFLA_AF_SPEC, nested(socket.AF_INET6, u8(8, 1)))  # IFL
 _AF_BRIDGE, _BRPORT_ISOLATED = 7, 33
 _NODAD = 0x02
 _MAIN_TABLE = 254
+_RTN_LOCAL = 2
 
 Address = IPv4Address | IPv6Address
 Interface = IPv4Interface | IPv6Interface
@@ -106,11 +107,13 @@ def new_link(name: str, kind: str) -> Message:
 
 def new_vxlan(name: str, mtu: int, *, vni: int, port: int, local: Address | None = None, link: int = 0) -> Message:
     """A VXLAN device that learns nothing and answers for its neighbours itself. With `link` it sends through that device alone, over
-    IPv6, and ends with it; its own address is then the one that the route there prefers."""
+    IPv6, and ends with it; its own address is then the one that the route there prefers. Without `local` and `link`, it uses IPv4, and
+    the route to each peer selects the source address."""
     data = u32(1, vni)
-    data += (
-        attribute(4 if local.version == 4 else 17, local.packed) if local else attribute(16, bytes(16)) + u32(3, link)
-    )
+    if local:
+        data += attribute(4 if local.version == 4 else 17, local.packed)
+    elif link:
+        data += attribute(16, bytes(16)) + u32(3, link)
     data += u8(7, 0) + u8(11, 1) + attribute(15, port.to_bytes(2, "big"))  # no learning, proxy
     body = _ifinfo() + text(_IFLA_IFNAME, name) + u32(_IFLA_MTU, mtu)
     return Message(_NEWLINK, body + nested(_IFLA_LINKINFO, text(1, "vxlan"), nested(2, data)), CREATE | EXCL)
@@ -250,6 +253,15 @@ def peer_counters(sock: Socket, name: str) -> dict[str, int] | None:
     values = struct.unpack_from("=8Q", attributes(payload[_IFINFO.size :])[_IFLA_STATS64])
     words = ("tx_packets", "rx_packets", "tx_bytes", "rx_bytes", "tx_errors", "rx_errors", "tx_dropped", "rx_dropped")
     return dict(zip(words, values, strict=True))
+
+
+def is_local_address(sock: Socket, address: IPv4Address) -> bool:
+    """Return whether the address is assigned to this namespace. The cost does not depend on the number of interfaces."""
+    body = struct.pack("=BBBBBBBBI", socket.AF_INET, 32, 0, 0, 0, 0, 0, 0, 0) + attribute(1, address.packed)
+    try:
+        return sock.get(Message(_GETROUTE, body))[7] == _RTN_LOCAL
+    except OSError:  # there is no usable route, but a local address always has one
+        return False
 
 
 def routed_subnets(sock: Socket) -> Iterator[Subnet]:

@@ -173,7 +173,7 @@ class Overlays:
             bridge=network.index,
             vni=network.model.vni,
             port=peers[0].port if peers or former is None else former.port,
-            local="" if network.encrypted else local,
+            local="" if network.encrypted else tunnels.select_source_address(local),
             link=self._secure.link if network.encrypted else 0,
             mtu=network.mtu,
             alias=f"{self._mark}{network.name}",

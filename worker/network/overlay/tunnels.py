@@ -6,7 +6,7 @@ Blocking: for pool threads. What goes into a tunnel is in forwarding.py; which t
 from __future__ import annotations
 
 import errno
-from ipaddress import ip_address
+from ipaddress import IPv4Address, ip_address
 
 import msgspec
 
@@ -21,7 +21,7 @@ OVERHEAD = {4: 50, 6: 70}  # bytes that a packet grows by, by the IP version bet
 
 class Tunnel(msgspec.Struct, frozen=True, kw_only=True):
     """`bridge` is an index, `local` the address at which this node takes packets in, at the UDP port `port`. A tunnel that goes through
-    a device of its own (`link`, an index) has that device's address."""
+    a device of its own (`link`, an index) has that device's address. With neither, the route to each peer selects the source address."""
 
     interface: str
     bridge: int
@@ -31,6 +31,18 @@ class Tunnel(msgspec.Struct, frozen=True, kw_only=True):
     local: str = ""
     link: int = 0
     alias: str = ""  # says whose it is
+
+
+def select_source_address(advertised: str) -> str:
+    """Return the `local` address for an unencrypted tunnel, or "" to let the kernel select one.
+
+    Behind a 1:1 NAT the advertised IPv4 address is not assigned to the host, and the kernel drops every packet with that source.
+    """
+    address = ip_address(advertised)
+    if not isinstance(address, IPv4Address):
+        return advertised
+    with Socket() as sock:
+        return advertised if rtnl.is_local_address(sock, address) else ""
 
 
 def bring(tunnel: Tunnel, before: Forwarding | None, after: Forwarding) -> None:

@@ -1,0 +1,126 @@
+"""Overlay networks on nodes that advertise a public address which a 1:1 NAT maps to their private address."""
+
+import asyncio
+from collections.abc import Iterator
+from functools import partial
+from itertools import permutations
+
+import pytest
+
+from examples.lab.host import Host
+from tests.harness.lab import Formed, containers, lab
+from tests.harness.netns import in_namespace, socket_in
+from tests.harness.networks import world
+from tests.integration.test_network_tunnels import overlay, peer
+from tests.integration.test_overlay import addresses, fetch, network, service
+from worker.network.base import Here
+
+PUBLIC_ADDRESS = "203.0.113.7"
+NAT_RULES = """
+table ip nat {{
+  chain prerouting {{ type nat hook prerouting priority dstnat; iifname "eth0" dnat to {private}; }}
+  chain postrouting {{ type nat hook postrouting priority srcnat; oifname "eth0" snat to {public}; }}
+}}
+"""
+
+
+def move_behind_nat(host: Host, subnet_prefix: str) -> None:
+    """Move the host's interface and address into a router namespace, and give the host a private address.
+
+    The private link has an MTU of 1460, as on Google Cloud.
+    """
+    private, gateway = f"{subnet_prefix}.2", f"{subnet_prefix}.1"
+    script = f"""
+        ip netns add router
+        ip link set eth0 netns router
+        ip -n router addr add {host.ip}/24 dev eth0
+        ip -n router link set eth0 up
+        ip link add eth0 mtu 1460 type veth peer name lan mtu 1460 netns router
+        ip -n router addr add {gateway}/24 dev lan
+        ip -n router link set lan up
+        ip addr add {private}/24 dev eth0
+        ip link set eth0 up
+        ip route add default via {gateway}
+        nsenter --net=/run/netns/router sh -c 'echo 1 >/proc/sys/net/ipv4/ip_forward; nft -f -'
+    """
+    host.run("sh", "-ec", script, stdin=NAT_RULES.format(private=private, public=host.ip))
+
+
+@pytest.fixture
+def cluster_behind_nat() -> Iterator[Formed]:
+    with lab(managers=1, workers=1, form=False) as made:
+        for number, host in enumerate(made.hosts):
+            move_behind_nat(host, f"192.168.{number + 201}")
+        made.cluster.form()
+        yield made
+
+
+def reaches_both_tasks(client: Host, server: Host) -> bool:
+    urls = [f"http://{server.ip}:8080/name"] * 16
+    return len(set(client.run("curl", "-fsS", "--fail-early", "-m", "3", *urls).split())) == 2
+
+
+def test_overlay_and_ingress_carry_traffic_behind_nat(cluster_behind_nat: Formed) -> None:
+    made = cluster_behind_nat
+    flags = ("--mode", "global", "--network", "app", "--publish", "8080:80")
+    with network(made, "app"), service(made, "web", 2, *flags):
+        tasks = {host: containers(host, "web")[0] for host in made.hosts}
+        for source, target in permutations(made.hosts):
+            address = addresses(target, tasks[target], "app")
+            made.cluster.until(partial(fetch, source, tasks[source], address), f"{source.name} reaches {target.name}")
+            target.docker(
+                "exec", tasks[target], "sh", "-c", "yes x | head -n 100000 >/www/index.html; hostname >/www/name"
+            )
+            assert fetch(source, tasks[source], address).count("x") == 100_000
+        for source, target in permutations(made.hosts):
+            made.cluster.until(partial(reaches_both_tasks, source, target), f"ingress on {target.name} works")
+        for host in made.hosts:
+            assert not host.run("conntrack", "-L", "-p", "udp", "--dport", "4789")
+        made.cluster.until(lambda: made.managers[0].shoal("network", "doctor"), "the doctor finds no differences")
+
+
+@pytest.mark.parametrize("repaired_by", ["restart", "doctor"])
+async def test_tunnel_with_unassigned_source_address_is_replaced(repaired_by: str) -> None:
+    """Earlier releases always used the advertised address as the source, and their devices survive an upgrade."""
+    async with world() as node:
+        app = node.plane.networks["app"] = overlay()
+        node.plane.place = Here("me", PUBLIC_ADDRESS)
+        peers = [peer(app, node.host.outside_address, "10.50.0.5")]
+        show_tunnel = ("ip", "-d", "link", "show", f"vx-{app.id[:12]}")
+        in_namespace(node.host.inside, "ip", "addr", "add", PUBLIC_ADDRESS, "dev", "eth0")
+        sandbox = await node.open("server", "app")
+        await node.networks.reach(peers)
+        in_namespace(node.host.inside, "ip", "addr", "del", f"{PUBLIC_ADDRESS}/32", "dev", "eth0")
+        assert f" local {PUBLIC_ADDRESS} " in in_namespace(node.host.inside, *show_tunnel)
+
+        if repaired_by == "restart":
+            await node.restart([sandbox.container_id])
+            await node.networks.reach(peers)
+        else:
+            (difference,) = await node.networks.doctor.examine(repair=True)
+            assert f"from {PUBLIC_ADDRESS}" in difference.text
+        assert PUBLIC_ADDRESS not in in_namespace(node.host.inside, *show_tunnel)
+        assert await node.networks.doctor.examine() == []
+
+
+@pytest.mark.parametrize("destination", ["private address", "gateway"])
+async def test_container_cannot_reach_vxlan_port_of_its_node(destination: str) -> None:
+    async with world() as node:
+        node.plane.networks["app"] = overlay()
+        node.plane.place = Here("me", PUBLIC_ADDRESS)
+        sandbox = await node.open("client", "app")
+        # The peer is on another network, so no VXLAN device exists and the test can listen on the port.
+        remote = peer(overlay("other"), node.host.outside_address, "10.50.0.5")
+        await node.networks.reach([remote])
+        address = "10.50.0.1" if destination == "gateway" else node.host.address
+        with (
+            socket_in(node.host.inside, f"0.0.0.0:{remote.port}", udp=True) as vxlan_port,
+            socket_in(node.host.inside, f"0.0.0.0:{remote.port + 1}", udp=True) as other_port,
+            socket_in(sandbox.path, udp=True) as client,
+        ):
+            client.sendto(b"blocked", (address, remote.port))
+            client.sendto(b"allowed", (address, remote.port + 1))
+            async with asyncio.timeout(10):
+                assert await asyncio.get_running_loop().sock_recv(other_port, 16) == b"allowed"
+            with pytest.raises(BlockingIOError):
+                vxlan_port.recv(16)
