@@ -27,6 +27,7 @@ from cli.stack.building import build_all
 from cli.stack.node import Node
 from cli.stack.plan import Plan
 from cli.stack.request import deploy, deployment
+from cli.stack.shared_images import find_image_builders
 from cli.stack.watching import Watch
 from cli.visible import visible_lines
 from common.compose.develop import REBUILD
@@ -130,7 +131,8 @@ class Develop:
 
     def _rebuild(self, names: list[str]) -> None:
         """New tasks take the place of the old ones by the service's update_config, as after `shoal up`."""
-        project, client = self._project._replace(only=names), self._client
+        consumers = [name for name, builder in find_image_builders(self._project).items() if builder in names]
+        project, client = self._project._replace(only=[*names, *consumers]), self._client
         node = Node(client)
         until = {name: self._changes[name].last for name in names}
         self._left.clear()  # they get other images

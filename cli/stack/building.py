@@ -20,6 +20,7 @@ from cli.show.progress import bar
 from cli.stack.node import Node
 from cli.stack.recipe import Build, to_build
 from cli.stack.request import deploy, deployment, stack_path
+from cli.stack.shared_images import built_image_name, find_image_builders
 from common.compose.faults import Fault
 from common.notation.references import split_reference
 from common.reference import DEFAULT_DOMAIN, parse_reference
@@ -60,7 +61,7 @@ def built_before(node: Node, project: Project) -> dict[str, tuple[str, str]]:
         return {}
     address = _reached(node, builds)
     found = {}
-    for name in project.only or builds:
+    for name in dict.fromkeys([*(project.only or builds), *find_image_builders(project).values()]):
         if name in builds:
             image = _image(project, name, address)
             if (known := _known(node.client, image, in_registry=bool(address))) is None:
@@ -114,8 +115,7 @@ def present_images(node: Node, project: Project) -> dict[str, tuple[str, str]]:
 
 def _image(project: Project, service: str, registry: str) -> str:
     """In the cluster's registry, under the name that the file gives it there or elsewhere."""
-    given = str(project.compose["services"][service].get("image") or f"{project.name}-{service}".lower())
-    found = parse_reference(given.partition("@")[0]).tagged()
+    found = parse_reference(built_image_name(project, service)).tagged()
     path = found.path.removeprefix("library/") if found.domain == DEFAULT_DOMAIN else found.path
     return f"{registry}/{path}:{found.tag}" if registry else f"{path}:{found.tag}"
 

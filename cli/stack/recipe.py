@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 from cli.build.sending import Sources
 from cli.compose.find import Project
 from cli.compose.refusal import INVALID, told
+from cli.stack.shared_images import find_image_builders
 from common.compose.faults import Fault
 from common.compose.keys import check_keys
 from common.compose.places import SERVICE, is_path
@@ -73,7 +74,7 @@ def to_build(project: Project) -> dict[str, Build]:
                     raise Fault(where, f"service {other!r} is not in the project")
                 if other not in found and not services[other].get("image"):
                     raise Fault(where, f"service {other!r} has neither an image nor a build")
-        needed = _with_contexts(found, project.only or found)
+        needed = _with_contexts(found, [*(project.only or found), *find_image_builders(project).values()])
         try:
             order = TopologicalSorter({name: build.services.values() for name, build in found.items()}).static_order()
             return {name: found[name] for name in order if name in needed}

@@ -16,6 +16,7 @@ from cli.compose.refusal import INVALID, refuse, told
 from cli.credentials import image_headers, stack_headers
 from cli.service.pinning import meaning
 from cli.stack.node import Node
+from cli.stack.shared_images import find_image_builders
 from common.compose.faults import Fault
 from common.compose.names import NAMESPACE, Sections
 from common.composefile.contents import Contents, contents
@@ -44,6 +45,8 @@ def deployment(node: Node, project: Project, built: Mapping[str, tuple[str, str]
         sections = normalized(project.compose, node.here)
         files = contents(project.compose, project.only)
     meant = project.only or sections["services"]
+    shared = {name: built[builder] for name, builder in find_image_builders(project).items() if builder in built}
+    built = {**built, **shared}
 
     def sent(services: Mapping[str, dict[str, Any]]) -> dict[str, dict[str, Any]]:
         return {

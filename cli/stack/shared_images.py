@@ -1,0 +1,37 @@
+"""Finds the services that run an image which another service of the project builds."""
+
+from __future__ import annotations
+
+from cli.compose.find import Project
+from common.errors import InvalidArgument
+from common.reference import parse_reference
+
+
+def built_image_name(project: Project, service: str) -> str:
+    """Return the name that the compose file gives to the image of a service with `build`."""
+    given = project.compose["services"][service].get("image") or f"{project.name}-{service}".lower()
+    return str(given).partition("@")[0]
+
+
+def find_image_builders(project: Project) -> dict[str, str]:
+    """Map each selected service without `build` to the service that builds its image, if there is one."""
+    services = project.compose["services"]
+    builders: dict[str, str] = {}
+    for name, service in services.items():
+        if build := service.get("build"):
+            tags = (build.get("tags") or []) if isinstance(build, dict) else []
+            for image in (built_image_name(project, name), *(tags if isinstance(tags, list) else [tags])):
+                builders.setdefault(_normalize_image(image), name)
+    return {
+        name: builder
+        for name in project.only or services
+        if not services[name].get("build") and (builder := builders.get(_normalize_image(services[name].get("image"))))
+    }
+
+
+def _normalize_image(image: object) -> str:
+    """Expand `app` to `docker.io/library/app:latest`. An invalid name is left for validation to report."""
+    try:
+        return str(parse_reference(str(image)).tagged())
+    except InvalidArgument:
+        return str(image)

@@ -1,0 +1,84 @@
+"""A service without `build` that names the image of a service with `build` runs the built image."""
+
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from cli.compose.find import Project
+from cli.develop import session
+from cli.show.lines import Lines
+from cli.stack import building
+from cli.stack.request import deployment
+from common.composefile.load import Compose
+from common.composefile.normalize import Here
+
+NODE: Any = SimpleNamespace(client=None, registry="r:5000", alone=True, here=Here("n1", "one"))
+DIGEST = "sha256:" + "1" * 64
+BUILT_IMAGE = ("r:5000/app:latest", DIGEST)
+
+
+@pytest.fixture(autouse=True)
+def fake_builder(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(building, "deploy", lambda *_, **__: None)
+    monkeypatch.setattr(building, "_build", lambda *_: "id")
+    monkeypatch.setattr(building, "_push", lambda _, image, *__: (image, DIGEST))
+    monkeypatch.setattr(building, "meaning", lambda *_: {"Digest": DIGEST})
+
+
+def make_project(web: dict[str, Any], worker_image: str, only: tuple[str, ...] = ()) -> Project:
+    services = {"web": {"build": ".", **web}, "worker": {"image": worker_image}}
+    return Project("shop", Compose({"services": services, "volumes": {}, "secrets": {}, "configs": {}}, ""), only)
+
+
+def deployed_image(body: dict[str, Any], service: str) -> tuple[str, str | None]:
+    return body["Project"]["services"][service]["image"], body["Images"].get(service, {}).get("Digest")
+
+
+def build_and_deploy(project: Project) -> dict[str, Any]:
+    return deployment(NODE, project, building.build_all(NODE, project, Lines(())))
+
+
+@pytest.mark.parametrize(
+    ("web", "worker_image"),
+    [
+        ({"image": "app"}, "app"),
+        ({"image": "app"}, "docker.io/library/app:latest"),
+        ({"image": "example.com/app:2"}, "example.com/app:2"),
+        ({}, "shop-web"),
+        ({"build": {"context": ".", "tags": ["other:1"]}}, "other:1"),
+    ],
+)
+def test_service_runs_image_built_by_another(web: dict[str, Any], worker_image: str) -> None:
+    body = build_and_deploy(make_project(web, worker_image))
+    assert deployed_image(body, "worker") == deployed_image(body, "web")
+    assert deployed_image(body, "worker")[1] == DIGEST
+
+
+@pytest.mark.parametrize("worker_image", ["app:2", "example.com/app", f"app@{DIGEST}", "Not Valid"])
+def test_other_images_are_not_replaced(worker_image: str) -> None:
+    body = build_and_deploy(make_project({"image": "app"}, worker_image))
+    assert deployed_image(body, "worker") == (worker_image, None)
+
+
+def test_deploying_only_the_consumer_uses_the_built_image() -> None:
+    project = make_project({"image": "app"}, "app", only=("worker",))
+    for body in (build_and_deploy(project), deployment(NODE, project, building.built_before(NODE, project))):
+        assert (deployed_image(body, "worker"), body["Only"]) == (BUILT_IMAGE, ["worker"])
+
+
+@pytest.mark.parametrize(("only", "updated"), [((), ["web", "worker"]), (("web",), ["web"])])
+def test_watch_rebuild_updates_selected_consumers(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, only: tuple[str, ...], updated: list[str]
+) -> None:
+    bodies: list[dict[str, Any]] = []
+    monkeypatch.setattr(session, "Node", lambda _: NODE)
+    monkeypatch.setattr(session, "Watch", lambda *_: None)
+    monkeypatch.setattr(session, "deploy", lambda _, __, body: bodies.append(body))
+    web = {"image": "app", "build": str(tmp_path), "develop": {"watch": [{"action": "rebuild", "path": str(tmp_path)}]}}
+    with session.Develop(NODE.client, make_project(web, "app", only), quiet=True) as develop:
+        develop._rebuild(["web"])
+    (body,) = bodies
+    assert body["Only"] == updated
+    assert [deployed_image(body, name) for name in updated] == [BUILT_IMAGE] * len(updated)
