@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Callable, Collection, Mapping, Sequence
 from contextlib import aclosing, nullcontext
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -26,7 +26,7 @@ from worker.backups.inside import VOLUMES
 from worker.backups.programs import require
 from worker.backups.restic import Restic
 from worker.backups.road import told as told_of
-from worker.backups.series import assign_series, format_series_tag
+from worker.backups.series import assign_series, format_series_tag, parse_series_tag
 from worker.backups.targets import Targets, new_key
 from worker.copies.pause import let_go
 from worker.node.locks import Locks
@@ -43,6 +43,7 @@ Keep it in another place than this node: without it, nobody can read the backups
 
 """
 CLUSTER = "cluster-"  # how the tag of backups by a plan begins
+RECREATION_WARNING_PERIOD = timedelta(days=7)  # after this, restore defaults to the backups of a recreated volume
 Place = str | Target  # by what a user calls it, or as the managers or another node gave it
 
 
@@ -321,11 +322,46 @@ def chosen(
         raise NotFound(f"there is no such snapshot of volume {name}{first}", ("volume", name))
     known = [one for one in fitting if one.origin in own]
     nodes = {one.node for one in fitting}
-    if not known and len({one.origin for one in fitting}) > 1:
+    if not known and len(nodes) > 1 and len({one.origin for one in fitting}) > 1:
         raise Conflict(
             f"several nodes have snapshots of a volume {name}: choose one by --node: {', '.join(sorted(nodes))}"
         )
-    return (known or fitting)[-1]
+    newest, series = (known or fitting)[-1], assign_series(found)
+    if not node and known and _has_foreign_series(fitting, newest, own, series):
+        reason = "has backups from more than one cluster"
+    elif latest is None and _is_recently_recreated(fitting, newest):
+        reason = "was recreated after some of its backups were taken"
+    else:
+        return newest
+    raise Conflict(
+        f"volume {name} {reason}, so the newest backup may be of an empty volume. Choose one (oldest first): "
+        + _format_choices(fitting, series),
+        ("volume", name),
+    )
+
+
+def _has_foreign_series(
+    snapshots: Sequence[Snapshot], selected: Snapshot, own: Collection[str], series: Mapping[str, datetime]
+) -> bool:
+    """Return whether another cluster has scheduled backups that the selected snapshot does not descend from."""
+    newest = {one.origin: one for one in snapshots if one.origin.startswith(CLUSTER) and one.origin not in own}
+    return any(series[last.id] != parse_series_tag(selected) for last in newest.values())
+
+
+def _is_recently_recreated(snapshots: Sequence[Snapshot], selected: Snapshot) -> bool:
+    created = parse_series_tag(selected)
+    if created is None or selected.time - created > RECREATION_WARNING_PERIOD:
+        return False
+    return any((parse_series_tag(snapshot) or snapshot.time) < created for snapshot in snapshots)
+
+
+def _format_choices(snapshots: Sequence[Snapshot], series: Mapping[str, datetime]) -> str:
+    """Return the flags that select the newest snapshot of each origin and series. Times are rounded up, as `--at` is an upper bound."""
+    newest = {(snapshot.origin, series[snapshot.id]): snapshot for snapshot in snapshots}
+    return " or ".join(
+        f"--node {snapshot.node} --at {snapshot.time.astimezone(UTC) + timedelta(seconds=1):%Y-%m-%dT%H:%M:%SZ}"
+        for snapshot in sorted(newest.values(), key=lambda snapshot: snapshot.time)
+    )
 
 
 def _progress(name: str, status: str, done: int = 0, total: int = 0) -> dict[str, Any]:
