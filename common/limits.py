@@ -33,6 +33,7 @@ ARCHIVE_MEMBERS = 100_000  # of `docker load`: not of the layers in it
 class Limits(NamedTuple):
     tasks_per_node: int = 5000  # that all services of a cluster ask for, for each of its nodes
     completions: int = 100_000  # of one job: the records of its tasks stay
+    volumes: int = 250  # that one service mounts
     environment: int = 10_000  # variables of one container
     labels: int = 1 << 20  # characters of one object's labels
     connections: int = 4096  # to one daemon's API at once

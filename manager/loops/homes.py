@@ -7,7 +7,8 @@ is the scheduler's.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections import Counter
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from datetime import timedelta
 
 from msgspec.structs import replace
@@ -51,6 +52,10 @@ class Homes:
 
     def __init__(self, silence: Callable[[str], float] = lambda node_id: 0.0) -> None:
         self._silence = silence
+        # Every key reconciles a whole group of colocated volumes. These remember the volumes that need no change in the
+        # current view, so that the group's other keys do not repeat the work.
+        self._view_key = (0, EPOCH)
+        self._converged: set[str] = set()
 
     def keys(self, change: Changed) -> Iterable[str]:
         before, after = change.before, change.after
@@ -73,26 +78,37 @@ class Homes:
     def reconcile(self, view: View, key: str) -> list[Change | Wake]:
         kind, _, id = key.partition(":")
         found: dict[tuple[type, str], Change | Wake] = {}
-        for change in self._changes(view, kind, id):  # a task may use several volumes
+        if self._view_key != (view.revision, view.now):
+            self._view_key, self._converged = (view.revision, view.now), set()
+        done: set[str] = set()
+        for change in self._changes(view, kind, id, done):  # a task may use several volumes
             found.setdefault(
                 (Wake, change.key) if isinstance(change, Wake) else (type(change.object), change.object.id), change
             )
+        if all(isinstance(change, Wake) for change in found.values()):
+            self._converged |= done
         return [*found.values()]
 
-    def _changes(self, view: View, kind: str, id: str) -> Iterator[Change | Wake]:
+    def _changes(self, view: View, kind: str, id: str, done: set[str]) -> Iterator[Change | Wake]:
+        """Yield the changes for a key, and add the IDs of the reconciled volumes to `done`."""
         if kind == "service":
             yield from _first_homes(view, id)
-        done: set[str] = set()
         for home in _concerned(view, kind, id):
-            if home.id not in done:
+            if home.id not in done and home.id not in self._converged:
                 homes = party(view, home)
                 done |= {one.id for one in homes}
                 to = moves.goal(view, homes)
+                targets = {one.moving for one in homes if one.moving}
+                blockers = {target: moves.find_blockers(view, homes, target) for target in targets}
+                replicas = Counter(node_id for one in homes for node_id in one.copies)
                 for one in homes:
-                    yield from self._home(view, one, homes, to)
+                    preferred = replicas - Counter(one.copies)
+                    yield from self._home(view, one, blockers.get(one.moving, ()), to, preferred)
 
-    def _home(self, view: View, home: VolumeHome, homes: Sequence[VolumeHome], to: str) -> Iterator[Change | Wake]:
-        """`homes`: its party; `to`: their goal."""
+    def _home(
+        self, view: View, home: VolumeHome, blockers: Sequence[VolumeHome], to: str, preferred: Container[str]
+    ) -> Iterator[Change | Wake]:
+        """Reconcile one volume. `blockers` and `to` are passed to `moves.moved`, and `preferred` to `copy_nodes`."""
         if leaving := _leaving(view, home):
             yield leaving
             return
@@ -101,8 +117,8 @@ class Homes:
         states = {id: state for id, state in home.states.items() if view.get(Node, id)}
         after = replace(home, spec=wanted_of(view, home.spec.name) or home.spec, states=states)
         next_id, silence = self._successor(view, after)
-        after = _taken_over(after, next_id) if next_id else moves.moved(view, after, homes, to)
-        after, left = released(view, replace(after, copies=copy_nodes(view, after)), self._silence)
+        after = _taken_over(after, next_id) if next_id else moves.moved(view, after, blockers, to)
+        after, left = released(view, replace(after, copies=copy_nodes(view, after, preferred)), self._silence)
         silence = silence or (left + MOMENT if left else 0)
         if after != home:
             yield Put(after)

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from datetime import datetime, timedelta
+from itertools import islice
 
 from msgspec.structs import replace
 
@@ -41,8 +42,22 @@ def goal(view: View, party: Sequence[VolumeHome]) -> str:
     return next_home(view, present) if is_apart or any(must_leave(view, home) for home in present) else ""
 
 
-def moved(view: View, home: VolumeHome, party: Sequence[VolumeHome], to: str) -> VolumeHome:
-    """The next step, where it is time for one. `to`: the party's goal."""
+def find_blockers(view: View, party: Sequence[VolumeHome], target_id: str) -> list[VolumeHome]:
+    """Return volumes that keep a move to this node from advancing, at most one for each reason.
+
+    The result is the same for all colocated volumes, so `moved` does not have to scan the group for each of them.
+    """
+    along = [one for one in party if one.moving in ("", target_id) and one.node_id != target_id and can_give(view, one)]
+    reasons = (
+        (one for one in along if one.closed and not _is_handed_over(one)),
+        (one for one in along if _rests(view, one)),
+        (one for one in along if not _may_close(view, one)),
+    )
+    return [one for blocked in reasons for one in islice(blocked, 1)]
+
+
+def moved(view: View, home: VolumeHome, blockers: Sequence[VolumeHome], to: str) -> VolumeHome:
+    """Return the volume after the next step of its move, if one is due. `to` is the result of `goal`."""
     if not home.moving:
         goes = (
             to not in ("", home.node_id)
@@ -50,8 +65,7 @@ def moved(view: View, home: VolumeHome, party: Sequence[VolumeHome], to: str) ->
             and (can_give(view, home) or must_leave(view, home))
         )
         return replace(home, moving=to, since=view.now, note="") if goes else home
-    along = [one for one in party if one.moving in ("", home.moving) and one.node_id != home.moving]
-    along = [one for one in along if one.id == home.id or can_give(view, one)]
+    along = [home, *blockers]
     target = view.get(Node, home.moving)
     if target is None or target.spec.availability != "active":
         return given_up(view, home, "the node takes no tasks any more")

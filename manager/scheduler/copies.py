@@ -5,7 +5,7 @@ A copy stays where it is as long as its node does, and is wanted there until eno
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
 from datetime import datetime, timedelta
 
 from common.model import EPOCH, Node, VolumeHome, VolumeState
@@ -75,14 +75,17 @@ def has_current(home: VolumeHome, node_id: str) -> bool:
     return state is not None and state.taken != EPOCH and state.number == home.number
 
 
-def copy_nodes(view: View, home: VolumeHome) -> list[str]:
-    """Ids of the nodes that are to have copies, `home.moving` among them."""
+def copy_nodes(view: View, home: VolumeHome, preferred: Container[str]) -> list[str]:
+    """Return the IDs of the nodes that should hold replicas, including `home.moving`.
+
+    `preferred` holds the IDs of the nodes with replicas of colocated volumes.
+    """
     there = [id for id in home.copies if id != home.node_id and view.get(Node, id) is not None]
     if not is_ready(view, home.node_id):
         return there  # one of them may have to take its place
     count = home.spec.copies
     good = sorted((id for id in there if _stays(view, home, id)), key=lambda id: (not has_current(home, id), id))
-    new = [node.id for node in _ranked(view, home, good)[: count - len(good)]] if len(good) < count else []
+    new = [node.id for node in _ranked(view, home, good, preferred)[: count - len(good)]] if len(good) < count else []
     wanted = [*good[:count], *new]
     if len(wanted) < count or not all(has_current(home, id) for id in wanted):
         wanted += [id for id in there if has_current(home, id)]
@@ -103,7 +106,8 @@ def next_home(view: View, homes: Sequence[VolumeHome]) -> str:
     where none will do."""
     homes = sorted(homes, key=size_of, reverse=True)
     own = (view.get(Node, home.node_id) for home in homes)
-    for node in (*(node for node in own if node and may_hold(node)), *_ranked(view, homes[0], ())):
+    preferred = {id for other in party(view, homes[0]) if other is not homes[0] for id in other.copies}
+    for node in (*(node for node in own if node and may_hold(node)), *_ranked(view, homes[0], (), preferred)):
         if all(fits(view, home, node) and (home.node_id == node.id or has_room(home, node)) for home in homes):
             return node.id
     return ""
@@ -124,7 +128,7 @@ def _stays(view: View, home: VolumeHome, id: str) -> bool:
     return node.status.state == "ready" or view.now < node.updated_at + PATIENCE
 
 
-def _ranked(view: View, home: VolumeHome, taken: Iterable[str]) -> list[Node]:
+def _ranked(view: View, home: VolumeHome, taken: Iterable[str], preferred: Container[str]) -> list[Node]:
     """Nodes that may have the volume, the best first: those that have it already, then those without trouble, then with copies of
     what its tasks need, too, then in other places than the home and the copies, by what services spread over, then with older data, of
     which most is the same, then with few volumes."""
@@ -134,13 +138,12 @@ def _ranked(view: View, home: VolumeHome, taken: Iterable[str]) -> list[Node]:
     near_by = [node for id in apart if (node := view.get(Node, id))]
     specs = [service.spec.task_template for service, _ in users(view, home.spec.name)]
     labels = {label for spec in specs for label in preferences(spec)}
-    beside = {id for other in party(view, home) if other is not home for id in other.copies}
 
     def rank(node: Node) -> tuple[bool, bool, bool, int, bool, int, str]:
         state = home.states.get(node.id)
         near = sum(label_of(node, label) == label_of(other, label) for label in labels for other in near_by)
         many = view.size(VolumeHome, "node", node.id)
         is_new, has_trouble = state is None or not state.number, bool(state and state.trouble)
-        return not has_current(home, node.id), has_trouble, node.id not in beside, near, is_new, many, node.id
+        return not has_current(home, node.id), has_trouble, node.id not in preferred, near, is_new, many, node.id
 
     return sorted(able, key=rank)

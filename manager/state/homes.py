@@ -54,7 +54,13 @@ def _names(task: Task, mounts: Iterable[Mount]) -> list[str]:
 def mounts(view: View, task: Task, name: str) -> bool:
     """Whether the task uses the volume that is on its node."""
     spec = task_spec(view, task)
-    return spec is not None and name in local_volumes(task, spec)
+    return spec is not None and name in _names(task, filter(has_home, _matching_mounts(spec, name)))
+
+
+def _matching_mounts(spec: TaskSpec, name: str) -> list[Mount]:
+    """Return the mounts through which a task in some slot uses the volume."""
+    mounts = spec.container_spec.mounts if spec.container_spec else ()
+    return [mount for mount in mounts if mount.source == name or ("{{" in mount.source and _means(mount.source, name))]
 
 
 def mounted(view: View, service: Service) -> set[str]:
@@ -86,9 +92,8 @@ def users(view: View, name: str) -> Iterator[tuple[Service, Mount]]:
     """Services whose tasks mount the volume where its home is, in the order of their names."""
     found = {service.id: service for key in (name, TEMPLATE) for service in view.find(Service, "volume", key)}
     for service in sorted(found.values(), key=lambda service: service.spec.name):
-        container = service.spec.task_template.container_spec
-        for mount in container.mounts if container else ():
-            if _means(mount.source, name) and not service.pending_delete and _is_homed(view, service, mount):
+        for mount in _matching_mounts(service.spec.task_template, name):
+            if not service.pending_delete and _is_homed(view, service, mount):
                 yield service, mount
 
 
@@ -280,6 +285,7 @@ def _is_coming(view: View, node: Node, name: str) -> bool:
     there = view.find(Task, "node", node.id)
     for task in (task for task in there if live(task) or task.status.state is TaskState.RUNNING):
         service, spec = view.get(Service, task.service_id), task_spec(view, task)
-        if service and spec and name in homed_volumes(view, service, task, spec):
+        matching = _matching_mounts(spec, name) if spec else ()
+        if service and name in _names(task, (mount for mount in matching if _is_homed(view, service, mount))):
             return True
     return False

@@ -113,6 +113,8 @@ def check_size(view: View, spec: ServiceSpec, service_id: str = "") -> None:
     limits.check("completions", completions, f"job {spec.name} is to complete {completions} tasks")
     nodes = view.count(Node)
     known = view.get(Service, service_id)
+    if (volumes := _count_volumes(spec)) > (_count_volumes(known.spec) if known else 0):
+        limits.check("volumes", volumes, f"service {spec.name} mounts {volumes} volumes")
     wanted = _tasks(spec, nodes)
     if known is not None and wanted <= _tasks(known.spec, nodes):
         return
@@ -120,6 +122,11 @@ def check_size(view: View, spec: ServiceSpec, service_id: str = "") -> None:
     beside = f" beside the {others} of other services" if others else ""
     what = f"service {spec.name} asks for {wanted} tasks{beside} in a cluster of {nodes} node{'s' if nodes > 1 else ''}"
     limits.check("tasks_per_node", wanted + others, what, times=max(nodes, 1))
+
+
+def _count_volumes(spec: ServiceSpec) -> int:
+    container = spec.task_template.container_spec
+    return sum(mount.type == "volume" for mount in (container.mounts if container else ()))
 
 
 def _tasks(spec: ServiceSpec, nodes: int) -> int:
