@@ -1,4 +1,4 @@
-"""A service's tasks in numbers that an index keeps, so that a look costs the same however many tasks there are."""
+"""Counts a service's tasks from an index. Only tasks that have ended for good are examined individually."""
 
 from __future__ import annotations
 
@@ -45,8 +45,7 @@ def tally(view: View, service: Service) -> Tally:
     coming, starting, healthy, unhealthy = (
         count(phase, present, *past) for phase in ("coming", "starting", "running", "unhealthy")
     )
-    ends = job or restart_policy(service).condition in ("none", "on-failure")
-    done = count("complete", present) if ends else len([*ended(view, service, "complete")])
+    done = count("complete", present) if job else len([*ended(view, service, "complete")])
     if total is None:
         lasting = sum(_is_last(view, task) for task in ended(view, service, "failed"))
         total = coming + starting + healthy + unhealthy + done + lasting
@@ -72,10 +71,14 @@ def latest(view: View, service: Service, phase: str) -> Iterator[Task]:
 
 
 def ended(view: View, service: Service, phase: str) -> Iterator[Task]:
-    """Of those that are complete or failed, the ones that nothing follows."""
+    """Of those that are complete or failed, the ones that nothing follows.
+
+    A restored version keeps its index, so the slot's history can hold tasks from an earlier deployment of that version.
+    """
     policy = restart_policy(service)
     limited = policy.max_attempts or policy.condition in ("none", "on-failure") or is_job(service)
-    return (task for task in latest(view, service, phase) if limited and not may_restart(service, task))
+    final = (task for task in latest(view, service, phase) if limited and not may_restart(service, task))
+    return final if is_job(service) else (task for task in final if _is_last(view, task))
 
 
 def _is_last(view: View, task: Task) -> bool:

@@ -269,3 +269,37 @@ def test_a_look_costs_the_same_however_many_tasks_there_are(cluster: Simulation)
     assert Counting.looked == 1, "the service db, and none of its tasks"
     assert health(view, cluster.service("db")).wanted == 100
     assert Counting.looked == 1
+
+
+def run_migration(cluster: Simulation, result: TaskState) -> None:
+    cluster.advance(10)
+    (task,) = cluster.running("migrate")
+    cluster.report(task, result)
+    cluster.advance(10)
+
+
+@pytest.mark.parametrize("condition", ["none", "on-failure"])
+def test_restored_version_counts_only_its_latest_completion(cluster: Simulation, condition: str) -> None:
+    first, second = (spec("migrate", image=image, replicas=1, condition=condition) for image in ("x:1", "x:2"))
+    cluster.create("migrate", first)
+    run_migration(cluster, TaskState.COMPLETE)
+    for version in (second, first, second, first):
+        cluster.update("migrate", version)
+        assert health(cluster.view, cluster.service("migrate")).done == 0
+        run_migration(cluster, TaskState.COMPLETE)
+        status = health(cluster.view, cluster.service("migrate"))
+        assert (status.state, status.done, status.ready, status.wanted) == ("well", 1, 1, 1)
+
+
+def test_earlier_completion_of_restored_version_does_not_release_dependents(cluster: Simulation) -> None:
+    first, second = (spec("migrate", image=image, replicas=1, condition="none") for image in ("x:1", "x:2"))
+    cluster.create("migrate", first)
+    run_migration(cluster, TaskState.COMPLETE)
+    cluster.update("migrate", second)
+    run_migration(cluster, TaskState.COMPLETE)
+    cluster.update("migrate", first)
+    run_migration(cluster, TaskState.FAILED)
+    cluster.create("web", spec("web", on("migrate", "completed")))
+    cluster.advance(10)
+    assert health(cluster.view, cluster.service("migrate")).state == "failed"
+    assert cluster.running("web") == []
