@@ -24,6 +24,7 @@ from manager.state.slots import (
     turned,
     usual,
 )
+from manager.state.trials import requires_approval
 from manager.store.base import Change, Changed, Put, View
 
 Slots = dict[int, list[Task]]
@@ -69,7 +70,7 @@ class Replicated:
         if in_order(service):
             leaving = next_to_go(view, service, slots, sorted({*filled, *done})[wanted:])
         else:
-            leaving = _surplus(filled, done, wanted)
+            leaving = _surplus(service, filled, done, wanted)
         tasks = (task for slot in leaving for task in slots[slot] if task.desired_state != TaskState.REMOVE)
         return [*map(remove, islice(tasks, BATCH))]
 
@@ -99,10 +100,18 @@ def _is_leaving(view: View, tasks: Iterable[Task]) -> bool:
     return not all(stopped(view, task) for task in tasks)
 
 
-def _surplus(filled: Slots, done: Slots, wanted: int) -> list[int]:
+def _surplus(service: Service, filled: Slots, done: Slots, wanted: int) -> list[int]:
     """Finished slots first, then those not running, then on the busiest nodes, highest slot first."""
     finished_first = sorted(done, reverse=True)[: max(len(filled) + len(done) - wanted, 0)]
-    return [*finished_first, *_by_worth(filled)[wanted - len(done) + len(finished_first) :]]
+    ranked = _by_worth(filled)
+    if requires_approval(service):  # keep one slot with the approved version
+        approved = next((slot for slot in ranked if _has_approved_version(service, filled[slot])), None)
+        ranked.sort(key=lambda slot: slot != approved)
+    return [*finished_first, *ranked[wanted - len(done) + len(finished_first) :]]
+
+
+def _has_approved_version(service: Service, tasks: list[Task]) -> bool:
+    return all(task.spec_version == usual(service) for task in tasks if live(task))
 
 
 def _by_worth(slots: Slots) -> list[int]:

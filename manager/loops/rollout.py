@@ -16,6 +16,7 @@ from manager.loops.pauses import APART, ends_at
 from manager.scheduler.filters import node_allows
 from manager.state.slots import ENDED_ALONE, by_slot, finished, live, may_restart, nanoseconds, stopped, usual
 from manager.state.specs import outdated
+from manager.state.trials import requires_approval
 from manager.store.base import View
 
 # After which a task that no node takes holds no place in the batch, unless an old one serves on.
@@ -87,7 +88,10 @@ class Rollout:
 
     def _to_try(self, waiting: list[Slot]) -> list[Slot]:
         """Of these, the ones of the canary. Slots that were of another one before it are among them: nobody approved what they have."""
-        free = max(self._canary.tasks - len(self.tried), 0)
+        size = self._canary.tasks
+        if requires_approval(self._service):
+            size = min(size, len(self.slots) - 1)  # one slot keeps the approved version
+        free = max(size - len(self.tried), 0)
         others = (slot for slot in waiting if not self._is_tried(slot) and self._may_stay(slot))
         return [*filter(self._is_tried, waiting), *islice(others, free)]
 

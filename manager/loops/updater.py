@@ -72,7 +72,7 @@ class Updater(TaskMaker):
         for slot in (*rollout.overtaken, *may_go(view, service, rollout.blocked))[:BATCH]:
             yield from map(stop, slot.old)
         yield from self._next_batch(view, service, rollout)
-        if rollout.complete:
+        if rollout.complete and not (service.trial and rollout.slots):
             yield _complete_or_wait(view, service, rollout)
         elif service.trial:
             yield from tried(view, service, rollout)
@@ -152,8 +152,7 @@ def _complete_or_wait(view: View, service: Service, rollout: Rollout) -> Change 
     else:
         state, message = "completed", "update completed"
     status = replace(service.update_status, state=state, message=message + rollout.left, completed_at=view.now)
-    trial = None if rollout.slots else service.trial  # a service without tasks may have some again
-    return Put(replace(service, update_status=status, trial=trial))
+    return Put(replace(service, update_status=status))  # a service without tasks keeps its trial for later tasks
 
 
 def _give_up(view: View, service: Service, config: UpdateConfig, task: Task) -> Change | None:

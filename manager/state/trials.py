@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from common.model import Service, ServiceSpec, Task, UpdateStatus
 from common.model.service import Trial
-from manager.state.slots import is_job, live
+from manager.state.slots import at_once, by_slot, is_job, live
 from manager.state.specs import outdated
 from manager.store.base import View
 
@@ -40,10 +40,19 @@ def proven(service: Service) -> ServiceSpec | None:
 def _begun(view: View, before: Service, after: Service) -> Trial | None:
     """Where no task runs, or all may stay, there is nothing to try."""
     number = before.trial.before if before.trial else before.spec_version.index
-    runs = any(map(live, view.find(Task, "service", before.id)))
-    if is_job(after) or not runs or number == after.spec_version.index or not outdated(after, number):
+    slots = by_slot(filter(live, view.find(Task, "service", before.id)))
+    if is_job(after) or not slots or number == after.spec_version.index or not outdated(after, number):
+        return None
+    # Whether the canary covers the whole service is decided only here, so that scaling down later cannot approve it.
+    replicas = at_once(after.spec.mode)
+    if after.spec.canary and 0 < (len(slots) if replicas is None else replicas) <= after.spec.canary.tasks:
         return None
     return Trial(before=number, since=view.now)
+
+
+def requires_approval(service: Service) -> bool:
+    """Return whether the service has a canary update that only a user can promote."""
+    return service.trial is not None and service.spec.canary is not None and not service.spec.canary.quiet
 
 
 def asked(service: Service) -> bool:

@@ -282,3 +282,52 @@ def test_a_canary_of_a_global_service(cluster: Simulation) -> None:
     assert (images(cluster), state(cluster)) == (["web:1"] * 3 + ["web:2"], "paused")
     approve(cluster)
     assert images(cluster) == ["web:2"] * 4
+
+
+@pytest.mark.parametrize(("tasks", "replicas"), [(1, 1), (2, 1), (2, 2)])
+def test_scaling_down_does_not_approve_a_canary(cluster: Simulation, tasks: int, replicas: int) -> None:
+    started(cluster, spec("web:1"), spec("web:2", tasks=tasks), spec("web:2", replicas, tasks=tasks))
+    assert images(cluster) == ["web:1"] + ["web:2"] * (replicas - 1)
+    assert "wait for approval" in message(cluster)
+    assert cluster.health().state == "well"
+    cluster.update("web", spec("web:2", 4, tasks=tasks))
+    cluster.advance(30)
+    assert (images(cluster), state(cluster)) == (["web:1"] * (4 - tasks) + ["web:2"] * tasks, "paused")
+
+
+def test_scaling_to_zero_and_back_to_one_does_not_approve_a_canary(cluster: Simulation) -> None:
+    started(cluster, spec("web:1"), spec("web:2"), spec("web:2", replicas=0), spec("web:2", replicas=1))
+    assert (images(cluster), state(cluster)) == (["web:1"], "paused")
+    approve(cluster)
+    assert (images(cluster), state(cluster)) == (["web:2"], "completed")
+
+
+def test_scaling_down_does_not_shorten_the_quiet_period(cluster: Simulation) -> None:
+    started(cluster, spec("web:1"), spec("web:2", quiet=QUIET), spec("web:2", replicas=1, quiet=QUIET))
+    assert state(cluster) == "updating"
+    cluster.advance(300)
+    assert (images(cluster), state(cluster)) == (["web:2"], "completed")
+
+
+def test_ordered_service_still_awaits_approval_when_only_the_canary_is_left(cluster: Simulation) -> None:
+    specs = (spec("web:1"), spec("web:2"), spec("web:2", replicas=1))
+    started(cluster, *(replace(one, one_by_one=True) for one in specs))
+    assert (images(cluster), state(cluster)) == (["web:2"], "paused")
+    roll_back(cluster)
+    assert images(cluster) == ["web:1"]
+
+
+def test_draining_nodes_does_not_approve_the_canary_of_a_global_service(cluster: Simulation) -> None:
+    started(cluster, *(replace(spec(image), mode=ServiceMode(global_=Global())) for image in ("web:1", "web:2")))
+    others = {task.node_id for task in cluster.running("web")} - {canary(cluster).node_id}
+    for availability in ("drain", "active"):
+        for node in sorted(others):
+            cluster.set_node(node, availability=availability)
+        cluster.advance(30)
+    assert (images(cluster), state(cluster)) == (["web:1", "web:1", "web:2"], "paused")
+
+
+def test_global_service_no_larger_than_its_canary_needs_no_approval(cluster: Simulation) -> None:
+    specs = (replace(spec(image, tasks=3), mode=ServiceMode(global_=Global())) for image in ("web:1", "web:2"))
+    started(cluster, *specs)
+    assert (images(cluster), state(cluster)) == (["web:2"] * 3, "completed")
