@@ -23,7 +23,7 @@ class VolumeHomeSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
 
     `copies`: so many other nodes have the data, too. `after`: nanoseconds for which the home may be silent before a copy takes its place.
     `pause`: containers that write to the volume stand still for the end of a copy. Where they do not, `before` and `behind` are commands
-    that run in them around it. `anew`: without a copy, a task begins with an empty volume then.
+    that run around it, each only in the tasks that declare it. `anew`: without a copy, a task begins with an empty volume then.
     """
 
     name: str = ""

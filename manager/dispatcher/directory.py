@@ -247,11 +247,17 @@ def _only_reported(before: Task | None, after: Task | None) -> bool:
 
 
 def _renewed(before: Service, after: Service) -> bool:
-    """Whether running tasks have another spec now: their files have other content (manager/state/specs.py), or they go on while they are
-    unhealthy."""
+    """Return whether running tasks must be sent again because their spec changed in place.
+
+    That applies to the content of their files (manager/state/specs.py), their volumes' labels, and whether they keep running
+    while unhealthy.
+    """
     old, new = before.spec, after.spec
     if old is new or before.spec_version != after.spec_version:
         return False
+    old_container, new_container = old.task_template.container_spec, new.task_template.container_spec
+    if old_container and new_container and old_container.mounts != new_container.mounts:
+        return True
     wishes = {goes_on(spec.labels, spec.task_template) for spec in (old, new)}
     return len(wishes) > 1 or (
         old.task_template is not new.task_template and only_files(old.task_template, new.task_template)

@@ -23,7 +23,7 @@ from common.errors import ShoalError, Unavailable
 from common.ids import hex_id
 from common.lasting import lasting
 from common.metrics import Page
-from common.model import VolumeHome, VolumeHomeSpec, VolumeState
+from common.model import Task, VolumeHome, VolumeHomeSpec, VolumeState
 from common.within import within
 from worker.copies.delivery import Node, words
 from worker.copies.pause import is_used, let_go, prepared
@@ -76,6 +76,7 @@ class Copies:
         self.readings = Readings(self._shelf)
         self._loaded = asyncio.Event()
         self._homes: Mapping[str, VolumeHome] = {}  # by volume
+        self._tasks: Mapping[str, Task] = {}  # by ID
         self._news = asyncio.Event()
         self._told: Signal[None] = Signal()
         self._nudges: dict[str, asyncio.Event] = {}  # of volumes that are copied from here
@@ -93,8 +94,9 @@ class Copies:
         """For the peer port."""
         return Receiver(self._shelf, self._copied_home, self._told, self.changed.set).routes()
 
-    def want(self, homes: Mapping[str, VolumeHome]) -> None:
-        """All homes that the managers tell this node of, by any key."""
+    def want(self, homes: Mapping[str, VolumeHome], tasks: Mapping[str, Task] | None = None) -> None:
+        """Apply this node's assignments: `homes` by any key, and by ID the `tasks`, which declare the volumes' commands."""
+        self._tasks = tasks or {}
         self._homes = {home.spec.name: home for home in homes.values()}
         self.readings.end(lambda name: (home := self._copied_home(name)) is not None and not home.closed)
         self._news.set()
@@ -231,7 +233,7 @@ class Copies:
     async def _send(self, home: VolumeHome, node_ids: Sequence[str], *, awaited: bool = False) -> Sent:
         name, peers = home.spec.name, self._engine.sharing.peers
         nodes = [Node(peers, id, home.addresses.get(id, ""), name) for id in node_ids]
-        sender = Sender(self._engine, home, nodes, self._sent.get(name), awaited=awaited)
+        sender = Sender(self._engine, home, nodes, lambda: self._tasks, self._sent.get(name), awaited=awaited)
         turn = nullcontext() if awaited else self._turns  # no service is down for as long as another volume takes
         async with self._locks[name], turn, peers.use():
             try:
@@ -268,7 +270,10 @@ class Copies:
         still. Raises Unavailable."""
         home = self._homes.get(name)
         spec = home.spec if home and home.node_id == self._node_id() else VolumeHomeSpec(name=name)
-        async with self._locks[name] if spec.before or spec.behind else nullcontext(), prepared(self._engine, spec):
+        async with (
+            self._locks[name] if spec.before or spec.behind else nullcontext(),
+            prepared(self._engine, spec, self._tasks),
+        ):
             yield spec.pause
 
     # -- what goes on all the time

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import AsyncIterator, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from datetime import datetime
 
 from common.errors import NotFound, Unavailable
-from common.model import VolumeHomeSpec
+from common.model import Task, VolumeHomeSpec
+from common.volumelabels import PREFIX, SLOT
 from worker.engine.bundle.execspec import ExecWish
-from worker.engine.container.container import Container
+from worker.engine.container.container import TASK_LABEL, Container
 from worker.engine.lifecycle.commands import outcome
 from worker.engine.lifecycle.holding import LONGEST, held
 from worker.node.node import Engine
@@ -40,20 +41,54 @@ async def still(engine: Engine, name: str) -> AsyncIterator[list[Container]]:
 
 
 @asynccontextmanager
-async def prepared(engine: Engine, spec: VolumeHomeSpec) -> AsyncIterator[None]:
-    """Around the block, the user's commands run in the containers that write to the volume; those behind it in any case. Raises
-    Unavailable."""
+async def prepared(engine: Engine, spec: VolumeHomeSpec, tasks: Mapping[str, Task]) -> AsyncIterator[None]:
+    """Run the volume's `before` commands, then the block, then the `behind` commands even after a failure.
+
+    `tasks` holds this node's tasks by ID. Raises Unavailable.
+    """
     writers = [container for container in users_of(engine, spec.name) if container.running]
+    before = _find_commands(writers, tasks, spec.name, "before") if spec.before else []
+    behind = _find_commands(writers, tasks, spec.name, "behind") if spec.behind else []
     try:
-        await _run(engine, writers, spec.before, "before")
+        await _run(engine, before, "before")
         yield
     finally:
-        await _run(engine, writers, spec.behind, "behind")
+        await _run(engine, behind, "behind")
 
 
-async def _run(engine: Engine, writers: Sequence[Container], command: Sequence[str], what: str) -> None:
-    for container in writers if command else ():
-        if problem := await outcome(engine.execs, container, ExecWish(cmd=[*command])):
+def _find_commands(
+    writers: Sequence[Container], tasks: Mapping[str, Task], volume: str, hook: str
+) -> list[tuple[Container, list[str]]]:
+    """Pair each writer with the command that its own task spec declares for the volume.
+
+    A command from another service must never run here: its author might not be allowed to enter this container.
+    """
+    declared = (
+        (writer, _read_command(tasks.get(writer.labels.get(TASK_LABEL, "")), volume, hook)) for writer in writers
+    )
+    commands = [(writer, command) for writer, command in declared if command]
+    if writers and not commands:
+        raise Unavailable(
+            f"no container that writes to volume {volume} declares its {hook} command: set {PREFIX}{hook} on the mount of the "
+            "service that writes to it, or replace that service's tasks with `shoal service update --force`"
+        )
+    return commands
+
+
+def _read_command(task: Task | None, volume: str, hook: str) -> list[str]:
+    if task is None or task.spec is None or task.spec.container_spec is None:
+        return []
+    for mount in task.spec.container_spec.mounts:
+        if mount.volume_options and SLOT.sub(str(task.slot), mount.source) == volume:
+            with suppress(ValueError):  # a label from before the release that introduced these commands
+                if command := shlex.split(mount.volume_options.labels.get(f"{PREFIX}{hook}", "")):
+                    return command
+    return []
+
+
+async def _run(engine: Engine, commands: Sequence[tuple[Container, list[str]]], what: str) -> None:
+    for container, command in commands:
+        if problem := await outcome(engine.execs, container, ExecWish(cmd=command)):
             raise Unavailable(f"command {shlex.join(command)!r} ({what}) in container {container.name} {problem}")
 
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import os
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import NamedTuple
@@ -21,7 +21,7 @@ import aiohttp
 
 from common.errors import ShoalError, Unavailable, leaves
 from common.ids import hex_id
-from common.model import VolumeHome
+from common.model import Task, VolumeHome
 from worker.copies.delivery import FAILURES, Delivery, Node, all_failed, words
 from worker.copies.entries import KEY, head_of
 from worker.copies.glance import Glance, glance
@@ -61,6 +61,7 @@ class Sender:
         engine: Engine,
         home: VolumeHome,
         nodes: Sequence[Node],
+        get_tasks: Callable[[], Mapping[str, Task]],
         last: Sent | None = None,
         *,
         awaited: bool = False,
@@ -72,6 +73,7 @@ class Sender:
         self._spec = home.spec
         self._number = home.number
         self._nodes = nodes
+        self._get_tasks = get_tasks
         info = engine.volumes.get(name)
         self._data = Path(info.mountpoint)
         self._labels = labels_for_replica(info)
@@ -160,7 +162,7 @@ class Sender:
             longest = seen.seconds
             _, seen = await self._pass(look)
         began = time.monotonic()
-        async with prepared(self._engine, self._spec):
+        async with prepared(self._engine, self._spec, self._get_tasks()):
             self.commands = time.monotonic() - began
             return await (self._pause(look, seen) if self._spec.pause else self._pass(look))
 

@@ -55,7 +55,7 @@ class TaskVolumes:
     def want(self, assignments: wire.Assignments) -> wire.Assignments:
         """Take the homes over. Return the assignments with an end to tasks whose volume is at home elsewhere."""
         self._homes = {home.spec.name: home for home in assignments.homes.values()}
-        self._copies.want(assignments.homes)
+        self._copies.want(assignments.homes, assignments.tasks)
         self._news.set()
         self._looks.fire(None)
         elsewhere = {name for name, home in self._homes.items() if home.node_id != self._node_id()}

@@ -14,6 +14,7 @@ from common.model import (
     BackupTargetSpec,
     Config,
     ConfigSpec,
+    ContainerSpec,
     Guest,
     Network,
     Node,
@@ -28,6 +29,7 @@ from common.model import (
     VolumeHomeSpec,
     VolumeState,
 )
+from common.model.shared import Mount, VolumeOptions
 from common.model.target import NODES
 from common.wire import Assignments, digest
 from manager.dispatcher.directory import Directory
@@ -346,3 +348,21 @@ async def test_nodes_that_keep_backups_know_each_other_and_one_has_the_key(world
     await world.commit(Delete(world.store.view().get(Node, "a")))  # type: ignore[arg-type]
     second.hear()
     assert (second.holds["targets"]["spare"].key, len(second.holds["targets"]["spare"].places)) == ("k", 1)
+
+
+async def test_running_task_is_sent_again_when_a_volume_command_changes(world: World) -> None:
+    async def set_command(command: str) -> None:
+        service = world.store.view().get(Service, "web")
+        assert service is not None
+        options = VolumeOptions(labels={"shoal.before": command})
+        mounts = [Mount(type="volume", source="data", target="/data", volume_options=options)]
+        template = replace(service.spec.task_template, container_spec=ContainerSpec(image="hello", mounts=mounts))
+        await world.commit(Put(replace(service, spec=replace(service.spec, task_template=template))))
+
+    await set_command("sync")
+    await world.put_task(task())
+    worker = world.worker()
+    await set_command("dump")
+    worker.hear()
+    (mount,) = worker.holds["tasks"]["t1"].spec.container_spec.mounts
+    assert mount.volume_options.labels == {"shoal.before": "dump"}

@@ -34,7 +34,7 @@ class Copies:
         self.sent: list[tuple[str, str]] = []
         self.refuses = 0
 
-    def want(self, homes: object) -> None:
+    def want(self, homes: object, tasks: object) -> None:
         pass
 
     def states(self) -> dict[str, VolumeState]:
