@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import sys
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from functools import lru_cache
@@ -14,8 +15,8 @@ from common.errors import InvalidArgument
 from common.model.web import BOTH, HTTPS, PLAIN, WebAddress
 from common.notation.fields import boolean
 from common.traefik.fields import Fields
-from common.traefik.middlewares import HARMLESS, REDIRECT, change
-from common.traefik.rule import places
+from common.traefik.middlewares import HARMLESS, REDIRECT, UNRESTRICTIVE, change
+from common.traefik.rule import Place, find_possible_places, places
 from common.webchecks import check_address
 
 _HTTP, _ROUTERS, _SERVICES, _MIDDLEWARES = "traefik.http.", "routers", "services", "middlewares"
@@ -51,6 +52,31 @@ class Way(NamedTuple):
     address: WebAddress
     priority: int
     onward: bool
+    entry_points: frozenset[str]
+
+
+class Restriction(NamedTuple):
+    """Requests that a skipped router might protect. Other routes must not serve them. No entry points means all of them."""
+
+    place: Place
+    priority: int
+    entry_points: frozenset[str]
+
+    def overrides(self, way: Way) -> bool:
+        """Return whether Traefik could give some of the route's requests to the skipped router."""
+        address, place = way.address, self.place
+        if place.host not in ("", address.host) or not (way.onward or self._shares_entry_point(way)):
+            return False
+        if address.path == place.path:
+            return True
+        is_below = not place.exact and address.path.startswith(f"{place.path}/")
+        return is_below and (way.onward or self.priority >= way.priority)
+
+    def _shares_entry_point(self, way: Way) -> bool:
+        if not self.entry_points or not way.entry_points or self.entry_points & way.entry_points:
+            return True
+        # Traefik's static configuration often redirects the whole HTTP entry point to the HTTPS one.
+        return way.address.tls == PLAIN and any(map(_SECURE.search, self.entry_points))
 
 
 @lru_cache(maxsize=1000)
@@ -68,12 +94,18 @@ class _Reader:
             f"label {name} is not understood" for name in sorted(labels) if not name.lower().startswith(known)
         ]
         self._used: dict[str, Fields] = {}  # by the beginning of their labels
+        self._restrictions: list[Restriction] = []
 
     def found(self) -> Found:
         if self._labels.get("traefik.enable", "true").lower() not in ("true", "1"):
             return Found()
         ways = [way for name in sorted(self._sections[_ROUTERS]) for way in self._ways(name)]
-        addresses = tuple(self._joined(ways))
+        addresses = self._block_restricted_paths(ways, self._joined(ways))
+        self._notes += [
+            f"{address.at} responds with status 503 because its access control is not supported: define it in x-shoal.web"
+            for address in addresses
+            if address.maintenance
+        ]
         left = (f"label {label}.{name}".rstrip(".") for label, fields in self._used.items() for name in fields.left)
         return Found(addresses, (*self._notes, *(f"{label} is not understood" for label in left)))
 
@@ -88,13 +120,39 @@ class _Reader:
                 return []  # from HTTP to HTTPS for all names: so it is here anyway
             where = places(router.text("rule"))
             target = replace(self._target(router), tls=tls)
-            priority = router.number("priority") or len(router.text("rule"))
+            priority = _read_priority(router)
             changed = [replace(target, host=place.host, path=place.path, exact=place.exact) for place in where]
-            return [Way(_through(steps, address), priority, onward) for address in changed]
+            return [Way(_through(steps, address), priority, onward, _read_entry_points(router)) for address in changed]
         except (ValueError, InvalidArgument) as error:
+            if self._may_restrict_access(router):
+                self._restrictions += _find_restrictions(router)
             self._used = used
             self._notes.append(f"{_HTTP}{_ROUTERS}.{name} gives no web address: {error}")
             return []
+
+    def _may_restrict_access(self, router: Fields) -> bool:
+        """Return whether the router could reject requests. A service such as noop@internal is one way to do that."""
+        provider = router.text("service").lower().partition("@")[2]
+        if _has_tls_options(router) or (provider and provider not in _OWN):
+            return True
+        try:
+            return any(step.kind not in UNRESTRICTIVE for step in self._steps(router.words("middlewares")))
+        except ValueError:
+            return True
+
+    def _block_restricted_paths(self, ways: Iterable[Way], joined: Iterable[WebAddress]) -> tuple[WebAddress, ...]:
+        """Add a blocked route for each restricted path, whose requests would otherwise match a shorter path of any service."""
+        routes = {address.at: address for address in joined}
+        by_host = {way.address.host: way.address for way in ways}
+        for host, path, _ in dict.fromkeys(
+            restriction.place for restriction in self._restrictions if restriction.place.path
+        ):
+            for name in (host,) if host else by_host:
+                sibling = by_host.get(name, WebAddress(tls=PLAIN))  # plain HTTP needs no certificate
+                blocked = WebAddress(host=name, path=path, tls=sibling.tls, port=sibling.port, maintenance=True)
+                if (blocked.at not in routes or routes[blocked.at].exact) and _is_valid(blocked):
+                    routes[blocked.at] = blocked
+        return tuple(routes.values())
 
     def _target(self, router: Fields) -> WebAddress:
         """What the router's service says of its tasks."""
@@ -147,9 +205,45 @@ class _Reader:
             first = max(answering, key=lambda way: (way.address.tls != PLAIN, way.priority)).address
             if any(getattr(way.address, name) != getattr(first, name) for way in answering for name in _BAR):
                 self._notes.append(f"{at} is no web address: its routers let different people in")
+                self._restrictions.append(Restriction(Place(first.host, first.path, exact=True), 0, frozenset()))
                 continue
+            if any(restriction.overrides(way) for restriction in self._restrictions for way in answering):
+                first = replace(first, maintenance=True)
             kinds = {way.address.tls for way in there}
             yield replace(first, tls=BOTH if len(kinds) > 1 else first.tls)
+
+
+def _find_restrictions(router: Fields) -> Iterator[Restriction]:
+    try:
+        priority = _read_priority(router)
+    except ValueError:
+        priority = sys.maxsize
+    for place in find_possible_places(router.text("rule")):
+        # A path that no route can express is covered by restricting its whole host.
+        has_valid_path = _is_valid(WebAddress(host="localhost", path=place.path))
+        yield Restriction(place if has_valid_path else Place(place.host), priority, _read_entry_points(router))
+
+
+def _read_priority(router: Fields) -> int:
+    """Return the router's priority, which defaults to the length of its rule. Raises ValueError."""
+    return router.number("priority") or len(router.text("rule"))
+
+
+def _read_entry_points(router: Fields) -> frozenset[str]:
+    return frozenset(name.lower() for name in router.words("entrypoints"))
+
+
+def _has_tls_options(router: Fields) -> bool:
+    options = router.text("tls.options").lower()
+    return bool(options) and not options.startswith("default")
+
+
+def _is_valid(address: WebAddress) -> bool:
+    try:
+        check_address(address)
+    except InvalidArgument:
+        return False
+    return True
 
 
 def _through(steps: Iterable[Step], address: WebAddress) -> WebAddress:
@@ -170,8 +264,8 @@ def _tls(router: Fields) -> str:
     names = [name.lower() for name in router.words("entrypoints")]
     for name in ("tls.certresolver", "tls.domains", "rulesyntax"):
         router.text(name), router.below(name)
-    if (options := router.text("tls.options")) and not options.lower().startswith("default"):
-        raise ValueError(f"tls.options {options} may ask clients for certificates")
+    if _has_tls_options(router):
+        raise ValueError(f"tls.options {router.text('tls.options')} may ask clients for certificates")
     if strange := next((name for name in names if not _OPEN.fullmatch(name)), ""):
         raise ValueError(f"entry point {strange} may be for few people only: known are web, websecure, http and https")
     secure = [name for name in names if _SECURE.search(name)]

@@ -18,6 +18,8 @@ from common.traefik.fields import Fields
 
 REDIRECT = "redirectscheme"
 HARMLESS = ("retry", "circuitbreaker", "inflightreq", "contenttype", "errors")  # an address is as safe without them
+# Middlewares that never decide who has access.
+UNRESTRICTIVE = (REDIRECT, "addprefix", "buffering", "compress", "headers", "ratelimit", "stripprefix")
 _SECOND = 1_000_000_000  # nanoseconds
 _WINDOWS = {"s": 1, "m": 60, "h": 3600}
 _SWITCHES = {  # settings of `headers`, with what they set

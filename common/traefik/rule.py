@@ -39,9 +39,27 @@ def places(rule: str) -> list[Place]:
     return list(dict.fromkeys(place for way in ways for place in _place(way)))
 
 
+def find_possible_places(rule: str) -> list[Place]:
+    """Return places that cover every request the rule could match. An empty host stands for any host.
+
+    Negations and unsupported matchers are assumed to match, and so is a rule that cannot be parsed.
+    """
+    try:
+        alternatives = _Reader(rule, ignore_negations=True).read()
+    except (ValueError, RecursionError):
+        return [Place("")]
+    found: list[Place] = []
+    for alternative in alternatives:
+        matchers = tuple(filter(_is_supported, alternative))
+        has_host = any(matcher.name.lower() == "host" for matcher in matchers)
+        found += _place(matchers if has_host else (*matchers, Matcher("host", "")))
+    return found
+
+
 class _Reader:
-    def __init__(self, rule: str) -> None:
+    def __init__(self, rule: str, *, ignore_negations: bool = False) -> None:
         self._words = [*_words(rule)]
+        self._ignore_negations = ignore_negations
 
     def read(self) -> list[All]:
         found = self._either()
@@ -65,6 +83,9 @@ class _Reader:
         return found
 
     def _one(self) -> list[All]:
+        if self._ignore_negations and self._took("!"):
+            self._one()
+            return [()]
         if self._took("("):
             found = self._either()
             self._need(")")
@@ -108,7 +129,7 @@ def _words(rule: str) -> Iterator[str]:
 def _place(way: All) -> Iterator[Place]:
     """None where no request fulfils all of it."""
     for matcher in way:
-        if matcher.name.lower() not in ("host", "pathprefix", "path") or "{" in matcher.value:
+        if not _is_supported(matcher):
             raise ValueError(f"{matcher} is not understood")
     hosts = {matcher.value.lower() for matcher in way if matcher.name.lower() == "host"}
     if not hosts:
@@ -118,6 +139,10 @@ def _place(way: All) -> Iterator[Place]:
     longest = max((*prefixes, *paths), key=len, default="")
     if len(hosts) == 1 and len(paths) < 2 and all(f"{longest}/".startswith(f"{path}/") for path in (*prefixes, *paths)):
         yield Place(hosts.pop(), longest, bool(paths))
+
+
+def _is_supported(matcher: Matcher) -> bool:
+    return matcher.name.lower() in ("host", "pathprefix", "path") and "{" not in matcher.value
 
 
 def _bare(path: str) -> str:
