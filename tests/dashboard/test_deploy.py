@@ -7,6 +7,7 @@ from playwright.sync_api import Page, expect
 
 from tests.dashboard.real import button, node, turn
 from tests.harness.daemon import Daemon
+from tests.harness.wait import until
 
 FILE = """services:
   web:
@@ -47,8 +48,9 @@ def test_what_is_wrong_has_its_line(page: Page) -> None:
     wrong = page.locator(".deploy-wrong li")
     expect(wrong.filter(has_text="invalid port 'many'")).to_be_visible()
     button(page, "Line 5").click()
-    selected = page.get_by_label("Compose file").evaluate("(a) => a.value.slice(a.selectionStart, a.selectionEnd)")
-    assert selected == "    networks: [nowhere]"
+    editor = page.get_by_label("Compose file")
+    read_selection = "(area) => area.value.slice(area.selectionStart, area.selectionEnd)"
+    until(lambda: editor.evaluate(read_selection) == "    networks: [nowhere]", "the editor selects line 5")
     plan(page, "shop", "services:\n\tweb: {}")
     expect(wrong).to_contain_text("indent with spaces, not with tabs")
 
