@@ -1,7 +1,8 @@
-"""The order of a run: what takes longest begins first, so that no worker is left with it at the end. And what a slow machine changes."""
+"""Settings shared by all tests, and the order in which tests run."""
 
 import gc
 import os
+import random
 from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
@@ -42,9 +43,25 @@ def open_path() -> Iterator[Path]:
         yield Path(folder)
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Files keep the order of their tests."""
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--shuffle", metavar="SEED", type=int, help="run the tests in a random order that SEED determines")
+    parser.addoption("--reverse", action="store_true", help="run the tests in reverse order")
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> Iterator[None]:
+    """Apply the requested order, then move expensive files to the front so that no worker is left with one at the end."""
+    if (seed := config.getoption("--shuffle")) is not None:
+        items.sort(key=lambda item: (_shuffle_key(seed, item.path.name), item.path, _shuffle_key(seed, item.name)))
+    if config.getoption("--reverse"):
+        items.reverse()
+    yield  # pytest groups the tests that share a parametrized fixture
     items.sort(key=lambda item: _rank(item.module) if isinstance(item, pytest.Function) else 0)
+
+
+def _shuffle_key(seed: int, name: str) -> float:
+    """Derive a position from the name alone, so that running a single file reproduces its order in the full run."""
+    return random.Random(f"{seed} {name}").random()
 
 
 def pytest_collection_finish() -> None:
