@@ -1,0 +1,24 @@
+"""The linters and the type checker run as tests, so that one run has one progress display and one summary."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+REPOSITORY = Path(__file__).resolve().parents[2]
+
+
+@pytest.mark.parametrize("command", ["ruff check .", "ruff format --check .", "mypy", "lint-imports"])
+def test_checker_reports_no_errors(command: str) -> None:
+    program, *arguments = command.split()
+    result = subprocess.run(
+        [Path(sys.executable).with_name(program), *arguments],
+        cwd=REPOSITORY,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        check=False,
+    )
+    if result.returncode != 0:
+        pytest.fail(f"`{command}` exited with {result.returncode}:\n{result.stdout}", pytrace=False)

@@ -1,0 +1,82 @@
+"""The wheel works when installed in a new virtual environment, outside the checkout and without the development packages.
+
+The packages are laid out differently in the wheel than in the checkout, which matters most to child processes. The single-node smoke
+tests therefore run again here, against a node and a command line from the wheel.
+"""
+
+import os
+import subprocess
+import sys
+import tempfile
+import urllib.request
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from common.version import VERSION
+from examples.lab.host import REPO, Host
+from examples.lab.hosts import Lab
+from examples.lab.layout import Blueprint, Folder
+from tests.harness.images import busybox_archive
+from tests.harness.machine import run
+from tests.smoke.test_single_node import *  # noqa: F403 - the `node` fixture below replaces that module's
+
+OUTSIDE_CHECKOUT = ("env", "--chdir=/", "--unset=PYTHONPATH")
+INSTALL_TIMEOUT = 900  # seconds
+
+
+@pytest.fixture(scope="module")
+def venv() -> Iterator[Path]:
+    """Install the wheel below /var/tmp, which the lab's hosts share with the machine."""
+    with tempfile.TemporaryDirectory(prefix="shoal-wheel-", dir="/var/tmp") as directory:
+        path = Path(directory)
+        path.chmod(0o755)
+        pip = ["env", f"--chdir={REPO}", "PIP_CONSTRAINT=packaging/constraints.txt", sys.executable, "-m", "pip"]
+        run(*pip, "wheel", "--quiet", "--no-deps", "--wheel-dir", directory, ".", timeout=INSTALL_TIMEOUT)
+        [wheel] = path.glob("shoal-*.whl")
+        run(sys.executable, "-m", "venv", "--without-pip", directory)
+        run(*pip, "--python", f"{path}/bin/python", "install", "--quiet", str(wheel), timeout=INSTALL_TIMEOUT)
+        yield path
+
+
+@pytest.fixture(scope="module")
+def node(venv: Path) -> Iterator[Host]:
+    class WheelHost(Host):
+        def launch(self, shoald: list[str]) -> None:
+            command = self.command("setsid", "--fork", *OUTSIDE_CHECKOUT, f"{venv}/bin/python", *shoald[1:])
+            with self.log.open("ab") as log:
+                subprocess.run(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, check=True)
+
+        def shoal(self, *arguments: str, stdin: str | None = None, timeout: float = 120) -> str:
+            return run(*OUTSIDE_CHECKOUT, f"{venv}/bin/shoal", "-H", self.url, *arguments, stdin=stdin, timeout=timeout)
+
+    class WheelLab(Lab):
+        host_kind = WheelHost
+
+    lab = WheelLab.up(Folder(Path(f"/dev/shm/shoal-lab-wheel-{os.getpid()}")), Blueprint(managers=1, workers=0))
+    try:
+        lab.load(busybox_archive())
+        yield lab.managers[0]
+    finally:
+        lab.down()
+
+
+def test_shoald_reports_its_version(venv: Path) -> None:
+    assert run(*OUTSIDE_CHECKOUT, f"{venv}/bin/shoald", "--version").split()[-1] == VERSION
+
+
+def test_modules_are_imported_from_the_wheel(venv: Path) -> None:
+    script = "import shoal.__main__, worker; print(worker.__file__)"
+    assert Path(run(*OUTSIDE_CHECKOUT, f"{venv}/bin/python", "-c", script).strip()).is_relative_to(venv)
+
+
+def test_dashboard_serves_the_packaged_page(venv: Path, node: Host) -> None:
+    command = [*OUTSIDE_CHECKOUT, f"{venv}/bin/shoal", "-H", node.url, "dashboard", "--no-browser"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as dashboard:
+        try:
+            url = next(line.strip() for line in dashboard.stdout if "http://" in line)
+            with urllib.request.urlopen(url, timeout=60) as response:
+                assert response.read() == (REPO / "dashboard/dist/index.html").read_bytes()
+        finally:
+            dashboard.terminate()
