@@ -2,20 +2,37 @@
 
 import json
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
-from tests.harness.cluster import Team, team
+from tests.harness.cluster import PATIENT, Team, team
 from tests.harness.daemon import Daemon
 from tests.harness.wait import until
 
+BACKUP_TIMEOUT = 120  # seconds; a scheduled backup runs restic several times, and each run derives the key again
 
-@pytest.fixture(scope="module")
+
+@pytest.fixture
 def made() -> Iterator[Team]:
+    """Return a new cluster whose long heartbeat keeps a slow or restarting node from being marked as down."""
+    with team(1, 1, *PATIENT) as formed:
+        formed.load()
+        yield formed
+
+
+@pytest.fixture
+def failover_cluster() -> Iterator[Team]:
+    """Return a new cluster with the default heartbeat."""
     with team(1, 1) as formed:
         formed.load()
         yield formed
+
+
+def add_target(manager: Daemon) -> None:
+    added = manager.shoal("volume", "target", "add", "offsite", str(manager.folder / "repository"))
+    assert added.returncode == 0, added.stderr
 
 
 def write(one: Daemon, service: str, volume: str, node: str) -> None:
@@ -32,10 +49,31 @@ def volumes(one: Daemon) -> dict[str, Path]:
     return {volume["Name"]: Path(volume["Mountpoint"]) for volume in one.ask("/volumes")["Volumes"] or []}
 
 
+def read_lines(node: Daemon, volume: str) -> list[str]:
+    """Return the lines that tasks have written to the volume on this node so far."""
+    with suppress(KeyError, FileNotFoundError):
+        return (volumes(node)[volume] / "file").read_text().splitlines()
+    return []
+
+
+def wait_for_cluster_volume(manager: Daemon, name: str) -> None:
+    def is_reported() -> bool:
+        return any(one["Name"] == name and one["Nodes"] for one in manager.ask("/shoal/v1/cluster/volumes"))
+
+    until(is_reported, f"a node has reported volume {name}")
+
+
+def contains(file: Path, text: str) -> bool:
+    with suppress(FileNotFoundError):  # the daemon replaces and deletes files while the test reads them
+        return text.encode() in file.read_bytes()
+    return False
+
+
 def test_any_volume_is_saved_to_a_target_that_only_managers_keep(made: Team) -> None:
     manager, worker = made.daemons
     write(manager, "db", "data", made.node_id(worker))
-    until(lambda: "data" in volumes(worker) and (volumes(worker)["data"] / "file").exists(), "the task has written")
+    until(lambda: read_lines(worker, "data"), "the task has written")
+    wait_for_cluster_volume(manager, "data")
     repository = manager.folder / "repository"
     added = manager.shoal("volume", "target", "add", "offsite", str(repository), "-e", "WORD=sesame")
     key = added.stdout.strip()
@@ -50,7 +88,7 @@ def test_any_volume_is_saved_to_a_target_that_only_managers_keep(made: Team) -> 
     for secret in (key, "sesame"):
         for one in made.daemons:
             files = [file for file in one.root.rglob("*") if file.is_file() and "volumes" not in file.parts]
-            assert not [file for file in files if secret.encode() in file.read_bytes()]
+            assert not [file for file in files if contains(file, secret)]
 
     restored = manager.shoal(
         "volume", "restore", "data", "--from", "offsite", "--to", "before", "--on", made.node_id(manager)
@@ -64,8 +102,11 @@ def test_any_volume_is_saved_to_a_target_that_only_managers_keep(made: Team) -> 
 
 def test_what_cannot_be_is_said(made: Team) -> None:
     manager, worker = made.daemons
+    add_target(manager)
+    write(manager, "db", "data", made.node_id(worker))
     worker.ask("/volumes/create", "POST", body={"Name": "private"})
-    until(lambda: "private" in str(manager.ask("/shoal/v1/cluster/volumes")), "the managers know of it")
+    for name in ("data", "private"):
+        wait_for_cluster_volume(manager, name)
 
     def refusal(one: Daemon, *words: str) -> str:
         said = one.shoal("volume", *words)
@@ -99,6 +140,7 @@ volumes:
 
 def test_a_plan_saves_a_volume_at_its_home(made: Team, tmp_path: Path) -> None:
     manager, worker = made.daemons
+    add_target(manager)
     (tmp_path / "compose.yaml").write_text(FILE.replace("NODE", made.node_id(worker)))
     up = manager.shoal("up", "-d", "-f", str(tmp_path / "compose.yaml"), "-p", "shop")
     assert up.returncode == 0, up.stderr
@@ -106,39 +148,52 @@ def test_a_plan_saves_a_volume_at_its_home(made: Team, tmp_path: Path) -> None:
     def snapshots() -> list[str]:
         return manager.shoal("volume", "snapshots", "offsite", "shop_data", "-q").stdout.split()
 
-    until(lambda: len(snapshots()) == 1, lambda: worker.tail())
-    worker.kill()
+    until(lambda: len(snapshots()) == 1, worker.tail, timeout=BACKUP_TIMEOUT)
+    worker.kill()  # possibly while restic holds a lock
     worker.start()
-    until(lambda: manager.shoal("volume", "backup", "shop_data").returncode == 0, "the manager knows its new port")
+    until(lambda: manager.shoal("volume", "backup", "shop_data").returncode == 0, worker.tail, timeout=BACKUP_TIMEOUT)
     assert len(snapshots()) == 2, "what people save by hand stays"
-    until(lambda: "BACKUP" in manager.shoal("volume", "ls", "--cluster").stdout, "the managers know when it was saved")
+    until(
+        lambda: "BACKUP" in manager.shoal("volume", "ls", "--cluster").stdout,
+        "the managers know when it was saved",
+        timeout=BACKUP_TIMEOUT,
+    )
     assert "a plan (shop_data)" in manager.shoal("volume", "target", "rm", "offsite").stderr
 
 
-def test_a_lost_homes_volume_goes_on_from_its_backup_elsewhere(made: Team, tmp_path: Path) -> None:
+def test_a_lost_homes_volume_goes_on_from_its_backup_elsewhere(failover_cluster: Team, tmp_path: Path) -> None:
     """What the lost node had is set aside when it comes back."""
-    manager, worker = made.daemons
-    ids = made.node_id(manager), made.node_id(worker)
+    manager, worker = failover_cluster.daemons
+    ids = failover_cluster.node_id(manager), failover_cluster.node_id(worker)
+    add_target(manager)
     manager.docker("node", "update", "--availability", "drain", ids[0])
     file = FILE.replace("echo here >/data/file", "echo on $$(hostname) >>/data/file").replace(
         "node.id == NODE", "node.id != none"
     )
-    (tmp_path / "compose.yaml").write_text(file)
-    up = manager.shoal("up", "-d", "-f", str(tmp_path / "compose.yaml"), "-p", "bank")
-    assert up.returncode == 0, up.stderr
     name = "bank_data"
-    until(lambda: manager.shoal("volume", "snapshots", "offsite", name, "-q").stdout, lambda: worker.tail())
-    manager.docker("node", "update", "--availability", "active", ids[0])
-    worker.kill()
+
+    def deploy(text: str) -> None:
+        (tmp_path / "compose.yaml").write_text(text)
+        up = manager.shoal("up", "-d", "-f", str(tmp_path / "compose.yaml"), "-p", "bank")
+        assert up.returncode == 0, up.stderr
+
+    # A plan makes its first backup immediately, so add it only after the task has written.
+    deploy(file.partition("    x-shoal:")[0])
+    original = until(lambda: read_lines(worker, name), "the task has written")[0]
+    deploy(file)
     until(
-        lambda: "choose another one by --on" in manager.shoal("volume", "restore", name).stderr,
-        "it is down",
-        timeout=60,
+        lambda: manager.shoal("volume", "snapshots", "offsite", name, "-q").stdout, worker.tail, timeout=BACKUP_TIMEOUT
     )
+    manager.docker("node", "update", "--availability", "active", ids[0])
+    lost_file = volumes(worker)[name] / "file"
+    worker.kill()
+    until(lambda: manager.ask(f"/nodes/{ids[1]}")["Status"]["State"] == "down", "the worker is down", timeout=60)
+    assert "choose another one by --on" in manager.shoal("volume", "restore", name).stderr
 
     restored = manager.shoal("volume", "restore", name, "--on", ids[0])
     assert restored.returncode == 0, restored.stderr
-    until(lambda: len((volumes(manager)[name] / "file").read_text().splitlines()) == 2, "a task goes on with the data")
+    until(lambda: {*read_lines(manager, name)} - {*lost_file.read_text().splitlines()}, "a new task has written")
+    assert read_lines(manager, name)[0] == original
     worker.start()
     until(lambda: any(one.startswith(f"{name}.before-") for one in volumes(worker)), lambda: worker.tail())
     assert name not in volumes(worker)

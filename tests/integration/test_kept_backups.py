@@ -6,15 +6,16 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.cluster import Team, team
+from tests.harness.cluster import PATIENT, Team, team
 from tests.harness.daemon import Daemon
 from tests.harness.machine import run
 from tests.harness.wait import until
+from worker.backups.care import AGAIN
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def made() -> Iterator[Team]:
-    with team(1, 2) as formed:
+    with team(1, 2, *PATIENT) as formed:
         yield formed
 
 
@@ -46,16 +47,16 @@ def test_backups_are_on_all_nodes_of_the_target(made: Team) -> None:
         assert kept(first, kind) == kept(second, kind) != set()
     repository = str(second.root / "backups/repositories/spare")
     assert "no errors were found" in run(
-        "env", f"RESTIC_PASSWORD={key}", "restic", "-r", repository, "check", "--read-data"
+        "env", f"RESTIC_PASSWORD={key}", "restic", "-r", repository, "--no-cache", "--no-lock", "check", "--read-data"
     )
 
     second.kill()
     assert "Not on all nodes of the target yet" in saved(manager)
     assert len(kept(first)) == 2
     second.start()
-    until(lambda: kept(second) == kept(first), "it gets what it missed", timeout=90)
+    until(lambda: kept(second) == kept(first), "it gets what it missed", timeout=3 * AGAIN)
     assert "no errors were found" in run(
-        "env", f"RESTIC_PASSWORD={key}", "restic", "-r", repository, "check", "--read-data"
+        "env", f"RESTIC_PASSWORD={key}", "restic", "-r", repository, "--no-cache", "--no-lock", "check", "--read-data"
     )
 
     first.kill()

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import math
 import mmap
 import os
 import signal
@@ -17,6 +18,7 @@ from typing import cast
 import pytest
 
 from common.errors import Unavailable
+from examples.lab.processes import crowd
 from tests.harness.daemon import Daemon, daemon
 from tests.harness.images import busybox_archive
 from tests.harness.machine import run
@@ -112,9 +114,12 @@ async def test_a_write_that_leaves_a_files_times_alone_is_copied(tmp_path: Path)
         assert (copy / "file").read_bytes()[0] == 2
 
 
-async def test_time_is_up_for_a_copy_that_takes_too_long(shoald: Daemon, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(holding, "LONGEST", 2)
+async def test_time_is_up_for_a_copy_that_takes_too_long(
+    shoald: Daemon, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
+) -> None:
+    monkeypatch.setattr(holding, "LONGEST", math.ceil(2 * crowd()))  # the container must freeze within this time
     id = shoald.launch("still", "sleep", "1000", Init=True)
+    request.addfinalizer(lambda: shoald.discard("still"))
     frozen = group(shoald, id).frozen
     container = cast(Container, SimpleNamespace(id=id, name="still", bundle=shoald.state / "containers" / id))
 
@@ -132,7 +137,6 @@ async def test_time_is_up_for_a_copy_that_takes_too_long(shoald: Daemon, monkeyp
 
     with pytest.raises(Unavailable, match="did not stand still"):
         await hold(hang)
-    shoald.discard("still")
 
 
 _SLOW = """#!/bin/sh
