@@ -13,7 +13,7 @@ from examples.lab.host import Host
 from examples.lab.layout import LabError
 from tests.harness.certificates import Authority
 from tests.harness.daemon import daemon
-from tests.harness.lab import Formed, lab
+from tests.harness.lab import Formed, ask, lab
 from tests.harness.prometheus import RULES, Prometheus, prometheus
 from tests.harness.wait import until
 
@@ -115,8 +115,22 @@ def test_managers_that_are_far_from_each_other(made: Formed, watch: Prometheus) 
         made.heal()
         for one in created:
             one.result()
+    for number in range(MANY):
+        ask(manager, f"/services/s{number}", method="DELETE")
 
 
+@pytest.fixture
+def restore_hosts(made: Formed, watch: Prometheus) -> Iterator[None]:
+    """Reconnect and start all hosts afterwards, and wait until Prometheus scrapes them again."""
+    yield
+    made.heal()
+    for host in made.hosts:
+        host.start()
+    made.cluster.until_ready(timeout=120)
+    until(lambda: len(watch.ask("query?query=up==1")["result"]) == len(made.hosts), "all nodes are scraped")
+
+
+@pytest.mark.usefixtures("restore_hosts")
 def test_nodes_that_are_cut_off_or_gone(made: Formed, watch: Prometheus) -> None:
     made.cut("worker1")
     watch.until_fires("ShoalWorkerWithoutSession", instance="worker1")

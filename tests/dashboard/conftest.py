@@ -10,7 +10,7 @@ from playwright.sync_api import Browser, Page, expect
 
 from tests.dashboard.browser import Visit, chromium, visits
 from tests.dashboard.mock import BUILT, Mock, invented
-from tests.dashboard.real import turn, window
+from tests.dashboard.real import DESK, turn, window
 from tests.harness.daemon import Daemon
 
 expect.set_options(timeout=90_000)  # what must come about, also on a busy machine
@@ -39,6 +39,8 @@ def opened(shoald: Daemon, browser: Browser) -> Iterator[Page]:
 @pytest.fixture
 def page(opened: Page, request: pytest.FixtureRequest) -> Page:
     """The same at the module's PLACE, as if it had just been opened."""
+    opened.set_viewport_size(DESK)
+    opened.emulate_media(color_scheme="light")
     turn(opened, request.module.PLACE, fresh=True)
     return opened
 

@@ -36,6 +36,10 @@ def services(cluster):
     yield made
     made.remove_all()
     made.close()
+    until(
+        lambda: not cluster[0].ask("/tasks") and not cluster[1].ask("/containers/json", all="1"),
+        "the tasks are deleted, also on the worker",
+    )
 
 
 def replicas(services, name):
@@ -297,6 +301,11 @@ def test_usage(page, cluster, services):
 
 
 def test_the_last_days(page, cluster):
+    def has_history():
+        return any(node["Points"] for node in cluster[0].ask("/shoal/v1/cluster/usage/history")["Nodes"])
+
+    # The page loads the history only once, and nodes report their usage every 5 minutes.
+    until(has_history, "a node has reported its usage", timeout=330, every=0.5)
     go(page, "usage")
     button(page, "Nodes").click()
     button(page, "Day").click()

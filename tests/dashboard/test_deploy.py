@@ -56,10 +56,11 @@ def test_what_is_wrong_has_its_line(page: Page) -> None:
 
 
 def test_a_stack_is_planned_deployed_changed_and_goes_back(page: Page, shoald: Daemon) -> None:
+    before = shoald.docker("service", "ls", "-q")
     plan(page, "shop", FILE)
     steps = page.locator(".plan li")
     expect(steps.filter(has_text="service shop_web")).to_have_class("create")
-    assert shoald.docker("service", "ls", "-q") == "", "a plan changes nothing"
+    assert shoald.docker("service", "ls", "-q") == before, "a plan changes nothing"
     deploy(page, "shop")
 
     plan(page, "shop", FILE.replace("red", "blue"))

@@ -39,6 +39,8 @@ def shoald() -> Iterator[Daemon]:
         services.until_running("talk", 2)
         services.until_running("many", 1)
         services.until_running("screen", 1)
+        services.until_running("json", 1)
+        until(lambda: [task["Status"]["State"] for task in services.tasks("once")] == ["complete"], "once has exited")
         yield made
 
 
@@ -56,7 +58,7 @@ def test_a_service_is_followed_and_markup_is_text(page: Page) -> None:
     expect(page.locator(".logs-line.stderr").first).to_contain_text(MARKUP)
     expect(page.locator(".logs-text .ink-2").first).to_have_text("green")
     expect(page.locator(".logs-task").filter(has_text="talk.2").first).to_be_visible()
-    last = max(counts(page, "talk.1"))
+    last = max(until(lambda: counts(page, "talk.1"), "the page shows lines of talk.1"))
     until(lambda: max(counts(page, "talk.1")) > last, "new lines appear by themselves, at the end")
 
 
@@ -97,13 +99,16 @@ def test_one_task_is_told_from_the_others(page: Page) -> None:
     assert "task=" in page.url
 
 
-def test_pause_holds_the_lines_and_goes_on_with_all(page: Page) -> None:
+def test_pause_holds_the_lines_and_goes_on_with_all(page: Page, shoald: Daemon) -> None:
+    def count_logged_lines() -> int:
+        return shoald.docker("service", "logs", "--raw", "talk").count("\n")
+
     choose(page, "Service", "talk")
-    expect(page.locator(".logs-line[data-line]").first).to_be_visible()
+    until(lambda: counts(page, "talk.1"), "the page shows lines of talk.1")
     button(page, "Pause").click()
-    before = counts(page, "talk.1")
     expect(page.locator(".logs-state")).to_contain_text("Paused")
-    page.wait_for_timeout(1000)
+    before, logged = counts(page, "talk.1"), count_logged_lines()
+    until(lambda: count_logged_lines() > logged + 6, "the tasks have logged more lines", every=0.3)
     assert counts(page, "talk.1") == before
     button(page, "Go on").click()
     until(lambda: max(counts(page, "talk.1")) > max(before) + 2, "it goes on")
@@ -126,7 +131,8 @@ def test_many_lines_are_kept_few_are_drawn_and_the_place_stays(page: Page) -> No
 
 def test_download_has_the_lines_as_text(page: Page, tmp_path: Path) -> None:
     choose(page, "Service", "talk")
-    expect(page.locator(".logs-line[data-line]").first).to_be_visible()
+    until(lambda: counts(page, "talk.1"), "the page shows lines of talk.1")
+    expect(page.locator(".logs-line.stderr").first).to_be_attached()
     with page.expect_download() as download:
         button(page, "Download").click()
     download.value.save_as(tmp_path / "log")

@@ -2,15 +2,18 @@
 
 import json
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.dashboard.real import DESK, PHONE, button, choose, node, turn
+from tests.dashboard.real import PHONE, button, choose, node, turn
 from tests.harness.daemon import Daemon
 from tests.harness.machine import run
+from tests.harness.services import Services
 
+PLACE = ""  # the fixture `page` starts at the overview
 REGISTRY = "127.0.0.1:5000"
 PLACES = ("logs", "terminal", "events", "events?by=user", "deploy", "images", "images/team%2Fapp", "network")
 FAINT = (Path(__file__).parent / "contrast.js").read_text()
@@ -25,11 +28,6 @@ def shoald() -> Iterator[Daemon]:
         services.create("web", "--publish", "8080:80")  # which brings the ingress network's bridge
         services.until_running("web", 1)
         yield made
-
-
-@pytest.fixture
-def page(opened: Page) -> Page:
-    return opened
 
 
 def test_events_come_by_themselves_and_can_be_searched(shoald: Daemon, page: Page) -> None:
@@ -48,6 +46,8 @@ def test_events_come_by_themselves_and_can_be_searched(shoald: Daemon, page: Pag
     choose(page, "Kind", "image")
     expect(rows.filter(has_text="service")).to_have_count(0)
     expect(rows.first).to_be_visible()
+    with closing(Services(shoald)) as services:
+        services.until_running("web", 2)  # a task that is still starting would change the network during the next test
 
 
 def test_who_changed_what(shoald: Daemon, page: Page) -> None:
@@ -102,4 +102,3 @@ def test_every_page_fits_a_phone_and_can_be_read(page: Page, scheme: str) -> Non
         page.wait_for_timeout(300)
         assert page.evaluate("() => document.documentElement.scrollWidth <= innerWidth"), place
         assert page.evaluate(FAINT) == [], place
-    page.set_viewport_size(DESK)

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 import pytest
 from playwright.sync_api import Locator, Page, expect
 
-from tests.dashboard.real import DESK, PHONE, button, choose, node, turn
+from tests.dashboard.real import PHONE, button, choose, node, turn
 from tests.harness.daemon import Daemon
 from tests.harness.services import Services
 from tests.harness.wait import until
@@ -53,7 +53,6 @@ def test_the_terminal_has_the_windows_size(page: Page) -> None:
     page.set_viewport_size(PHONE)
     run(page, "clear; until stty size | grep ' [34].$'; do sleep 0.1; done")
     expect(rows(page)).to_contain_text(re.compile(r"\d\d [34]\d"))
-    page.set_viewport_size(DESK)
 
 
 def test_copy_and_paste_by_keys(page: Page) -> None:

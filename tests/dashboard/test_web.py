@@ -30,6 +30,15 @@ def shoald(made: tuple[Daemon, Services]) -> Daemon:
     return made[0]
 
 
+@pytest.fixture(autouse=True)
+def remove_services(made: tuple[Daemon, Services]) -> Iterator[None]:
+    """Remove a test's services afterwards, and wait until the proxy has released its port."""
+    yield
+    shoald, services = made
+    services.remove_all()
+    until(lambda: not run(*shoald.inside("ss", "-Hltn", "sport = :443")), "port 443 is free")
+
+
 @pytest.fixture
 def authority(shoald: Daemon, tmp_path: Path) -> Iterator[Pebble]:
     with pebble(tmp_path, prefix=tuple(shoald.inside())) as running:
@@ -91,7 +100,6 @@ def test_a_node_whose_port_somebody_else_has(made: tuple[Daemon, Services], page
     """The page says so by itself, and what to do."""
     shoald, services = made
     script = "import http.server as h; h.HTTPServer(('127.0.0.1', 443), h.BaseHTTPRequestHandler).serve_forever()"
-    services.remove_all()
     other = subprocess.Popen(shoald.inside("python3", "-c", script), stderr=subprocess.DEVNULL)
     try:
         until(lambda: "127.0.0.1:443" in run(*shoald.inside("ss", "-Hltn")), "it has the port")

@@ -42,7 +42,8 @@ def here(root: Path, outside: Host) -> Iterator[Machine]:
         shoald = machine.start("shoald", "--cgroup-parent", CGROUP)
         until(lambda: "Server" in machine.run("sh", "-c", "shoal version || true"), "shoald answers")
         yield machine
-        machine.run("sh", "-c", "shoal stack rm st; shoal service rm web; shoal rm --force $(shoal ps --all --quiet)")
+        remove_containers = "shoal ps --all --quiet | xargs --no-run-if-empty shoal rm --force"
+        machine.run("sh", "-c", f"shoal stack rm st; shoal service rm web; {remove_containers}")
         machine.run("pkill", "--exact", "shoald")
         shoald.wait(30)
         for folder in Path("/sys/fs/cgroup").glob(f"**{CGROUP}"):
