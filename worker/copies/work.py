@@ -104,4 +104,8 @@ async def _process(job: dict[str, Any]) -> AsyncIterator[Process]:
         if process.returncode is None:
             with suppress(ProcessLookupError):
                 process.kill()
-        await process.communicate()
+        reaping = asyncio.create_task(process.communicate())
+        try:
+            await asyncio.shield(reaping)
+        finally:  # a cancellation must not leave the process and its pipes behind
+            await reaping
