@@ -1,0 +1,250 @@
+"""Nodes of the previous release and of the current code work in one cluster, and a node can be upgraded in place."""
+
+import os
+import re
+from collections.abc import Iterator
+from functools import partial
+from typing import Any
+
+import pytest
+
+from examples.lab.host import REPO
+from tests.harness.images import archive, busybox_archive, busybox_layer, layer
+from tests.harness.lab import ask, containers, tasks_on
+from tests.harness.release import PREVIOUS_RELEASE, VersionedHost, VersionedLab, booted_lab
+from tests.harness.services import QUICK
+
+pytestmark = pytest.mark.slow
+
+SERVE = ("sh", "-c", "echo started on $NODE; mkdir -p /www; echo $NODE >/www/index.html; exec httpd -f -p 80 -h /www")
+VOLUMES = "/shoal/v1/cluster/volumes"
+
+
+def start_cluster(lab: VersionedLab, old_hosts: list[VersionedHost]) -> None:
+    for host in old_hosts:
+        host.install(PREVIOUS_RELEASE)
+    for host in lab.hosts:
+        host.start()  # one at a time, so that the release is compiled only once
+    lab.load(busybox_archive())
+    lab.cluster.form()
+    lab.cluster.ask("swarm", "update", "--dispatcher-heartbeat", "120s", timeout=60)  # tolerates a busy machine
+
+
+@pytest.fixture(scope="module", params=["old-leader", "new-leader"])
+def mixed_lab(request: pytest.FixtureRequest) -> Iterator[VersionedLab]:
+    """A leader of one version, with a follower and a worker of the other."""
+    with booted_lab(managers=2, workers=1) as lab:
+        leader, follower, worker = lab.hosts
+        old_hosts = [leader] if request.param == "old-leader" else [follower, worker]
+        # A worker may open its session with any manager. This one must use the manager of the other version.
+        block = f"ip daddr {follower.ip} tcp dport 2377 reject with tcp reset"
+        worker.run("nft", f"table ip test {{ chain output {{ type filter hook output priority 0; {block}; }}; }}")
+        start_cluster(lab, old_hosts)
+        yield lab
+        for host in old_hosts:
+            host.assert_runs_release()
+        for host in lab.hosts:
+            assert "makes no sense" not in host.log.read_text()  # logged for a message that cannot be decoded
+
+
+@pytest.fixture
+def lab(mixed_lab: VersionedLab) -> VersionedLab:
+    """The mixed cluster with its first manager as the leader, even if a busy machine has caused an election."""
+    leader, follower, _ = mixed_lab.hosts
+    cluster = mixed_lab.cluster
+    cluster.until_ready()
+    if cluster.leader() is not leader:
+        leader.docker("node", "demote", follower.name)
+        cluster.until(lambda: [node.manager for node in cluster.nodes() if node.manager] == ["Leader"], "one manager")
+        leader.docker("node", "promote", follower.name)
+        cluster.until(lambda: cluster.manages(follower), "the follower is a manager again")
+    return mixed_lab
+
+
+def create_service(manager: VersionedHost, name: str, *options: str, image: str = "busybox") -> None:
+    common = ("--detach", "--no-resolve-image", "--env", "NODE={{.Node.Hostname}}", *QUICK)
+    manager.docker("service", "create", "--name", name, *common, *options, image, *SERVE)
+
+
+def run_in_task(host: VersionedHost, service: str, *command: str) -> str:
+    [container] = containers(host, service)
+    return host.docker("exec", container, *command)
+
+
+def fetch(lab: VersionedLab, url: str, *options: str) -> str:
+    """Send a request from outside the hosts."""
+    return lab.outside("curl", "-sSf", "--noproxy", "*", "--max-time", "5", *options, url).strip()
+
+
+def wait_for_responses(lab: VersionedLab, expected: list[VersionedHost], url: str, *options: str) -> None:
+    missing = {host.name for host in expected}
+
+    def have_all_responded() -> bool:
+        missing.discard(fetch(lab, url, *options))
+        return not missing
+
+    lab.cluster.until(have_all_responded, f"{url} reaches the tasks on {sorted(missing)}")
+
+
+def find_volume(manager: VersionedHost, name: str) -> dict[str, Any]:
+    return next(volume for volume in ask(manager, VOLUMES) if volume["Name"] == name)
+
+
+def test_old_nodes_and_their_children_import_only_the_release(lab: VersionedLab) -> None:
+    for host in lab.hosts:
+        if host.release is not None:
+            host.assert_runs_release()
+            for child in ("-m shoal manager", "-m worker.images.child"):
+                assert host.imported_sources(child) == {host.release / "source"}
+
+
+def test_service_spec_secret_and_config_reach_every_node(lab: VersionedLab) -> None:
+    leader, follower, _ = lab.hosts
+    follower.docker("secret", "create", "password", "-", stdin="hunter2\n")
+    leader.docker("config", "create", "settings", "-", stdin="color=blue\n")
+    mounts = ("--secret", "password", "--config", "source=settings,target=/settings")
+    create_service(follower, "spec", "--mode", "global", "--limit-memory", "64m", "--hostname", "task", *mounts)
+    lab.cluster.until_running("spec", 3)
+    for host in lab.hosts:
+        files = run_in_task(host, "spec", "cat", "/run/secrets/password", "/settings", "/etc/hostname")
+        assert files.split() == ["hunter2", "color=blue", "task"]
+        [container] = containers(host, "spec")
+        assert ask(host, f"/containers/{container}/json")["HostConfig"]["Memory"] == 64 << 20
+
+    leader.docker(
+        "service", "update", "--detach", "--no-resolve-image", "--update-parallelism=0", "--env-add=V=2", "spec"
+    )
+    for host in lab.hosts:
+        lab.cluster.until(
+            lambda host=host: containers(host, "spec") and "V=2" in run_in_task(host, "spec", "env").split(),
+            f"the task on {host.name} is updated",
+        )
+    follower.docker("service", "rm", "spec")
+    lab.cluster.until(lambda: not any(containers(host, "spec") for host in lab.hosts), "all tasks are removed")
+
+
+def test_overlay_ingress_and_web_route_carry_traffic_between_versions(lab: VersionedLab) -> None:
+    leader, follower, worker = lab.hosts
+    leader.docker("network", "create", "--driver", "overlay", "backend")
+    route = ("--label", "shoal.web=http://shop.example.com", "--label", "shoal.web.port=80")
+    placement = ("--mode", "global", "--constraint", f"node.hostname!={follower.name}")
+    create_service(follower, "shop", "--network", "backend", "--publish", "8080:80", *route, *placement)
+    lab.cluster.until_running("shop", 2)
+
+    def reaches_both_tasks(host: VersionedHost) -> bool:
+        records = run_in_task(host, "shop", "nslookup", "-type=a", "tasks.shop").partition("Name:")[2]
+        # The wget of a static busybox crashes, so the requests use nc.
+        requests = [
+            rf"printf 'GET / HTTP/1.0\r\n\r\n' | nc -w 3 {ip} 80" for ip in re.findall(r"Address: (\S+)", records)
+        ]
+        return {leader.name, worker.name} <= set(run_in_task(host, "shop", "sh", "-c", ";".join(requests)).split())
+
+    for host in (leader, worker):
+        lab.cluster.until(partial(reaches_both_tasks, host), f"the task on {host.name} resolves and reaches both tasks")
+    for host in lab.hosts:
+        wait_for_responses(lab, [leader, worker], f"http://{host.ip}:8080/")
+        wait_for_responses(lab, [leader, worker], f"http://{host.ip}/", "--header", "Host: shop.example.com")
+
+
+def test_managers_read_logs_and_exec_in_tasks_of_the_other_version(lab: VersionedLab) -> None:
+    leader, follower, worker = lab.hosts
+    for manager, host in ((leader, worker), (follower, leader)):
+        service = f"on-{host.name}"
+        create_service(manager, service, "--constraint", f"node.hostname=={host.name}")
+        lab.cluster.until_running(service, 1)
+        lab.cluster.until(
+            lambda manager=manager, service=service: manager.docker("service", "logs", "--raw", service),
+            f"{service} has logged its start",
+        )
+        assert manager.docker("service", "logs", "--raw", service) == f"started on {host.name}\n"
+        assert manager.docker("logs", f"{service}.1") == f"started on {host.name}\n"
+        echoed = manager.docker("exec", "-i", f"{service}.1", "sh", "-c", "cat; echo $NODE", stdin="input ")
+        assert echoed == f"input {host.name}\n"
+
+
+def test_registry_blobs_are_pulled_from_the_other_version(lab: VersionedLab) -> None:
+    leader, _, worker = lab.hosts
+    ask(leader, "/shoal/v1/registry/configure", method="POST", body={"Copies": 1})
+    for source, target in ((leader, worker), (worker, leader)):
+        image, content = f"localhost:5000/from-{source.name}:1", os.urandom(8).hex()
+        file = lab.folder.path / "image.tar"
+        file.write_bytes(archive([busybox_layer(), layer({"content": content.encode()})], [image]))
+        source.docker("load", "-i", str(file))
+        source.docker("push", image)
+        target.docker("pull", image)
+        assert target.docker("run", "--rm", "--network", "none", image, "cat", "/content") == content
+
+
+def test_replicated_volume_moves_between_versions_in_both_directions(lab: VersionedLab) -> None:
+    leader, follower, worker = lab.hosts
+    mount = "type=volume,source=data,target=/data,volume-label=shoal.copies=1,volume-label=shoal.after=10m"
+    create_service(leader, "db", "--mount", mount, "--constraint", f"node.hostname!={follower.name}")
+    lab.cluster.until_running("db", 1)
+    first, second = (leader, worker) if containers(leader, "db") else (worker, leader)
+    written = ""
+    for primary, replica in ((first, second), (second, first)):
+        lab.cluster.until(
+            lambda replica=replica: any(
+                copy["Node"] == replica.name and copy.get("Taken") for copy in find_volume(leader, "data")["Copies"]
+            ),
+            f"{replica.name} has a replica",
+            timeout=90,
+        )
+        run_in_task(primary, "db", "sh", "-c", "echo $NODE >>/data/rows")
+        written += f"{primary.name}\n"
+        ask(leader, f"{VOLUMES}/data/move", method="POST", body={"Node": replica.name})
+        lab.cluster.until(lambda replica=replica: containers(replica, "db"), f"db runs on {replica.name}", timeout=90)
+        assert run_in_task(replica, "db", "cat", "/data/rows") == written
+
+
+def test_in_place_upgrade_keeps_containers_running() -> None:
+    with booted_lab(managers=1, workers=0) as lab:
+        [host] = lab.hosts
+        start_cluster(lab, [host])
+        host.docker("network", "create", "--driver", "overlay", "backend")
+        host.docker("secret", "create", "password", "-", stdin="hunter2")
+        route = ("--label", "shoal.web=http://shop.example.com", "--label", "shoal.web.port=80")
+        create_service(host, "shop", "--network", "backend", "--publish", "8080:80", "--secret", "password", *route)
+        standalone = ("--name", "standalone", "--env", f"NODE={host.name}", "--publish", "8081:80")
+        host.docker("run", "--detach", *standalone, "busybox", *SERVE)
+        lab.cluster.until_running("shop", 1)
+
+        def wait_for_traffic() -> None:
+            for port in (80, 8080, 8081):
+                wait_for_responses(lab, [host], f"http://{host.ip}:{port}/", "--header", "Host: shop.example.com")
+
+        def read_pids() -> dict[str, int]:
+            running = [container["Id"] for container in ask(host, "/containers/json")]
+            return {id: ask(host, f"/containers/{id}/json")["State"]["Pid"] for id in running}
+
+        wait_for_traffic()
+        host.assert_runs_release()
+        pids, tasks = read_pids(), tasks_on(host)
+        assert len(pids) == 2
+
+        # Until its restart, the old daemon starts children from the new package, by their old module paths.
+        host.install_current()
+        host.kill_daemon("manager")
+        lab.cluster.until_ready()
+        file = lab.folder.path / "image.tar"
+        file.write_bytes(archive([layer({"new": b"layer"})], ["loaded-during-upgrade:1"]))
+        host.docker("load", "-i", str(file))
+        for child in ("-m shoal manager", "-m worker.images.child"):
+            assert REPO in host.imported_sources(child)
+
+        host.stop()
+        wait_for_traffic()
+        host.start()
+        lab.cluster.until_ready()
+        wait_for_traffic()
+        assert run_in_task(host, "shop", "cat", "/run/secrets/password") == "hunter2"
+        assert host.docker("logs", "standalone") == f"started on {host.name}\n"
+
+        # The new daemon also controls what the old one started: the resolver, the proxy and the container monitors.
+        create_service(host, "blog", "--network", "backend", *(option.replace("shop", "blog") for option in route))
+        wait_for_responses(lab, [host], f"http://{host.ip}/", "--header", "Host: blog.example.com")
+        lab.cluster.until(lambda: run_in_task(host, "shop", "nslookup", "-type=a", "blog"), "the new name resolves")
+        assert pids.items() <= read_pids().items()
+        assert tasks <= tasks_on(host)
+        host.docker("kill", "standalone")
+        assert host.docker("wait", "standalone") == "137\n"
