@@ -2,7 +2,6 @@
 
 import io
 import json
-import os
 import subprocess
 import tarfile
 from collections.abc import Iterator
@@ -12,9 +11,10 @@ import pytest
 
 from examples.lab.cluster import Cluster
 from examples.lab.host import Host
-from examples.lab.hosts import Lab
-from examples.lab.layout import Blueprint, Folder
 from tests.data.make_root import context
+from tests.harness.lab import containers
+from tests.harness.release import lab_at_time
+from tests.harness.wait import until
 
 DATA = Path(__file__).parents[1] / "data"
 RELEASES = sorted(path.name.removeprefix("backup-") for path in DATA.glob("backup-*"))
@@ -23,9 +23,9 @@ RELEASES = sorted(path.name.removeprefix("backup-") for path in DATA.glob("backu
 @pytest.fixture(scope="module", params=RELEASES)
 def hosts(request: pytest.FixtureRequest) -> Iterator[tuple[Host, Host]]:
     """One with the stored folder, a fresh one with the backup at /tmp/backup."""
-    folder = Folder(Path("/dev/shm") / f"shoal-lab-{os.urandom(3).hex()}")
-    made = Lab.up(folder, Blueprint(managers=2, workers=0, disk=1 << 28), start=False)
-    try:
+    with tarfile.open(DATA / f"root-{request.param}.tar.xz") as files:
+        written_at = int(max(member.mtime for member in files))
+    with lab_at_time(written_at + 60, managers=2, workers=0, disk=1 << 28) as made:
         old, fresh = made.hosts
         for host, name, target in ((old, "root", "/tmp/root"), (fresh, "backup", "/tmp/backup")):
             [source] = DATA.glob(f"{name}-{request.param}*")
@@ -34,9 +34,10 @@ def hosts(request: pytest.FixtureRequest) -> Iterator[tuple[Host, Host]]:
         old.run("tar", "--xattrs", "--xattrs-include=*", "--numeric-owner", "-C", "/var/lib/shoal", "-xJf", "/tmp/root")
         for host in made.hosts:
             host.start()
+        # The stored state still lists the tasks from before the power cut as running, so wait for their containers.
+        until(lambda: len(containers(old, "web")) == 2, "the service's tasks start again", timeout=60)
+        until(lambda: old.docker("logs", "kept").count("\n") == 2, "the container starts again")
         yield old, fresh
-    finally:
-        made.down()
 
 
 def _file(host: Host, path: str) -> bytes:
