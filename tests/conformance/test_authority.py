@@ -77,12 +77,18 @@ def server(web: Web, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pebbl
 
 
 @pytest.fixture(scope="module")
-def account(server: Pebble, web: Web) -> Account:
+def registered_account(server: Pebble) -> Account:
     unknown = Account(directory=server.directory, key=authority.new_key(), roots=server.roots)
     url = authority.register(unknown, "ops@example.com", *BINDING)
     assert authority.register(unknown, "", *BINDING) == url  # the key is known by now
-    web.thumbprint = authority.thumbprint(unknown.key)
     return Account(directory=unknown.directory, key=unknown.key, url=url, roots=unknown.roots)
+
+
+@pytest.fixture
+def account(registered_account: Account, web: Web) -> Account:
+    """Make the web server respond to HTTP challenges for this account; other tests point it at their own."""
+    web.thumbprint = authority.thumbprint(registered_account.key)
+    return registered_account
 
 
 def names_in(chain: str) -> list[str]:

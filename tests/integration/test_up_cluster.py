@@ -36,6 +36,15 @@ def made() -> Iterator[Formed]:
         yield formed
 
 
+@pytest.fixture(autouse=True)
+def remove_stack(made: Formed) -> Iterator[None]:
+    """Remove the stack afterwards: both tests deploy it under the same name."""
+    yield
+    made.cluster.until_ready()
+    made.managers[0].shoal("down", "-p", "shop")
+    made.cluster.until(lambda: not any(map(tasks_on, made.hosts)), "no host runs a task")
+
+
 def volumes(host: Host) -> list[str]:
     return [volume["Name"] for volume in ask(host, "/volumes")["Volumes"] or []]
 
@@ -57,7 +66,6 @@ def test_volumes_go_from_every_node_also_by_another_leader(made: Formed, tmp_pat
     for host in (worker, leader):
         host.start()
         until(lambda host=host: volumes(host) == [], "they go from nodes that come back")  # type: ignore[misc]
-    made.cluster.until_ready()
 
 
 def test_changed_files_come_to_tasks_on_all_nodes(made: Formed, tmp_path: Path) -> None:

@@ -25,13 +25,34 @@ volumes:
 
 
 @pytest.fixture(scope="module")
-def made(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Formed]:
+def made() -> Iterator[Formed]:
     with lab(managers=1, workers=3) as formed:
-        file: Path = tmp_path_factory.mktemp("shop") / "compose.yaml"
-        file.write_text(FILE)
         formed.managers[0].docker("node", "update", "--availability", "drain", "manager1")
-        formed.managers[0].shoal("up", "-d", "-f", str(file), "-p", "shop")
         yield formed
+
+
+@pytest.fixture
+def shop(made: Formed, tmp_path: Path) -> Iterator[None]:
+    """Deploy the stack and wait until its task has written. Afterwards, remove the stack with all of its volumes."""
+    manager, file = made.managers[0], tmp_path / "compose.yaml"
+    file.write_text(FILE)
+    manager.shoal("up", "-d", "-f", str(file), "-p", "shop")
+    made.cluster.until(lambda: copies(made), "there is a copy")
+    made.cluster.until(lambda: len(runs(home(made))) == 1, "its task has written")
+    yield
+    for host in made.workers:
+        host.start()
+    made.cluster.until_ready()
+    manager.shoal("down", "-v", "-p", "shop")
+    until_shop_volumes_are_forgotten(made)
+    for host in made.workers:
+        for name in shop_volumes(host):  # set aside by a failover
+            host.docker("volume", "rm", "--force", name)
+
+
+def until_shop_volumes_are_forgotten(made: Formed) -> None:
+    for name in ("shop_data", "shop_dumps"):
+        made.cluster.until(lambda name=name: not volume(made, name)["Home"], f"{name} is forgotten")
 
 
 def volume(made: Formed, name: str = "shop_data") -> dict[str, Any]:
@@ -41,6 +62,10 @@ def volume(made: Formed, name: str = "shop_data") -> dict[str, Any]:
 
 def volumes(host: Host) -> list[str]:
     return [one["Name"] for one in ask(host, "/volumes")["Volumes"]]
+
+
+def shop_volumes(host: Host) -> list[str]:
+    return sorted(name for name in volumes(host) if name.startswith("shop_"))
 
 
 def home(made: Formed) -> Host:
@@ -63,10 +88,9 @@ def has_runs(host: Host) -> bool:
     return bool(host.run("sh", "-c", "cat /var/lib/shoal/volumes/.copies/shop_data/data/runs || true"))
 
 
+@pytest.mark.usefixtures("shop")
 def test_a_service_goes_on_from_a_copy_when_its_node_is_lost(made: Formed) -> None:
-    made.cluster.until(lambda: copies(made), "there is a copy")
     first = home(made)
-    made.cluster.until(lambda: len(runs(first)) == 1, "its task has written")
     # The first copy may be from before the task wrote. Then the next one has it, a minute later.
     made.cluster.until(lambda: any(map(has_runs, map(made.host, copies(made)))), "a copy has the data", timeout=150)
     made.cluster.until(lambda: copies(made, "shop_dumps"), "the other volume has a copy, too", timeout=150)
@@ -77,11 +101,11 @@ def test_a_service_goes_on_from_a_copy_when_its_node_is_lost(made: Formed) -> No
     first.start()
     made.cluster.until(lambda: volume(made)["Aside"], "what the lost node had is set aside")
     assert volume(made)["Aside"] == [{"Node": first.name, "Name": "shop_data.before-2"}]
-    made.cluster.until(lambda: sorted(volumes(first)) == ["shop_data.before-2", "shop_dumps.before-2"], "both are")
+    made.cluster.until(lambda: shop_volumes(first) == ["shop_data.before-2", "shop_dumps.before-2"], "both are")
 
 
+@pytest.mark.usefixtures("shop")
 def test_a_volume_moves_with_its_service(made: Formed) -> None:
-    made.cluster.until(lambda: copies(made), "there is a copy")
     first = home(made)
     before = len(runs(first))
     target = next(host for host in made.workers if host.name not in (first.name, *copies(made)))
@@ -89,9 +113,10 @@ def test_a_volume_moves_with_its_service(made: Formed) -> None:
     assert f"shop_data is on {target.name}" in said
     made.cluster.until(lambda: len(runs(target)) == before + 1, "the service goes on there")
     made.cluster.until(lambda: "shop_data" not in volumes(first), "nothing is left where it was")
-    assert "shop_data.before-3" not in volumes(first)
+    assert [name for name in volumes(first) if name.startswith("shop_data.before-")] == []
 
 
+@pytest.mark.usefixtures("shop")
 def test_a_backup_has_what_the_command_before_it_made(made: Formed) -> None:
     host = home(made)
     host.shoal("volume", "backup", "shop_dumps", "--to", "/var/lib/backups")
@@ -135,21 +160,23 @@ def test_a_node_that_was_down_ends_the_old_task_before_the_new_one_begins(made: 
     manager.docker("service", "rm", "slow")
 
 
+@pytest.mark.usefixtures("shop")
 def test_a_drained_node_gives_its_volumes_away(made: Formed) -> None:
-    made.cluster.until(lambda: copies(made), "there is a copy")
     first = home(made)
     before = len(runs(first))
     made.managers[0].docker("node", "update", "--availability", "drain", first.name)
-    made.cluster.until(
-        lambda: home(made) != first and len(runs(home(made))) == before + 1, "it goes on elsewhere", timeout=90
-    )
+    try:
+        made.cluster.until(
+            lambda: home(made) != first and len(runs(home(made))) == before + 1, "it goes on elsewhere", timeout=90
+        )
+    finally:
+        made.managers[0].docker("node", "update", "--availability", "active", first.name)
 
 
+@pytest.mark.usefixtures("shop")
 def test_a_removed_volume_takes_its_copies_along(made: Formed) -> None:
-    made.cluster.until(lambda: copies(made), "there is a copy")
     made.managers[0].shoal("down", "-v", "-p", "shop")
-    for name in ("shop_data", "shop_dumps"):
-        made.cluster.until(lambda name=name: not volume(made, name)["Home"], f"{name} is forgotten")
+    until_shop_volumes_are_forgotten(made)
     for host in made.workers:
         folder = Path(ask(host, "/info")["DockerRootDir"]) / "volumes" / ".copies"
         assert "shop_data" not in volumes(host)

@@ -55,6 +55,13 @@ def authority(made: Formed, tmp_path_factory: pytest.TempPathFactory) -> Iterato
         yield server
 
 
+@pytest.fixture(autouse=True)
+def remove_services(made: Formed) -> Iterator[None]:
+    """Remove a test's services afterwards, so that the next test's address is the only one."""
+    yield
+    made.cluster.ask("service", "rm", *made.cluster.ask("service", "ls", "--quiet").split())
+
+
 def serve(made: Formed, name: str) -> None:
     """A service NAME at NAME.example.com."""
     words = ("service", "create", "--detach", "--name", name, "--web", f"{name}.example.com:80", "busybox", *WEB)
@@ -106,7 +113,10 @@ def test_the_doctor_follows_names_to_the_cluster(made: Formed, authority: Pebble
     worker = made.workers[0]
     worker.run("nft", WALL)
     text = "web addresses do not answer at this node: nothing answers at port 443 (Connection refused)"
-    until_told(made, (worker.name, text))
+    try:
+        until_told(made, (worker.name, text))
+    finally:
+        worker.run("nft", "delete table inet wall")
 
 
 @pytest.mark.parametrize("step", ["add", "remove"])
