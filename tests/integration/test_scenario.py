@@ -1,6 +1,7 @@
 """The lab's scenario on a real cluster of hosts: a dead leader and a dead worker, both silent, and all that must come right again."""
 
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -12,10 +13,10 @@ from tests.harness.lab import Formed, lab
 from tests.harness.wait import until
 
 
-@pytest.fixture(scope="module")
-def made(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Formed]:
+@pytest.fixture
+def made(tmp_path: Path) -> Iterator[Formed]:
     with lab(managers=3, workers=1) as formed:
-        publish(tmp_path_factory.mktemp("hello") / "base.tar", *formed.hosts)
+        publish(tmp_path / "base.tar", *formed.hosts)
         yield formed
 
 

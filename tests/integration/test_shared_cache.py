@@ -59,17 +59,35 @@ def good() -> set[tuple[int, ...]]:
 def whole(lab: Formed, registry: Upstream, good: set[tuple[int, ...]]) -> Iterator[None]:
     """Every test finds all in order, and leaves only good blobs behind."""
     yield
-    lab.heal()
+    restore_hosts(lab)
     registry.forget()
-    for host in lab.hosts:
-        host.start()
-    lab.cluster.until_ready()
     for host in lab.hosts:
         for blob in blobs(host).iterdir():
             now = blob.stat()
             if (file := (now.st_dev, now.st_ino, now.st_size, now.st_mtime_ns, now.st_ctime_ns)) not in good:
                 assert hashlib.sha256(blob.read_bytes()).hexdigest() == blob.name
                 good.add(file)
+
+
+def restore_hosts(lab: Formed) -> None:
+    lab.heal()
+    for host in lab.hosts:
+        host.start()
+    lab.cluster.until_ready()
+
+
+@pytest.fixture
+def restore_sharing(lab: Formed, registry: Upstream) -> Iterator[None]:
+    """Wait afterwards until all hosts share blobs again: a node can be listed as ready before it has a new session."""
+    yield
+    restore_hosts(lab)
+
+    def is_fetched_once() -> bool:
+        registry.push("probe:1", [random_layer("f", 1000)])
+        lab.each(lambda host: pull(host, "probe:1"))
+        return set(registry.fetched().values()) == {1}
+
+    until(is_fetched_once, "all hosts share blobs again", timeout=60)
 
 
 def blobs(host: Host) -> Path:
@@ -119,6 +137,7 @@ def test_all_hosts_remove_an_image_and_pull_it_again_at_once(lab: Formed, regist
     assert all(has(host, "again:1") for host in lab.hosts)
 
 
+@pytest.mark.usefixtures("restore_sharing")
 def test_the_chains_second_host_dies_in_the_middle(lab: Formed, registry: Upstream) -> None:
     registry.push("killed:1", [random_layer("f", 12 * MEGABYTE)])
     lab.slow("all", "all", 6_000_000)
@@ -143,6 +162,7 @@ def test_the_chains_second_host_dies_in_the_middle(lab: Formed, registry: Upstre
     assert set(registry.fetched().values()) == {1}, "what it had and what others have is enough"
 
 
+@pytest.mark.usefixtures("restore_sharing")
 def test_the_leader_dies_while_all_hosts_pull(lab: Formed, registry: Upstream) -> None:
     registry.push("leaderless:1", [random_layer(f"f{n}", 3 * MEGABYTE) for n in range(6)])
     lab.slow("all", "all", 24_000_000)
@@ -157,6 +177,7 @@ def test_the_leader_dies_while_all_hosts_pull(lab: Formed, registry: Upstream) -
     assert sum(times) < len(times) * len(lab.hosts), "once, but for who asked while nobody led for long"
 
 
+@pytest.mark.usefixtures("restore_sharing")
 def test_a_daemon_killed_in_the_middle_goes_on_where_it_was(lab: Formed, registry: Upstream) -> None:
     registry.push("again:1", [random_layer("f", 12 * MEGABYTE)])
     lab.slow("all", "all", 24_000_000)
@@ -185,6 +206,7 @@ def test_without_the_upstream_a_node_gets_what_the_cluster_has(lab: Formed, regi
         registry.start()
 
 
+@pytest.mark.usefixtures("restore_sharing")
 def test_another_leader_hears_anew_who_holds_what(lab: Formed, registry: Upstream) -> None:
     registry.push("led:1", [random_layer("f", MEGABYTE)])
     pull(lab.host("worker1"), "led:1")
@@ -253,8 +275,8 @@ def test_a_service_runs_a_private_image_with_the_account_that_came_along(
     manager.docker("service", "rm", "app")
 
 
+@pytest.mark.usefixtures("restore_sharing")
 def test_without_managers_a_node_pulls_from_the_upstream(lab: Formed, registry: Upstream) -> None:
-    # The last one: sessions take a moment to come back afterwards.
     registry.push("lonely:1", [random_layer("f", MEGABYTE)])
     pull(lab.host("worker1"), "lonely:1")
     registry.forget()
