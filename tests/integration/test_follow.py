@@ -7,9 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.cluster import Team, team
+from tests.harness.cluster import Team, manages, team
 from tests.harness.daemon import Daemon
 from tests.harness.images import busybox_archive
+from tests.harness.machine import run
 from tests.harness.ports import free_port
 from tests.harness.registry import docker_registry
 from tests.harness.repositories import Repository
@@ -22,9 +23,20 @@ SHOP = "/shoal/v1/cluster/stacks/shop"
 
 
 @pytest.fixture(scope="module")
-def cluster() -> Iterator[Team]:
+def shared_cluster() -> Iterator[Team]:
     with team(3) as made:
         yield made
+
+
+@pytest.fixture
+def cluster(shared_cluster: Team) -> Team:
+    """Return the cluster with all managers running: start any that an earlier test killed."""
+    for one in shared_cluster.daemons:
+        if one.process and one.process.poll() is not None:
+            one.start()
+    until(lambda: all(map(manages, shared_cluster.daemons)), "all managers respond", every=0.1)
+    shared_cluster.until_nodes(shared_cluster[0], 3, managers=3)
+    return shared_cluster
 
 
 @pytest.fixture
@@ -33,8 +45,12 @@ def repository(cluster: Team, tmp_path: Path) -> Iterator[tuple[Repository, str]
     made, port = Repository(tmp_path / "repository"), str(free_port())
     command = ("-m", "http.server", "-b", "127.0.0.1", "-d", str(made.folder / ".git"), port)
     with subprocess.Popen(cluster[0].inside(sys.executable, *command), stderr=subprocess.DEVNULL) as server:
-        yield made, f"http://127.0.0.1:{port}/"
-        server.terminate()
+        url = f"http://127.0.0.1:{port}/"
+        try:
+            until(lambda: run(*cluster[0].inside("curl", "-sf", f"{url}HEAD"), check=False), "the server listens")
+            yield made, url
+        finally:
+            server.terminate()
 
 
 def notes(daemon: Daemon) -> list[str]:

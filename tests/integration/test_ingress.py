@@ -257,8 +257,9 @@ send(Path("/proc/self/ns/net"), "eth0", frame(own, mac, IPV4, udp(source, target
 _LISTEN = """
 import socket
 with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as server:
-    server.settimeout(10)
+    server.settimeout(120)
     server.bind(("", 80))
+    print("bound", flush=True)
     print(server.recvfrom(100)[0].decode())
 """
 
@@ -303,6 +304,8 @@ def test_nobody_speaks_in_anothers_name_on_another_node(lab: Formed) -> None:
         [thief], [victim] = containers(manager, "web"), containers(two, "web")
         command = two.command(*inside(two, victim, *PYTHON, _LISTEN))
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as listener:
+            assert listener.stdout is not None
+            assert listener.stdout.readline() == "bound\n"
             forge = ["env", f"PYTHONPATH={REPO}", sys.executable, "-c", _FORGE, macs[manager.name]]
             for source, data in ((at[one.name], "forged"), ("192.0.2.1", "forged"), (at[manager.name], "honest")):
                 words = inside(manager, thief, *forge, source, at[two.name], data, macs[two.name])
@@ -315,12 +318,24 @@ def test_nobody_speaks_in_anothers_name_on_another_node(lab: Formed) -> None:
             assert listener.communicate()[0] == "honest\n"
 
 
+def replace_ingress_network(lab: Formed, *flags: str) -> None:
+    remove = ("network", "rm", "ingress")
+    lab.cluster.until(lambda: lab.managers[0].docker(*remove, stdin="y\n"), "the ingress network is removed")
+    create = ("network", "create", "-d", "overlay", "--ingress", *flags, "ingress")
+    lab.cluster.until(lambda: lab.cluster.ask(*create), "the ingress network is created")
+
+
+@pytest.fixture
+def ipv6_ingress(lab: Formed) -> Iterator[None]:
+    """Enable IPv6 on the ingress network for one test. The other tests cover the default, which is IPv4 only."""
+    replace_ingress_network(lab, "--ipv6")
+    yield
+    replace_ingress_network(lab)
+
+
+@pytest.mark.usefixtures("ipv6_ingress")
 def test_clients_over_ipv6(lab: Formed) -> None:
-    manager, one, two = lab.hosts
-    manager.docker("network", "rm", "ingress", stdin="y\n")
-    lab.cluster.until(
-        lambda: lab.cluster.ask("network", "create", "-d", "overlay", "--ingress", "--ipv6", "ingress"), "a new one"
-    )
+    _, one, two = lab.hosts
     flags = ("--publish", "8082:80", "--publish", "8082:80/udp")
     with (
         service(lab, "web", 1, *flags, "--constraint", f"node.hostname=={two.name}"),

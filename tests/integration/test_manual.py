@@ -7,13 +7,14 @@ What cannot run here is in LEFT_OUT.
 import re
 import subprocess
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from examples.lab.host import REPO, Host
 from tests.harness.images import archive, busybox_layer, layer
-from tests.harness.lab import Formed, lab
+from tests.harness.lab import Formed, ask, lab
 from tests.harness.wait import until
 
 BLOCK = re.compile(r"^```(\w+)(?: (\w+))?\n(.*?)^```$", re.MULTILINE | re.DOTALL)
@@ -62,7 +63,7 @@ def _typed(language: str, text: str) -> str:
 
 
 @pytest.fixture(scope="module")
-def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Formed]:
+def shared_lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Formed]:
     folder = tmp_path_factory.mktemp("images")
     with lab(managers=1, workers=3, form=False) as made:
         page = layer({"www": None, "www/index.html": b"<h1>it works</h1>\n"})
@@ -70,6 +71,26 @@ def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Formed]:
             (folder / name).write_bytes(archive(layers, [f"{name}:latest"], config))
             made.load(folder / name)
         yield made
+
+
+@pytest.fixture
+def hosts(shared_lab: Formed) -> Iterator[Formed]:
+    """Remove all services and containers after each test, because the pages use the same names and ports."""
+    yield shared_lab
+    for host in shared_lab.hosts:
+        if ask(host, "/info")["Swarm"]["ControlAvailable"]:
+            for service in ask(host, "/services"):
+                ask(host, f"/services/{service['ID']}", method="DELETE")
+    for host in shared_lab.hosts:
+        shared_lab.cluster.until(partial(_remove_containers, host), f"{host.name} has no containers")
+
+
+def _remove_containers(host: Host) -> bool:
+    """Force-remove the host's containers, and return True if it had none."""
+    found = ask(host, "/containers/json", all="1")
+    for container in found:
+        ask(host, f"/containers/{container['Id']}", method="DELETE", force="1")
+    return not found
 
 
 def test_the_readme(hosts: Formed) -> None:
@@ -113,6 +134,10 @@ def test_first_steps(hosts: Formed) -> None:
 def test_every_metric_is_on_its_page(hosts: Formed) -> None:
     """Where several have one beginning the page has only the ends of the others: `shoal_raft_term`, `_leads`."""
     page = (REPO / "docs" / "monitoring.md").read_text()
+    # Some metrics exist only while there is a service with a running container.
+    options = ("--detach", "--no-resolve-image", "--name", "measured", "--constraint", "node.role==manager")
+    hosts.managers[0].docker("service", "create", *options, "redis")
+    hosts.cluster.until_running("measured", 1)
     told = hosts.managers[0].run("curl", "-s", "--unix-socket", "/run/shoal/shoal.sock", "http://localhost/metrics")
     names = re.findall(r"^# TYPE (\w+)", told, re.MULTILINE)
     ends = tuple(re.findall(r"`(_\w+)[`{]", page))

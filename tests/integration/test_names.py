@@ -24,13 +24,18 @@ services:
 """
 
 
-@pytest.fixture(scope="module")
-def shop(shoald: Daemon, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
-    file = tmp_path_factory.mktemp("shop") / "compose.yaml"
+@pytest.fixture
+def shop(shoald: Daemon, tmp_path: Path) -> Iterator[Path]:
+    """Deploy the stack for each test, because restarts add to its logs and to /count."""
+    file = tmp_path / "compose.yaml"
     file.write_text(COMPOSE)
     assert shoald.shoal("up", "--wait", "-f", str(file)).returncode == 0
+    for container in shoald.ask("/containers/json"):
+        logs = f"/containers/{container['Id']}/logs?stdout=1&stderr=1"
+        until(lambda logs=logs: "here" in shoald.curl(logs), "the container has logged its first line")
     yield file
     shoald.shoal("down", "-p", "shop")
+    until(lambda: not shoald.ask("/containers/json", all="1"), "the stack's containers are removed")
 
 
 def out(shoald: Daemon, *words: str) -> str:

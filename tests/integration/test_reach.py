@@ -12,7 +12,7 @@ from aiohttp import ClientSession, UnixConnector
 
 from examples.lab.hosts import Host
 from examples.lab.layout import LabError
-from tests.harness.lab import Formed, ask
+from tests.harness.lab import Formed, ask, containers
 from tests.harness.lab import lab as make
 from tests.harness.wait import until
 from worker.tunnel import usage
@@ -22,7 +22,7 @@ PROGRAM = ("sh", "-c", "echo started; echo wrong >&2; exec sleep 100000")
 
 
 @pytest.fixture(scope="module")
-def lab() -> Iterator[Formed]:
+def shared_lab() -> Iterator[Formed]:
     with make(1, 1) as made:
         made.cluster.ask(*CREATE, "--name", "web", "busybox", *PROGRAM)
         made.cluster.until_running("web", 1)
@@ -32,6 +32,16 @@ def lab() -> Iterator[Formed]:
 
 def known(manager: Host) -> bool:
     return all(node["Description"].get("Peers") for node in ask(manager, "/nodes"))
+
+
+@pytest.fixture
+def lab(shared_lab: Formed) -> Iterator[Formed]:
+    """Provide the lab with `web` as its only service, and remove the test's own services afterwards."""
+    yield shared_lab
+    manager = shared_lab.host("manager1")
+    for name in {service["Spec"]["Name"] for service in ask(manager, "/services")} - {"web"}:
+        ask(manager, f"/services/{name}", method="DELETE")
+        until(lambda name=name: not any(containers(host, name) for host in shared_lab.hosts), f"{name} has stopped")
 
 
 @pytest.fixture
@@ -45,7 +55,8 @@ def container(lab: Formed) -> str:
 
 
 def task(lab: Formed) -> str:
-    return lab.host("manager1").docker("service", "ps", "-q", "--no-trunc", "web").strip()
+    [running] = lab.cluster.running("web")
+    return running.id
 
 
 def test_a_command_runs_by_each_name(lab: Formed, manager: Host, container: str) -> None:
@@ -194,9 +205,8 @@ def connections(lab: Formed) -> list[str]:
 
 
 def test_all_nodes_are_listed_together(lab: Formed, manager: Host, container: str) -> None:
-    manager.docker(
-        "service", "create", "--detach", "--name", "here", "--constraint", "node.role==manager", "busybox", *PROGRAM
-    )
+    options = ("--name", "here", "--stop-signal", "KILL", "--constraint", "node.role==manager")
+    manager.docker("service", "create", "--detach", *options, "busybox", *PROGRAM)
     lab.cluster.until_running("here", 1)
     assert manager.docker("exec", "here.1", "echo", "a name of this node's own task").startswith("a name")
     own = lab.host("worker1").docker("run", "-d", "--name", "own", "busybox", "sleep", "100000").strip()
@@ -212,7 +222,6 @@ def test_all_nodes_are_listed_together(lab: Formed, manager: Host, container: st
             manager.shoal("ps", "--cluster", "-f", "nonsense=1")
     finally:
         lab.host("worker1").docker("rm", "-f", "own")
-        manager.docker("service", "rm", "here")
 
 
 def test_what_only_its_own_node_does_names_that(manager: Host) -> None:

@@ -99,7 +99,7 @@ class Site:
 
 
 @pytest.fixture(scope="module")
-def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+def shared_site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     folder = tmp_path_factory.mktemp("site")
     with daemon() as host:
         host.docker("swarm", "init", "--advertise-addr", host.address)
@@ -118,15 +118,28 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
         made.user("bob", "deploy", "blog")
         made.user("vera", "view")
         made.user("root", "admin")
+        made.docker("bob", "stack", "deploy", "--detach=false", "-c", "compose.yaml", "blog")
         yield made
         for stack in ("shop", "blog"):
             host.docker("stack", "rm", stack, check=False)
         until(lambda: not host.docker("ps", "-aq").strip(), "no container is left")
 
 
+@pytest.fixture
+def site(shared_site: Site) -> Iterator[Site]:
+    """Provide the node with bob's stack `blog` running, and remove all other services afterwards."""
+    yield shared_site
+    host = shared_site.host
+    for name in {service["Spec"]["Name"] for service in host.ask("/services")} - {"blog_web"}:
+        host.ask(f"/services/{name}", "DELETE")
+    until(
+        lambda: all(one["Names"][0].startswith("/blog_web.") for one in host.ask("/containers/json", all="1")),
+        "only the containers of blog are left",
+    )
+
+
 def test_an_imported_context_deploys_and_manages_its_stack(site: Site) -> None:
     site.docker("alice", "stack", "deploy", "--detach=false", "-c", "compose.yaml", "shop")
-    site.docker("bob", "stack", "deploy", "--detach=false", "-c", "compose.yaml", "blog")
     assert site.docker("alice", "stack", "ls", "--format", "{{.Name}}").split() == ["shop"]
     assert site.docker("alice", "service", "ls", "--format", "{{.Name}}").split() == ["shop_web"]
     assert "hello" in until(lambda: site.docker("alice", "service", "logs", "--raw", "shop_web"), "it says hello")
@@ -186,9 +199,8 @@ def test_what_deploy_may_not_do_is_refused_with_a_sentence(site: Site, command: 
 
 
 def test_view_reads_without_secrets(site: Site) -> None:
-    site.host.docker(
-        "service", "create", "--detach", "--name", "seen", "-e", "PASSWORD=hunter2", "busybox", "sleep", "1000"
-    )
+    flags = ("-e", "PASSWORD=hunter2", "--stop-signal", "KILL")
+    site.host.docker("service", "create", "--detach", "--name", "seen", *flags, "busybox", "sleep", "1000")
     try:
         container = until(lambda: site.docker("vera", "ps", "-q", "--filter", "name=seen").strip(), "it runs")
         for command in (("service", "inspect", "seen"), ("inspect", container)):
@@ -204,7 +216,14 @@ def test_view_reads_without_secrets(site: Site) -> None:
 
 def test_what_an_admin_gave_more_is_closed(site: Site) -> None:
     """An exec that an admin made there, too."""
-    flags = ("-l", "com.docker.stack.namespace=shop", "--mount", "type=bind,src=/etc,dst=/host")
+    flags = (
+        "-l",
+        "com.docker.stack.namespace=shop",
+        "--mount",
+        "type=bind,src=/etc,dst=/host",
+        "--stop-signal",
+        "KILL",
+    )
     site.host.docker("service", "create", "--detach", "--name", "shop_more", *flags, "busybox", "sleep", "1000")
     token = site.shoal("user", "create", "dora", "--role", "deploy", "--stack", "shop", "--token").strip()
     container = until(lambda: site.docker("alice", "ps", "-q", "--filter", "name=shop_more").strip(), "it runs")
