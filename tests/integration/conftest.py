@@ -35,3 +35,26 @@ def services(shoald: Daemon) -> Iterator[Services]:
         assert made.leftovers(before) == []
     finally:
         made.close()
+
+
+@pytest.fixture
+def no_leftovers(shoald: Daemon) -> Iterator[None]:
+    """Fail if the test leaves a container, volume, network, service, secret or config on the module's daemon."""
+    predefined = {f"network {name}" for name in ("bridge", "host", "none", "ingress")}
+    until(lambda: predefined <= _list_resources(shoald), "the predefined networks exist")
+    before = _list_resources(shoald)
+    yield
+    until(lambda: _list_resources(shoald) == before, lambda: f"nothing is left: {_list_resources(shoald) ^ before}")
+
+
+def _list_resources(shoald: Daemon) -> set[str]:
+    return {
+        *(f"container {one['Names'][0]}" for one in shoald.ask("/containers/json", all="1")),
+        *(f"volume {one['Name']}" for one in shoald.ask("/volumes")["Volumes"]),
+        *(f"network {one['Name']}" for one in shoald.ask("/networks")),
+        *(
+            f"{kind} {one['Spec']['Name']}"
+            for kind in ("service", "secret", "config")
+            for one in shoald.ask(f"/{kind}s")
+        ),
+    }

@@ -9,6 +9,8 @@ import pytest
 
 from tests.harness.daemon import Daemon
 
+pytestmark = pytest.mark.usefixtures("no_leftovers")
+
 
 def ask(
     shoald: Daemon, method: str, path: str, body: bytes | None = None, kind: str = "application/json"
@@ -164,7 +166,3 @@ def test_garbage_on_the_socket_does_not_disturb_others(shoald: Daemon) -> None:
             answer = client.recv(4096)
             assert not answer or b" 400 " in answer.split(b"\r\n")[0]
     assert shoald.curl("/_ping") == "OK"
-
-
-def test_nothing_was_made_by_refused_requests(shoald: Daemon) -> None:
-    assert json.loads(shoald.curl("/containers/json?all=1")) == []

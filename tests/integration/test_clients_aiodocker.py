@@ -9,8 +9,9 @@ import pytest
 
 from tests.harness.daemon import Daemon
 from tests.harness.images import archive, layer
-from tests.harness.wait import eventually, until
+from tests.harness.wait import eventually
 
+pytestmark = pytest.mark.usefixtures("no_leftovers")
 TICKING = ["sh", "-c", "i=0; while :; do i=$((i+1)); echo tick $i; sleep 0.05; done"]
 SLEEP = ["sleep", "100000"]
 
@@ -179,10 +180,3 @@ async def test_aiodocker_services(aio: aiodocker.Docker) -> None:
     await aio.secrets.delete(secret["ID"])
     await aio.configs.delete(config["ID"])
     assert (await aio.system.info())["Swarm"]["LocalNodeState"] == "active"
-
-
-def test_nothing_is_left(shoald: Daemon) -> None:
-    until(lambda: not shoald.docker("ps", "-aq"), "the containers are gone")
-    for kind in ("volume", "service", "secret", "config"):
-        assert shoald.docker(kind, "ls", "-q") == ""
-    assert set(shoald.docker("network", "ls", "--format", "{{.Name}}").split()) == {"bridge", "host", "none", "ingress"}

@@ -16,8 +16,11 @@ from tests.harness.daemon import Daemon
 from tests.harness.images import archive, layer
 from tests.harness.wait import until
 
-# docker-py leaves the connections of its streams to the garbage collector.
-pytestmark = pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
+pytestmark = [
+    # docker-py leaves the connections of its streams to the garbage collector.
+    pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning"),
+    pytest.mark.usefixtures("no_leftovers"),
+]
 TICKING = ["sh", "-c", "i=0; while :; do i=$((i+1)); echo tick $i; sleep 0.05; done"]
 SLEEP = ["sleep", "100000"]
 
@@ -187,7 +190,7 @@ def test_docker_py_gets_ipv6_by_an_ipv6_subnet(py: docker.DockerClient) -> None:
 
 def test_docker_py_finds_a_services_networks_where_it_named_them(py: docker.DockerClient) -> None:
     network = py.networks.create("py-top", driver="overlay")
-    work = docker.types.TaskTemplate(docker.types.ContainerSpec("busybox", SLEEP))
+    work = docker.types.TaskTemplate(docker.types.ContainerSpec("busybox", SLEEP, stop_signal="KILL"))
     id = py.api.create_service(work, name="py-top", networks=["py-top"])["ID"]
     assert py.api.inspect_service(id)["Spec"]["Networks"] == [{"Target": network.id}]
     assert py.api.inspect_service(id)["Spec"]["TaskTemplate"]["Networks"] == [{"Target": network.id}]
@@ -227,10 +230,3 @@ def test_docker_py_services(py: docker.DockerClient) -> None:
     secret.remove()
     config.remove()
     assert py.swarm.attrs["JoinTokens"] == {"Worker": "", "Manager": ""}  # nobody joins a node that is alone
-
-
-def test_nothing_is_left(shoald: Daemon) -> None:
-    until(lambda: not shoald.docker("ps", "-aq"), "the containers are gone")
-    for kind in ("volume", "service", "secret", "config"):
-        assert shoald.docker(kind, "ls", "-q") == ""
-    assert set(shoald.docker("network", "ls", "--format", "{{.Name}}").split()) == {"bridge", "host", "none", "ingress"}

@@ -9,6 +9,7 @@ from tests.harness.daemon import Daemon
 from tests.harness.images import archive, layer
 from tests.harness.wait import until
 
+pytestmark = pytest.mark.usefixtures("no_leftovers")
 TICKING = ["sh", "-c", "i=0; while :; do i=$((i+1)); echo tick $i; sleep 0.05; done"]
 SLEEP = ["sleep", "100000"]
 POLITE = ["sh", "-c", "trap exit TERM; sleep 100000 & wait"]  # ends when it is asked to
@@ -98,10 +99,3 @@ def test_python_on_whales_services_and_system(whales: python_on_whales.DockerCli
     assert whales.system.disk_free().images.total_count == 1
     assert whales.version().server.version
     whales.system.prune(volumes=True)
-
-
-def test_nothing_is_left(shoald: Daemon) -> None:
-    until(lambda: not shoald.docker("ps", "-aq"), "the containers are gone")
-    for kind in ("volume", "service", "secret", "config"):
-        assert shoald.docker(kind, "ls", "-q") == ""
-    assert set(shoald.docker("network", "ls", "--format", "{{.Name}}").split()) == {"bridge", "host", "none", "ingress"}
