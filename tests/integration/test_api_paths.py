@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.harness.daemon import Daemon
+from tests.harness.daemon import Daemon, daemon
 
 # Asked with ids and names that do not exist, and {} as the body. (POST /swarm/init has its own test below.)
 PATHS = """
@@ -157,6 +157,7 @@ def test_a_documented_path_answers(connection: Connection, method: str, path: st
         assert "internal" not in sentence
 
 
-def test_swarm_init_succeeds_once(shoald: Daemon) -> None:
-    assert "is now a manager" in shoald.docker("swarm", "init")
-    assert "already part of a swarm" in shoald.docker_result("swarm", "init").stderr
+def test_swarm_init_succeeds_once() -> None:
+    with daemon() as own:  # PATHS lists the statuses of a node before `swarm init`
+        assert "is now a manager" in own.docker("swarm", "init")
+        assert "already part of a swarm" in own.docker_result("swarm", "init").stderr

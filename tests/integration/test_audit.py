@@ -40,6 +40,7 @@ def noted(file: Path, method: str, path: str) -> Line:
 
 
 def test_each_change_of_a_node_is_a_line_without_secrets(shoald: Daemon, file: Path) -> None:
+    earlier = len(lines(file))
     shoald.docker("run", "-d", "--name", "one", "-e", "TOKEN=hidden", "busybox", "sleep", "1000")
     shoald.docker("exec", "-e", "KEY=unseen", "one", "true")
     shoald.curl("/containers/one?force=1", "-X", "DELETE", "--http2-prior-knowledge")
@@ -50,7 +51,7 @@ def test_each_change_of_a_node_is_a_line_without_secrets(shoald: Daemon, file: P
     assert noted(file, "POST", "/containers/one/exec")["status"] == 201
     assert noted(file, "DELETE", "/containers/one")["status"] == 204
     until(lambda: any(one.get("name") == "two" for one in lines(file)), "the last request is noted")
-    assert {one["method"] for one in lines(file)} == {"POST", "DELETE"}, "reading is no change"
+    assert {one["method"] for one in lines(file)[earlier:]} == {"POST", "DELETE"}, "reading is no change"
     assert "/grpc" not in {one["path"] for one in lines(file)}, "HTTP/2 brought something else"
     assert not [secret for secret in ("hidden", "unseen") if secret in file.read_text()]
     assert file.stat().st_mode & 0o777 == 0o600

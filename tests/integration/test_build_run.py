@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from examples.lab.processes import crowd
 from tests.harness.builds import Builds
 from tests.harness.daemon import Daemon
 from tests.harness.images import layer
@@ -20,6 +21,7 @@ from tests.harness.wait import until
 
 @pytest.fixture(scope="module")
 def builds(shoald: Daemon) -> Iterator[Builds]:
+    until(lambda: '"br-' in shoald.snapshot().nft, "the rules of the ingress network exist")
     made = Builds(shoald)
     yield made
     made.close()
@@ -129,9 +131,9 @@ def _leftovers(shoald: Daemon) -> list[Path]:
     return [*(shoald.root / "build" / "work").iterdir(), *(shoald.state / "runtime").glob("build-*")]
 
 
-def _traces(seen: Snapshot) -> tuple[object, ...]:
+def _traces(before: Snapshot, after: Snapshot) -> list[str]:
     """What a build may leave on a machine whose daemon is another process than before."""
-    return seen.mounts, seen.links, seen.cgroups
+    return [line for line in before.differences(after) if line.startswith(("mounts:", "links:", "cgroups:"))]
 
 
 SLOW = "FROM busybox\nRUN echo $$ > /started; echo running; sleep 1000\n"
@@ -156,7 +158,7 @@ def _start_slow(shoald: Daemon) -> subprocess.Popen[bytes]:
 
 def _wait_running(client: subprocess.Popen[bytes]) -> None:
     assert client.stdout is not None
-    deadline = time.monotonic() + 30
+    deadline = time.monotonic() + 30 * crowd()
     seen = b""
     while b'"running' not in seen:
         assert time.monotonic() < deadline, seen
@@ -188,5 +190,5 @@ def test_a_build_under_a_daemon_that_is_killed_leaves_nothing(builds: Builds, sh
     assert _leftovers(shoald)
     shoald.start()
     until(lambda: not _leftovers(shoald), "nothing is left of the build")
-    until(lambda: _traces(shoald.snapshot()) == _traces(before), "mounts, links and cgroups are as before")
+    until(lambda: not _traces(before, shoald.snapshot()), "mounts, links and cgroups are as before")
     assert builds.build(text).cached == 1

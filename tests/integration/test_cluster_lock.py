@@ -16,6 +16,7 @@ from tests.harness.daemon import Daemon
 from tests.harness.services import Services
 from tests.harness.traces import holding
 from tests.harness.wait import until
+from worker.membership.stand_in import StandInFile
 
 LOCKED = (
     'Swarm is encrypted and needs to be unlocked before it can be used. Please use "docker swarm unlock" to unlock it.'
@@ -24,7 +25,7 @@ EARLY = "written-before-there-was-a-key"
 
 
 @pytest.fixture(scope="module")
-def cluster() -> Iterator[Team]:
+def shared_cluster() -> Iterator[Team]:
     """Three managers and a worker, on each of which a task runs."""
     with team(3, 1) as made:
         made.load()
@@ -34,6 +35,34 @@ def cluster() -> Iterator[Team]:
         yield made
         services.remove("kept")
         services.close()
+
+
+@pytest.fixture
+def cluster(shared_cluster: Team) -> Team:
+    """Return the shared cluster with autolock enabled and all managers running."""
+    _set_autolock(shared_cluster, enabled=True)
+    return shared_cluster
+
+
+@pytest.fixture
+def cluster_without_autolock(shared_cluster: Team) -> Team:
+    _set_autolock(shared_cluster, enabled=False)
+    return shared_cluster
+
+
+def _set_autolock(cluster: Team, *, enabled: bool) -> None:
+    """Change the setting if necessary, then wait until every manager has applied it and every node runs its task."""
+
+    def has_applied(manager: Daemon) -> bool:
+        identity = _identity(manager)
+        has_stand_in = StandInFile(manager.state).load().beside == identity.certificate
+        return (identity.keys is None) == has_stand_in == enabled
+
+    if cluster[0].ask("/swarm")["Spec"]["EncryptionConfig"]["AutoLockManagers"] != enabled:
+        cluster[0].docker("swarm", "update", f"--autolock={str(enabled).lower()}")
+    until(lambda: all(map(has_applied, cluster.daemons[:3])), f"all managers have autolock={enabled}", every=0.1)
+    with closing(Services(cluster[0])) as services:
+        services.until_running("kept", 4)
 
 
 def _identity(one: Daemon) -> Identity:
@@ -66,14 +95,16 @@ def _files_with(one: Daemon, *needles: bytes) -> list[Path]:
     return holding(one.folder, *needles, without=("layers", "netns"))
 
 
-def test_without_a_lock_there_is_no_key(cluster: Team) -> None:
-    for run in (cluster[0].docker_result, cluster[0].shoal):
+def test_without_a_lock_there_is_no_key(cluster_without_autolock: Team) -> None:
+    manager = cluster_without_autolock[0]
+    for run in (manager.docker_result, manager.shoal):
         asked, opened = run("swarm", "unlock-key"), run("swarm", "unlock")
         assert (asked.returncode, asked.stdout, asked.stderr) == (1, "", "no unlock key is set\n")
         assert (opened.returncode, opened.stderr) == (1, "Error: swarm is not locked\n")
 
 
-def test_a_manager_that_restarts_is_locked_until_it_has_the_key(cluster: Team) -> None:
+def test_a_manager_that_restarts_is_locked_until_it_has_the_key(cluster_without_autolock: Team) -> None:
+    cluster = cluster_without_autolock
     _, locked, _, worker = cluster.daemons
     keys = _keys(locked)
     assert keys is not None
@@ -110,14 +141,19 @@ def test_a_manager_that_restarts_is_locked_until_it_has_the_key(cluster: Team) -
     cluster[0].docker("swarm", "update", "--dispatcher-heartbeat", "5s")
 
 
+def _list_container_ids(one: Daemon) -> set[str]:
+    return {container["Id"] for container in one.ask("/containers/json", all="1")}
+
+
 def _check_that_it_works_on(cluster: Team, locked: Daemon) -> None:
     """As a worker: new tasks start there, and those of before are nowhere else."""
     with closing(Services(cluster[0])) as services:
         kept = {task["ID"] for task in services.tasks("kept")}
+        containers = _list_container_ids(locked)
         services.create("more", "--constraint", f"node.id=={cluster.node_id(locked)}")
         services.until_running("more", 1)
         services.remove("more")
-        until(lambda: len(locked.ask("/containers/json", all="1")) == 1, "the task's container is gone")
+        until(lambda: _list_container_ids(locked) == containers, "the task's container is gone")
         assert {task["ID"] for task in services.tasks("kept")} == kept
 
 

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from examples.lab.hosts import Host
-from tests.harness.lab import Formed
+from tests.harness.lab import Formed, ask
 from tests.harness.lab import lab as make
 from tests.harness.wait import until
 
@@ -69,9 +69,11 @@ def _held_by(host: Host, names: set[str]) -> bool:
 def test_tasks_on_every_host_run_what_one_host_pushed(lab: Formed) -> None:
     manager, pusher, _ = lab.hosts
     push(pusher, "2")
-    manager.docker("service", "create", "-d", "--name", "everywhere", "--mode", "global", f"{NAME}:2", "sleep", "10000")
+    options = ("--name", "everywhere", "--mode", "global", "--stop-signal", "KILL")
+    manager.docker("service", "create", "-d", *options, f"{NAME}:2", "sleep", "10000")
     lab.cluster.until_running("everywhere", 3)
     manager.docker("service", "rm", "everywhere")
+    until(lambda: not any(ask(host, "/containers/json", all="1") for host in lab.hosts), "no container uses the image")
 
 
 def test_what_is_removed_and_collected_leaves_all_hosts(lab: Formed) -> None:

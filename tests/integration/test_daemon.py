@@ -25,6 +25,13 @@ ECHO = "trap 'exit 0' TERM; while read line; do echo got $line; done"
 
 @pytest.fixture(scope="module")
 def shoald() -> Iterator[Daemon]:
+    with daemon(new=True) as made:
+        made.docker("load", "-i", str(busybox_archive()))
+        yield made
+
+
+@pytest.fixture
+def node_with_former_cgroup() -> Iterator[Daemon]:
     with daemon(new=True, start=False) as made:
         made.flags = ("--cgroup-parent", Settings(root=made.root).former_cgroup_root)  # as by the last release
         made.start()
@@ -146,7 +153,8 @@ def test_sigterm_in_the_middle_of_requests_is_clean(node: Daemon) -> None:
     assert "Traceback" not in node.tail(1000)
 
 
-def test_a_killed_daemons_containers_are_taken_over(node: Daemon) -> None:
+def test_a_killed_daemons_containers_are_taken_over(node_with_former_cgroup: Daemon) -> None:
+    node = node_with_former_cgroup
     pid = start(node, "ticker", command=("sh", "-c", "i=0; while :; do i=$((i+1)); echo tick $i; sleep 0.05; done"))
     echo = start(node, "echo", "-i", command=("sh", "-c", ECHO))
     start(node, "paused")
@@ -155,7 +163,7 @@ def test_a_killed_daemons_containers_are_taken_over(node: Daemon) -> None:
     node.kill()
     until(lambda: not alive(manager), "the manager ends with its daemon")
     assert alive(pid)
-    node.new = False  # how this and the next ones start and end is no matter any more
+    node.new = False  # how the next daemon starts does not matter
     node.flags = ()
     node.start()
     assert [state(node, name)["Pid"] for name in ("ticker", "echo")] == [pid, echo]
@@ -266,13 +274,19 @@ def test_two_daemons_share_one_network_namespace(node: Daemon) -> None:
         assert fetch(8081)
 
 
-def test_a_fresh_machine_needs_no_configuration(node: Daemon) -> None:
+@pytest.fixture
+def empty_host() -> Iterator[Daemon]:
+    """Provide a network namespace in which no daemon has run."""
+    with daemon(start=False) as made:
+        yield made
+
+
+def test_a_fresh_machine_needs_no_configuration(empty_host: Daemon) -> None:
     """With empty /etc/shoal, /var/lib and /run of its own, and an environment that holds nothing but the PATH."""
-    node.stop()
     hide = "for d in /var/lib /run; do mount -t tmpfs tmpfs $d; done; exec env -i PATH=$PATH PYTHONPATH=$PWD "
     shell = f"{hide}{sys.executable} -m shoal daemon"
-    command = node.inside("unshare", "--mount", "--propagation", "private", "sh", "-c", shell)
-    log = node.folder / "fresh.log"
+    command = empty_host.inside("unshare", "--mount", "--propagation", "private", "sh", "-c", shell)
+    log = empty_host.folder / "fresh.log"
     with log.open("wb") as file, subprocess.Popen(command, cwd=REPO, stderr=file) as process:
         try:
             host = f"unix:///proc/{process.pid}/root/run/shoal/shoal.sock"

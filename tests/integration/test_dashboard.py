@@ -4,7 +4,7 @@ import asyncio
 import json
 import signal
 import sys
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
@@ -13,7 +13,8 @@ import pytest
 from aiohttp import ClientSession, WSServerHandshakeError
 from yarl import URL
 
-from tests.harness.daemon import REPO, Daemon
+from tests.harness.daemon import REPO, Daemon, daemon
+from tests.harness.images import busybox_archive
 from tests.harness.services import Services
 from tests.harness.wait import until
 from worker.tunnel import usage
@@ -100,8 +101,17 @@ async def test_the_cluster_live(shoald: Daemon, services: Services, built: Path)
         assert (await page.json("GET", f"/containers/{task['container']}/json"))["State"]["Running"]
 
 
-async def test_streams_by_web_sockets(shoald: Daemon, built: Path) -> None:
+@pytest.fixture
+def unsampled_daemon() -> Iterator[Daemon]:
+    """Provide a daemon without earlier usage samples, so that its first usage report has no rates."""
+    with daemon() as made:
+        made.docker("load", "-i", str(busybox_archive()))
+        yield made
+
+
+async def test_streams_by_web_sockets(unsampled_daemon: Daemon, built: Path) -> None:
     """A browser opens six connections of the other kind, for all tabs together."""
+    shoald = unsampled_daemon
     container = shoald.docker("run", "-d", "--tty", "busybox", "echo", "hello").strip()
     shoald.docker("wait", container)
     async with opened(shoald, built) as page:
@@ -125,7 +135,7 @@ async def test_what_tasks_use(shoald: Daemon, services: Services, built: Path) -
     create = ("service", "create", "-d", "--stop-signal", "KILL", "--name", "busy", "busybox")
     shoald.docker(*create, "sh", "-c", "while sleep 0.05; do seq 10000 >/dev/null; done")
     until(lambda: "Running" in shoald.docker("service", "ps", "busy"), "the task runs")
-    [task] = json.loads(shoald.curl("/tasks"))
+    [task] = services.tasks("busy")
     async with (
         opened(shoald, built) as page,
         page.ask("GET", usage.CLUSTER) as one,

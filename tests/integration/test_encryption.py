@@ -112,6 +112,8 @@ def test_nothing_is_seen_on_the_wire(lab: Formed) -> None:
 def test_a_stream_arrives_whole_and_its_packets_are_not_tracked(lab: Formed) -> None:
     """Packets that follow each other closely become one on their way in, and that has to lose nothing."""
     one, two = lab.workers
+    for host in (one, two):  # another test removes the rules that turn off tracking
+        host.run("conntrack", "-F", "-f", "ipv6")
     with serving(lab):
         address = addresses(two, containers(two, "web")[0], "secret")
         with subprocess.Popen(
