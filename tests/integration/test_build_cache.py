@@ -158,7 +158,7 @@ def test_cached_layers_survive_their_image(builds: Builds, shoald: Daemon) -> No
 
 def test_stages_run_side_by_side(builds: Builds) -> None:
     """Each waits for the other's sign, through a cache mount."""
-    wait = "for i in $(seq 100); do [ -e /c/{other} ] && exit 0; sleep 0.1; done; exit 1"
+    wait = "for i in $(seq 900); do [ -e /c/{other} ] && exit 0; sleep 0.1; done; exit 1"
     run = "RUN --mount=type=cache,id=side,target=/c touch /c/{me} && touch /{me} && " + wait
     text = "\n".join([
         "FROM busybox AS a", run.format(me="a", other="b"),

@@ -94,10 +94,13 @@ def test_an_agent_for_a_key(shoald: Daemon, tmp_path: Path) -> None:
         with socket.socket(socket.AF_UNIX) as agent:
             agent.connect(str(path))
             agent.sendall(b"\0\0\0\1\x0b")  # SSH_AGENTC_REQUEST_IDENTITIES
-            assert public in agent.recv(4096)
+            with agent.makefile("rb") as answer:  # the length prefix may arrive on its own
+                assert public in answer.read(int.from_bytes(answer.read(4)))
+    agent_arguments = f"\0sh\0{tmp_path}/key\0"
+    assert agent_arguments in command_lines()
     client.send_signal(signal.SIGINT)
     client.wait(20)
-    until(lambda: not any("shoal-agent-" in line for line in command_lines()), "the agent has ended")
+    until(lambda: agent_arguments not in command_lines(), "the agent has ended")
 
 
 def test_the_secret_is_nowhere(shoald: Daemon, tmp_path: Path) -> None:
@@ -193,6 +196,7 @@ def test_a_build_given_up_ends(shoald: Daemon, tmp_path: Path) -> None:
     assert client.stderr is not None
     while b"begun" not in client.stderr.readline():
         pass
+    until(lambda: "sleep\x006666" in command_lines(), "the command runs")
     client.kill()
     client.wait()
     client.stderr.close()

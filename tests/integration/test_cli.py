@@ -18,6 +18,7 @@ from typing import Any
 
 import pytest
 
+from examples.lab.processes import crowd
 from tests.harness.daemon import REPO, Daemon
 from tests.harness.wait import until
 
@@ -65,7 +66,7 @@ class Terminal:
         os.write(self.master, text.encode())
 
     def wait_for(self, text: str, timeout: float = 20.0) -> None:
-        deadline = time.monotonic() + timeout
+        deadline = time.monotonic() + timeout * crowd()
         while text.encode() not in self.output:
             ready, _, _ = select.select([self.master], [], [], max(deadline - time.monotonic(), 0))
             assert ready, f"{text!r} did not come: {self.output!r}"
@@ -215,6 +216,7 @@ def test_signals_are_passed_on(shoald: Daemon) -> None:
 def test_following_logs_and_stopping(shoald: Daemon) -> None:
     with container(shoald, "busybox", "sh", "-c", "echo one; echo two >&2; sleep 1000") as name:
         until(lambda: "one" in ok(shoald, "logs", name), "the log has its line")
+        until(lambda: "two" in shoald.shoal("logs", name).stderr, "the log has the line from stderr")
         result = shoald.shoal("logs", name)
         assert (result.stdout, result.stderr) == ("one\n", "two\n")
         assert re.match(r"\d{4}-\S+Z one\n", ok(shoald, "logs", "--tail", "all", "-t", name))

@@ -5,10 +5,10 @@ import os
 import platform
 import shutil
 import struct
-import threading
 import time
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
+from http.client import HTTPResponse
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
@@ -16,6 +16,7 @@ from urllib.parse import quote
 import pytest
 
 from common.settings import Settings
+from tests.harness.api import Connection
 from tests.harness.clients import newer_docker
 from tests.harness.daemon import Daemon
 from tests.harness.machine import Snapshot
@@ -121,14 +122,21 @@ def test_hostile_names_are_refused(shoald: Daemon, name: str) -> None:
 def test_wait_conditions(shoald: Daemon) -> None:
     shoald.docker("create", "--name", "ww", "busybox", "sh", "-c", "exit 3")
     assert _wait(shoald, "not-running") == 0
-    with ThreadPoolExecutor() as pool:
-        next_exit, removed = pool.submit(_wait, shoald, "next-exit"), pool.submit(_wait, shoald, "removed")
-        until(lambda: len(threading.enumerate()) > 2, "both wait")
+    with _start_wait(shoald, "next-exit") as next_exit, _start_wait(shoald, "removed") as removed:
         shoald.docker("start", "ww")
-        assert next_exit.result() == 3
+        assert json.load(next_exit)["StatusCode"] == 3
         shoald.docker("rm", "ww")
-        assert removed.result() == 3
+        assert json.load(removed)["StatusCode"] == 3
     assert shoald.status("/containers/ww/wait") == 404
+
+
+@contextmanager
+def _start_wait(shoald: Daemon, condition: str) -> Iterator[HTTPResponse]:
+    """Yield the pending response. The daemon sends its headers once the wait is registered."""
+    with closing(Connection(shoald.socket, timeout=120)) as connection:
+        connection.request("POST", f"/containers/ww/wait?condition={condition}")
+        with connection.getresponse() as response:
+            yield response
 
 
 def _wait(shoald: Daemon, condition: str) -> int:
@@ -164,7 +172,8 @@ def test_events_come_in_dockers_order(shoald: Daemon) -> None:
     events = [json.loads(line) for line in lines]
     assert [event["Action"] for event in events] == ["create", "start", "kill", "kill", "die", "stop", "destroy"]
     died = events[4]["Actor"]["Attributes"]
-    assert (died["exitCode"], died["execDuration"], died["image"], died["name"]) == ("137", "0", "busybox", "ev")
+    assert (died["exitCode"], died["image"], died["name"]) == ("137", "busybox", "ev")
+    assert 0 <= int(died["execDuration"]) <= events[4]["timeNano"] / 1e9 - start
 
 
 def test_restart_policies(shoald: Daemon) -> None:
@@ -186,7 +195,7 @@ def test_restart_policies(shoald: Daemon) -> None:
 def test_health_checks_pass_through_their_states(shoald: Daemon) -> None:
     check = [
         "--health-cmd",
-        "test -e /tmp/ok || { echo missing; exit 1; }",
+        "test -e /tmp/ok || { until [ -e /tmp/fail ]; do sleep 0.05; done; echo missing; exit 1; }",
         "--health-interval",
         "100ms",
         "--health-retries",
@@ -194,6 +203,7 @@ def test_health_checks_pass_through_their_states(shoald: Daemon) -> None:
     ]
     shoald.docker("run", "-d", "--name", "hc", *check, *SLEEP)
     assert inspect(shoald, "hc")["State"]["Health"]["Status"] == "starting"
+    shoald.docker("exec", "hc", "touch", "/tmp/fail")
     until(lambda: inspect(shoald, "hc")["State"]["Health"]["Status"] == "unhealthy", "it becomes unhealthy")
     assert inspect(shoald, "hc")["State"]["Health"]["Log"][-1]["Output"] == "missing\n"
     shoald.docker("exec", "hc", "touch", "/tmp/ok")

@@ -66,13 +66,14 @@ def test_a_container_lives_on_and_its_end_is_not_missed(fragile: Daemon) -> None
     fragile.launch("stays", "sleep", "1000")
     ending = "until [ -e /go ]; do sleep 0.05; done; echo bye; exit 5"
     fragile.docker("run", "-d", "--name", "ends", "busybox", "sh", "-c", ending)
-    failing_once = "test -e /once || { touch /once; sleep 1; exit 1; }; sleep 1000"
+    failing_once = "test -e /once || { touch /once; until [ -e /go ]; do sleep 0.05; done; exit 1; }; sleep 1000"
     fragile.docker("run", "-d", "--name", "again", "--restart", "on-failure", "busybox", "sh", "-c", failing_once)
     pid = _inspect(fragile, "stays")["State"]["Pid"]
     root = Path(f"/proc/{_inspect(fragile, 'ends')['State']['Pid']}/root")
     second = Path(f"/proc/{_inspect(fragile, 'again')['State']['Pid']}")
     fragile.kill()
     (root / "go").touch()
+    (second / "root" / "go").touch()
     until(lambda: not root.exists() and not second.exists(), "both ended without a daemon")
     fragile.start()
     assert _inspect(fragile, "stays")["State"]["Pid"] == pid

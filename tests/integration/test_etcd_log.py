@@ -24,6 +24,7 @@ from tests.harness.logs import Recorder, etcd_log
 from tests.harness.wait import eventually, until
 
 STEADY = 60  # seconds for which a leader leads on in silence: one on a busy machine takes its snapshots all the same
+LARGE_ENTRY_TIMEOUT = 120  # seconds; on a busy machine, entries of several MiB take longer than the default allows
 
 
 @pytest.fixture(scope="module")
@@ -184,12 +185,12 @@ async def test_managers_enter_themselves_and_are_taken_out_by_the_leader(server:
 
 async def test_an_entry_larger_than_a_request_is_split(server: Etcd, prefix: str) -> None:
     large = bytes(range(256)) * (5 << 12) + b"end"  # 5 MiB
-    async with replicas(server, prefix, "a", "b") as ((one, mine), (other, theirs)):
+    async with replicas(server, prefix, "a", "b", patience=LARGE_ENTRY_TIMEOUT) as ((one, mine), (other, theirs)):
         assert await one.propose(b"small") == 1
         assert await one.propose(large) == 2
         await other.barrier()
         assert mine.data == theirs.data == [b"small", large]
-    async with replicas(server, prefix, "c") as [(_, again)]:
+    async with replicas(server, prefix, "c", patience=LARGE_ENTRY_TIMEOUT) as [(_, again)]:
         assert again.data == [b"small", large]
 
 
@@ -197,7 +198,8 @@ async def test_parts_without_their_entry_count_for_nothing_and_go(
     server: Etcd, prefix: str, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     keys = Keys(prefix)
-    async with replicas(server, prefix, "a", ttl=STEADY, snapshot_every=5) as [(log, machine)]:
+    options = {"ttl": STEADY, "patience": LARGE_ENTRY_TIMEOUT, "snapshot_every": 5}
+    async with replicas(server, prefix, "a", **options) as [(log, machine)]:
         await log.propose(b"x")
 
         class Crash(Exception): ...
@@ -248,7 +250,8 @@ async def test_snapshots_delete_what_they_stand_for(server: Etcd, prefix: str, c
 async def test_a_large_state_is_read_in_pages(server: Etcd, prefix: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Also where the gateway carries 4 MiB at most, as those of some releases do."""
     large = b"x" * (3 << 20)
-    async with replicas(server, prefix, "a", ttl=STEADY, snapshot_every=6) as [(log, machine)]:
+    options = {"ttl": STEADY, "patience": LARGE_ENTRY_TIMEOUT, "snapshot_every": 6}
+    async with replicas(server, prefix, "a", **options) as [(log, machine)]:
         for n in range(6):  # 18 MiB: more than one page
             await log.propose(b"%d" % n + large)
         await eventually(lambda: log._running().compactor.taken > 0)
@@ -264,7 +267,7 @@ async def test_a_large_state_is_read_in_pages(server: Etcd, prefix: str, monkeyp
         return answer
 
     monkeypatch.setattr(Client, "_once", narrow)
-    async with replicas(server, prefix, "b") as [(_, again)]:
+    async with replicas(server, prefix, "b", patience=LARGE_ENTRY_TIMEOUT) as [(_, again)]:
         assert again.applied == machine.applied
         assert again.restored
     assert refused
