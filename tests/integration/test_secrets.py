@@ -46,7 +46,7 @@ def forms(value: str) -> Iterator[str]:
         yield encoded[4 if before else 0 : len(encoded) // 4 * 4 - 4]
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def shoald(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
     """With a registry for who has an account, and a cache of one that is away."""
     folder = tmp_path_factory.mktemp("registry")
@@ -268,7 +268,7 @@ def test_another_key_of_the_cluster_takes_over(shoald: Daemon) -> None:
         keys = json.loads((shoald.root / "swarm" / "identity.json").read_bytes())["keys"]
         return keys["cluster"], keys.get("others", [])
 
-    shoald.shoal("swarm", "init", "--advertise-addr", shoald.address)  # unless the test before did
+    shoald.docker("swarm", "init", "--autolock", "--advertise-addr", shoald.address)
     shoald.docker("swarm", "update", "--autolock=false")
     until(lambda: json.loads((shoald.root / "swarm" / "identity.json").read_bytes()).get("keys"), "nothing is locked")
     shoald.docker("secret", "create", "kept", "-", stdin="hush")

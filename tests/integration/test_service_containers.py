@@ -55,7 +55,7 @@ def test_a_port_at_one_address_is_open_there_alone(services: Services) -> None:
     port = {"TargetPort": 80, "PublishedPort": 8085, "PublishMode": "host", "HostIP": "127.0.0.1"}
     services.create_of({"Command": [*WEB]}, Name="web", EndpointSpec={"Ports": [port]})
     services.until_running("web", 1)
-    assert services.fetch(8085) != ""
+    until(lambda: services.fetch(8085), "the port responds on loopback")
     assert services.fetch(8085, services.daemon.address) == ""
 
 

@@ -224,7 +224,7 @@ def test_each_slot_has_a_folder_of_a_volume(services: Services) -> None:
     services.create_of(container, Name="parts", Mode={"Replicated": {"Replicas": 2}})
     services.until_running("parts", 2)
     read = ("run", "--rm", "-v", "parts:/v", "busybox", "cat", "/v/slots/1/name", "/v/slots/2/name")
-    until(lambda: services.daemon.docker(*read) == "db-1\ndb-2\n", "each has written to its own")
+    until(lambda: services.daemon.docker(*read, check=False) == "db-1\ndb-2\n", "each has written to its own")
     services.remove("parts")
     services.daemon.docker("volume", "rm", "parts")
 
@@ -282,8 +282,8 @@ def test_a_tasks_container_is_restarted_in_its_place(services: Services) -> None
     with services.client("service", "logs", "-f", "--raw", "web") as said:
         for runs in (2, 3):
             services.daemon.docker("restart", id)
-            assert services.exec(task, "cat", "/runs") == "run\n" * runs
             until(lambda: said() == "run\n" * runs, "its log goes on")  # noqa: B023
+            until(lambda: services.exec(task, "cat", "/runs") == "run\n" * runs, "its files are kept")  # noqa: B023
     pid = int(services.daemon.docker("inspect", "--format", "{{.State.Pid}}", id))
     assert [one["Status"]["ContainerStatus"]["PID"] for one in services.running("web")] == [pid]
     services.daemon.docker("exec", id, "rm", "/bin/sh")

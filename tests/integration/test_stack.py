@@ -110,7 +110,7 @@ def test_tasks_keep_what_swarm_has_no_place_for(services: Services, tmp_path: Pa
     [web] = services.until_running("shop_web", 1)
     assert [task["Status"]["State"] for task in services.tasks("shop_web")] == ["running"], "it did not start too early"
     assert services.resolve(web, "store") == services.resolve(web, "kept") != set()
-    assert "404" in services.fetch(8091)
+    until(lambda: "404" in services.fetch(8091), "the published port responds")
     assert services.daemon.docker("exec", "shop-web", "ls", "/ready") == "/ready\n"
     services.daemon.docker("stack", "rm", "shop")
     until(

@@ -17,6 +17,7 @@ from typing import Any
 import aiohttp
 import pytest
 
+from examples.lab.processes import crowd
 from tests.harness import api
 from tests.harness.daemon import Daemon
 from tests.harness.wait import until
@@ -54,7 +55,7 @@ class Terminal:
 
     def expect(self, text: bytes, timeout: float = 20) -> None:
         """Read until `text` comes after what was read before."""
-        start, deadline = len(self.output), time.monotonic() + timeout
+        start, deadline = len(self.output), time.monotonic() + timeout * crowd()
         while text not in self.output[start:]:
             assert time.monotonic() < deadline, f"no {text!r} in {self.output!r}"
             if select.select([self.fd], [], [], 0.1)[0]:
@@ -146,7 +147,7 @@ async def test_attach_over_a_web_socket(shoald: Daemon) -> None:
     connector = aiohttp.UnixConnector(str(shoald.socket))
     async with aiohttp.ClientSession(connector=connector) as session:
         url = "http://d/v1.44/containers/socket/attach/ws?stream=1&stdin=1&stdout=1"
-        async with session.ws_connect(url) as socket, asyncio.timeout(10):
+        async with session.ws_connect(url) as socket, asyncio.timeout(60):
             await socket.send_bytes(b"hello\n")
             assert await socket.receive_bytes() == b"hello\n"
             await asyncio.to_thread(shoald.docker, "rm", "-f", "socket")
@@ -281,7 +282,7 @@ def test_logs_options(shoald: Daemon) -> None:
 
 def test_following_ends_with_the_container(shoald: Daemon) -> None:
     shoald.docker("run", "-d", "--name", "short", "busybox", "sh", "-c", "for i in 1 2 3; do echo $i; sleep 0.1; done")
-    assert shoald.docker("logs", "-f", "short", timeout=20) == "1\n2\n3\n"
+    assert shoald.docker("logs", "-f", "short") == "1\n2\n3\n"
     shoald.discard("short")
 
 

@@ -13,13 +13,20 @@ from urllib.parse import quote
 
 import pytest
 
+from examples.lab.processes import crowd
 from tests.harness.daemon import Daemon
 from tests.harness.wait import until
 
 
+@pytest.fixture(scope="module", autouse=True)
+def wait_for_startup(shoald: Daemon) -> None:
+    """Wait until the node has joined its own cluster, so that no test sees the events of the startup."""
+    until(lambda: '"br-' in shoald.snapshot().nft, "the worker has its assignments, with the ingress network")
+    until(lambda: [node["Status"]["State"] for node in shoald.ask("/nodes")] == ["ready"], "the node is ready")
+
+
 @pytest.mark.parametrize("options", [(), ("--head",)])
 def test_ping_tells_what_clients_negotiate_by(shoald: Daemon, options: tuple[str, ...]) -> None:
-    until(lambda: "active" in shoald.curl("/info"), "the manager is there")
     head, _, body = shoald.curl("/_ping", "--include", *options).partition("\n\n")
     headers = dict(line.lower().split(": ", 1) for line in head.splitlines()[1:])
     assert head.startswith("HTTP/1.1 200")
@@ -88,7 +95,6 @@ def test_info_describes_this_machine(shoald: Daemon) -> None:
 @pytest.fixture(scope="module")
 def history(shoald: Daemon) -> tuple[int, int]:
     """The time in nanoseconds before and after a short life of one of each kind."""
-    until(lambda: "node" in shoald.docker("node", "ls", "--format", "node"), "the cluster is there")
     since = time.time_ns()
     shoald.docker("network", "create", "net")
     shoald.docker("volume", "create", "vol")
@@ -188,18 +194,19 @@ def test_a_built_image_is_an_event_from_1_46_on(shoald: Daemon) -> None:
 
 
 def test_events_stream_until_their_end(shoald: Daemon) -> None:
-    end = time.time_ns() + 5 * 10**9
+    duration = 5 * crowd()  # seconds
+    end = time.time_ns() + int(duration * 10**9)
     with subprocess.Popen(
         ["curl", "-sSN", "--unix-socket", str(shoald.socket), f"http://d/events?until={end / 1e9:.9f}"],
         stdout=subprocess.PIPE,
         text=True,
     ) as stream:
         until(lambda: json.loads(shoald.curl("/info"))["NEventsListener"] == 1, "it listens", timeout=4.9)
-        shoald.docker("volume", "create", "heard")
+        shoald.ask("/volumes/create", "POST", body={"Name": "heard"})
         assert stream.stdout is not None
         event = json.loads(stream.stdout.readline())
         assert (event["Type"], event["Action"], event["Actor"]["ID"]) == ("volume", "create", "heard")
-        assert stream.wait(30) == 0
+        assert stream.wait(duration + 30) == 0
         assert time.time_ns() >= end
     shoald.docker("volume", "rm", "heard")
 

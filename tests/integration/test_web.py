@@ -34,6 +34,17 @@ def curl(shoald: Daemon, url: str, *options: str) -> str:
     return subprocess.run(shoald.inside(*command), capture_output=True, text=True, check=False).stdout
 
 
+def until_tasks_respond(shoald: Daemon, count: int) -> None:
+    """Wait until `count` different tasks have served the shop. The proxy's own error pages do not count."""
+    pages: set[str] = set()
+
+    def has_all_responses() -> bool:
+        pages.add(curl(shoald, "https://shop.example.com/", "--fail"))
+        return len(pages - {""}) == count
+
+    until(has_all_responses, shoald.tail)
+
+
 def test_an_address_is_https_with_a_redirect(shoald: Daemon, services: Services) -> None:
     web_service(services, "shop", SHOP)
     name = services.running("shop")[0]["Status"]["ContainerStatus"]["ContainerID"][:12]
@@ -63,7 +74,7 @@ def test_names_of_this_machine_give_way_to_published_ports(shoald: Daemon, servi
 
 def test_the_proxy_goes_on_while_the_daemon_restarts(shoald: Daemon, services: Services) -> None:
     web_service(services, "shop", SHOP, tasks=2)
-    until(lambda: curl(shoald, "https://shop.example.com/"), shoald.tail)
+    until_tasks_respond(shoald, 2)
     assert 'shoal_web_answers_total{service="shop",status="2xx"}' in shoald.curl("/metrics")
     shoald.kill()
     assert all(curl(shoald, "https://shop.example.com/") for _ in range(4))
@@ -104,7 +115,7 @@ def test_labels_of_traefik_lead_to_tasks_that_ran_before(shoald: Daemon, service
 
 def test_an_update_and_other_numbers_of_tasks_cost_no_request(shoald: Daemon, services: Services) -> None:
     web_service(services, "shop", SHOP, tasks=2)
-    until(lambda: curl(shoald, "https://shop.example.com/"), shoald.tail)
+    until_tasks_respond(shoald, 2)
     before = {task["ID"] for task in services.running("shop")}
     codes = shoald.folder / "codes"
     with codes.open("w") as output:
