@@ -49,16 +49,18 @@ def _answers(source: Host, target: Host, *, count: int = 1, family: str = "-4") 
 def _sends(source: Host, target: Host, count: int = 1) -> int:
     """How many of `count` datagrams arrive one way."""
     listen = (
-        "import socket; s = socket.socket(type=socket.SOCK_DGRAM); s.bind(('', 7000)); s.settimeout(0.5)\n"
+        "import socket, sys; s = socket.socket(type=socket.SOCK_DGRAM); s.bind(('', 7000)); s.settimeout(0.5)\n"
         "print('bound', flush=True)\n"
+        "sys.stdin.read()\n"  # the timeout starts only after the sender has exited
         "try:\n  while True: s.recv(9); print('got')\nexcept TimeoutError: pass"
     )
     send = f"import socket; s = socket.socket(type=socket.SOCK_DGRAM)\nfor _ in range({count}): s.sendto(b'x', ('{target.ip}', 7000))"
-    with subprocess.Popen(target.command("python3", "-c", listen), stdout=subprocess.PIPE, text=True) as server:
+    command = target.command("python3", "-c", listen)
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as server:
         assert server.stdout is not None
         assert server.stdout.readline() == "bound\n"
         source.run("python3", "-c", send)
-        return server.stdout.read().count("got")
+        return server.communicate()[0].count("got")
 
 
 def test_hosts_are_apart(lab: Lab) -> None:
@@ -98,6 +100,9 @@ def test_hosts_reach_each_other_and_the_outside(lab: Lab) -> None:
 
 def test_cut_and_heal(lab: Lab) -> None:
     manager, other, worker = lab.hosts
+    # Resolve the MAC addresses first: a lookup that starts during the cut can still fail after it is healed.
+    assert _answers(manager, worker)
+    assert _answers(worker, manager, family="-6")
     lab.cut("manager1", "workers")
     assert not _answers(manager, worker)
     assert not _answers(worker, manager, family="-6")
@@ -117,6 +122,7 @@ def test_cut_one_way(lab: Lab) -> None:
 
 def test_loss_and_rate(lab: Lab) -> None:
     manager, other, worker = lab.hosts
+    assert _answers(manager, worker)  # a lost ARP request would hold back all datagrams
     lab.drop("manager1", "worker1", 50, one_way=True)
     assert 50 < _sends(manager, worker, 200) < 150
     lab.heal()
@@ -184,6 +190,7 @@ def test_power_cut(lab: Lab) -> None:
     host.docker("run", "-d", "--name", "lost", "busybox", *_SLEEP)
     host.docker("run", "-d", "--name", "paused", "busybox", *_SLEEP)
     host.docker("pause", "paused")
+    host.docker("node", "ls")  # starts the manager process, which an idle single node stops
     pids = host.group.pids()
     assert len(pids) >= 7  # an init, two daemons, two containers with their monitors
     host.kill()
@@ -234,10 +241,10 @@ def test_freeze(lab: Lab) -> None:
     with pytest.raises(LabError, match="frozen"):
         host.stop()
     host.thaw()
-    assert host.answers()
+    until(host.answers, "the thawed host responds")
     host.docker("node", "ls")
     host.freeze("manager")
-    assert host.answers()
+    until(host.answers, "shoald responds while its manager is frozen")
     assert host.manager
     assert host.manager.stopped()
     host.thaw()

@@ -23,14 +23,16 @@ volumes:
 """
 
 
-@pytest.fixture(scope="module")
-def made(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Formed]:
+@pytest.fixture
+def made(tmp_path: Path) -> Iterator[Formed]:
+    """Create a lab for each test, because a failover cannot be undone."""
     with lab(managers=1, workers=2) as formed:
-        file: Path = tmp_path_factory.mktemp("shop") / "compose.yaml"
+        file = tmp_path / "compose.yaml"
         file.write_text(FILE)
         formed.managers[0].docker("node", "update", "--availability", "drain", "manager1")
         formed.managers[0].shoal("up", "-d", "-f", str(file), "-p", "shop")
         formed.cluster.until(lambda: has_copy(formed), "there is a copy")
+        formed.cluster.until(lambda: any(map(written, formed.workers)), "the task writes")
         yield formed
 
 

@@ -96,6 +96,8 @@ def addresses(host: Host, container: str, network: str) -> str:
 
 
 def test_every_container_reaches_every_container(lab: Formed) -> None:
+    for host in lab.hosts:
+        host.run("conntrack", "-F")  # only this test's traffic counts
     with network(lab, "app"), service(lab, "web", 6, "--replicas", "6", "--network", "app"):
         there = {(h.name, c): h for h in lab.hosts for c in containers(h, "web")}
         assert len({name for name, _ in there}) == 3

@@ -20,13 +20,14 @@ def lab() -> Iterator[Formed]:
 def test_a_task_waits_for_nodes_that_hear_late(lab: Formed) -> None:
     """One node hears of everything a third of a second after the tasks' node, by when a task that is stopped is gone."""
     flags = ("--constraint", "node.hostname==worker1")  # the way to the tasks is not slow
+    offsets = {host: host.log.stat().st_size for host in lab.hosts}  # losing a host logs the same warning
     lab.delay("manager1", "worker2", 300)
     try:
         answers = rolling(lab, "stop-first", 500, *flags, updates=1, replicas=3)
     finally:
         lab.heal()
     failed = {text: count for text, count in answers.items() if not text.startswith("ok")}
-    late = [host.name for host in lab.hosts if "though some nodes may lead" in host.log.read_text()]
+    late = [host.name for host, at in offsets.items() if b"though some nodes may lead" in host.log.read_bytes()[at:]]
     assert (failed, late) == ({}, [])
 
 
