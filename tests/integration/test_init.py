@@ -23,6 +23,7 @@ def test_orphans_are_reaped(shoald: Daemon) -> None:
 def test_codes_and_signals_pass_through(shoald: Daemon) -> None:
     assert shoald.docker_result("run", "--rm", "--init", "busybox", "sh", "-c", "exit 3").returncode == 3
     shoald.docker("run", "-d", "--init", "--name", "stopped", "busybox", "sleep", "1000")
+    until(lambda: len(states(shoald, "stopped")) == 2, "the init handles signals and has started the command")
     shoald.docker("stop", "-t", "20", "stopped")
     assert shoald.docker("inspect", "-f", "{{.State.ExitCode}}", "stopped").strip() == "143"
     shoald.docker("rm", "stopped")

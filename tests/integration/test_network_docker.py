@@ -4,6 +4,7 @@ import json
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
@@ -30,9 +31,17 @@ def network(shoald: Daemon, name: str, *options: str) -> Iterator[None]:
 def container(shoald: Daemon, name: str, *options: str, command: tuple[str, ...] = WEB) -> Iterator[None]:
     shoald.docker("run", "-d", "--name", name, "--hostname", name, *options, "busybox", *command)
     try:
+        if command == WEB:
+            until(lambda: is_listening(shoald, name), f"{name} listens")
         yield
     finally:
         shoald.discard(name)
+
+
+def is_listening(shoald: Daemon, name: str) -> bool:
+    """Return whether the container has a listening socket on TCP port 80."""
+    tables = Path(f"/proc/{shoald.ask(f'/containers/{name}/json')['State']['Pid']}/net").glob("tcp*")
+    return any(re.search(r":0050 0+:0000 0A ", table.read_text()) for table in tables)
 
 
 def inspect(shoald: Daemon, name: str) -> Any:

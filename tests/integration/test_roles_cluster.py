@@ -75,6 +75,7 @@ def test_users_of_stacks_reach_their_containers_on_other_nodes_and_nobody_elses(
     create = ("service", "create", "--detach", "--no-resolve-image", "--mode", "global", "--stop-grace-period", "0s")
     for stack in ("shop", "blog"):
         first.docker(*create, "--name", f"{stack}_web", "-l", f"{NAMESPACE}={stack}", "busybox", "sleep", "1000")
+        cluster.cluster.until_running(f"{stack}_web", 3)
     own, theirs = (until(lambda: containers(other, f"{stack}_web"), "it runs")[0] for stack in ("shop", "blog"))  # noqa: B023
 
     def ask(path: str, body: str = "{}") -> tuple[str, str]:
