@@ -16,6 +16,7 @@ from common import grants, reach, wire
 from common.errors import NotFound, Unavailable
 from common.identity.tls import Peer, Tls, pinned
 from common.settings import Settings
+from examples.lab.processes import crowd
 from manager.sharing.index import Index
 from tests.harness.identities import Member, Root
 from tests.harness.image_store import image_store
@@ -169,8 +170,6 @@ class World:
 @pytest.fixture
 async def world(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[World]:
     monkeypatch.setattr(questions, "SPREAD", 0.0)
-    monkeypatch.setattr(peers, "ANSWER", 0.5)
-    monkeypatch.setattr(peers, "STALL", 0.2)
     made = World()
     async with made.stack:
         yield made
@@ -349,7 +348,10 @@ async def test_a_parent_whose_upstream_fails_lets_its_children_go_and_follows_th
     assert (broken.opened, good.opened) == (1, 1)
 
 
-async def test_a_silent_parent_that_has_no_more_itself_is_waited_for(world: World) -> None:
+async def test_a_silent_parent_that_has_no_more_itself_is_waited_for(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(peers, "STALL", 0.2)
     one, other = await world.node("a"), await world.node("b")
     upstream, direct = Source(open_to=400_000), Source()
     async with asyncio.TaskGroup() as group:
@@ -362,7 +364,9 @@ async def test_a_silent_parent_that_has_no_more_itself_is_waited_for(world: Worl
     assert direct.opened == 0
 
 
-async def test_a_parent_that_does_not_answer_is_left_for_another(world: World) -> None:
+async def test_a_parent_that_does_not_answer_is_left_for_another(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(peers, "ANSWER", min(peers.ANSWER, 2 * crowd()))  # the healthy node must still meet it
+
     async def hang(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.read()
         writer.close()
