@@ -7,6 +7,7 @@ The kernel is this machine's. Without an init there is no systemd: its unit is o
 import os
 import shutil
 import subprocess
+import tempfile
 import tomllib
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -79,6 +80,17 @@ def install(root: Path) -> None:
     run(*pip, "shoal", timeout=600)
     run(*pip, "--no-deps", "--force-reinstall", "shoal", timeout=600)
     run("chroot", str(root), f"{PROGRAMS}/shoald", "setup", "--yes", timeout=900)
+
+
+def pack_installed_files(wheel: Path, archive: Path) -> None:
+    """Write a tar archive of the files that Debian 13's pip installs below /opt/shoal for the wheel, including bytecode."""
+    root = built("trixie")
+    with tempfile.TemporaryDirectory(dir=root / "tmp") as directory:
+        shutil.copy(wheel, directory)
+        staging = Path("/tmp", Path(directory).name)
+        pip = ["chroot", str(root), f"{PROGRAMS}/pip", "install", "--quiet", "--no-index", "--no-deps"]
+        run(*pip, "--ignore-installed", f"--root={staging}", str(staging / wheel.name), timeout=600)
+        run("tar", "--create", f"--file={archive}", f"--directory={directory}/opt/shoal", ".")
 
 
 class Machine:

@@ -9,7 +9,8 @@ import pytest
 
 from common.kernel_limits import LIMITS
 from common.version import VERSION
-from tests.distributions.debian import PROGRAMS, REPO
+from tests.distributions import debian
+from tests.distributions.debian import REPO
 from tests.harness.machine import run
 from tests.harness.wait import until
 from tests.vms.installed import PORT, Installed, machine
@@ -47,9 +48,15 @@ def wheel(version: str, folder: Path) -> Path:
 
 
 def install(here: Installed, version: str, folder: Path) -> None:
-    """By the two commands of docs/install.md."""
-    file = here.copy(wheel(version, folder))
-    here.run(f"{PROGRAMS}/pip", "install", "--quiet", "--no-index", "--no-deps", "--force-reinstall", file)
+    """Install the wheel and run `shoald setup`, as docs/install.md describes.
+
+    pip runs outside the machine, in the root file system that the machine's disk was made from: under emulation, compiling the modules
+    takes minutes.
+    """
+    archive = folder / "installed.tar"
+    debian.pack_installed_files(wheel(version, folder), archive)
+    unpack = 'rm -rf /opt/shoal/lib/python3*/site-packages/shoal* && tar --extract --directory=/opt/shoal --file="$1"'
+    here.run("sh", "-c", unpack, "sh", here.copy(archive))
     here.run("shoald", "setup", "--yes")
     until(lambda: here.succeeds("shoal", "info"), "shoald answers", timeout=120, every=1)
     assert here.run("systemctl", "is-active", "shoald") == "active\n"
