@@ -1,5 +1,5 @@
 """Memory (PSS) of the daemons: idle as they are installed, what each container adds beside its own processes, and idle after
-`swarm init`, when a manager runs."""
+`swarm init`."""
 
 from __future__ import annotations
 
@@ -8,16 +8,14 @@ from pathlib import Path
 
 from bench.figure import Figure
 from bench.peers import IMAGE, INIT, Peer, docker, shoal
-from tests.harness.wait import until
 
 CONTAINERS = 50
-RESTS = "the manager rests"  # in the log
 SETTLED = 0.02  # a figure that changes less than this share in a second has settled
 
 
 def main() -> list[Figure]:
-    with shoal(new=True) as (ours, daemon), docker() as theirs:
-        until(lambda: RESTS in daemon.tail(), "the manager rests")
+    with shoal(new=True) as (ours, _), docker() as theirs:
+        ours.client.get("/nodes")  # returns once the manager has started
         idle, each = measure(ours)
         ours.client.post("/swarm/init", INIT)
         values = {"idle_pss_mb": idle, "per_container_mb": each, "idle_manager_pss_mb": settled(ours)}

@@ -22,7 +22,6 @@ from common.model import Cluster
 from common.model.node import RaftConfig
 from common.settings import Settings
 from manager.api.context import Context
-from manager.api.rest import Rest
 from manager.api.routes import peer_routes, routes
 from manager.api.server import application, peers_application, serve, serve_peers
 from manager.api.signin import SignIn
@@ -137,7 +136,6 @@ async def _serve(placed: Settings, settings: Settings, start: ManagerStart, tls:
             Logins(context, own.log_in),
             SignIn(context, settings),
             WebSettings(context),
-            Rest(context, driver, on_own_disk=placed.store == "raft"),
         )
         app = application([*routes(context), *chain.from_iterable(part.routes() for part in parts)], store)
         app.on_shutdown.append(dispatcher.stop)

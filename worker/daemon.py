@@ -121,7 +121,7 @@ async def run(settings: Settings, membership: Membership) -> None:
         roles = Roles(users, tls).check if tls else by_machine
         page = Page(users, page=settings.dashboard).answer if settings.dashboard or settings.oidc_issuer else None
         app = server.application([*own, *routes], roles, audit, page)
-        app.middlewares.append(Proxy(manager.of_tasks, membership, pool).answer)
+        app.middlewares.append(Proxy(manager.get, membership, pool).answer)
         app.middlewares.append(Confined(engine, manager.get).check)
         stack.push_async_callback(engine.containers.end_with_machine)
         async with asyncio.TaskGroup() as group:
@@ -141,10 +141,8 @@ async def run(settings: Settings, membership: Membership) -> None:
                 plans=saving.want,
                 lease=lease,
                 volumes=TaskVolumes(engine, copies, lambda: membership.node_id, saving.states),
-                awake=manager.rest.over,
             )
             group.create_task(session.run(), name="session")
-            group.create_task(manager.rest.run(), name="manager's rest")
             group.create_task(copies.run(), name="copies of volumes")
             for_nodes = [*copies.routes(), promises.route(), *saving.routes()]
             group.create_task(engine.sharing.run(tunnel.serve, for_nodes), name="shared cache")

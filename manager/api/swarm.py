@@ -9,6 +9,7 @@ from collections.abc import Iterator, Sequence
 from ipaddress import ip_network
 from typing import Any
 
+import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
@@ -53,6 +54,14 @@ from manager.store.base import Change, Delete, Put, Stored, View
 from manager.validation.swarm import InitRequest, check_init, check_spec, with_defaults
 
 PORT = 2377
+LEGACY_IDLE_STATUS_PATH = "/shoal/v1/rest"
+
+
+class LegacyIdleStatus(msgspec.Struct, frozen=True, kw_only=True):
+    """The response that a daemon of release de89a830 expects from its own manager."""
+
+    has_session: bool = msgspec.field(name="session")
+    can_suspend: bool = msgspec.field(name="idle")
 
 
 class Swarm(Endpoints):
@@ -64,7 +73,17 @@ class Swarm(Endpoints):
             web.post("/swarm/update", self.update),
             web.get("/swarm/unlockkey", self.unlock_key),
             web.get("/shoal/v1/swarm-info", self.info),
+            web.get(LEGACY_IDLE_STATUS_PATH, self.report_legacy_idle_status),
         ]
+
+    async def report_legacy_idle_status(self, _: web.Request) -> web.Response:
+        """Report the node's session to a daemon of release de89a830, and never allow it to suspend this manager.
+
+        Such a daemon can outlive an upgrade and resume a suspended manager from the new code. It then polls this route every 10 ms
+        and blocks requests until the session is reported, or for 30 seconds. Remove the route when that release is unsupported.
+        """
+        has_session = self._context.node_id in self._context.dispatcher.sessions
+        return http.answer(LegacyIdleStatus(has_session=has_session, can_suspend=False))
 
     async def inspect(self, request: web.Request) -> web.Response:
         cluster = _cluster(self._context.view)

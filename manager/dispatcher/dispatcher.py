@@ -101,10 +101,6 @@ class Dispatcher:
         """Failed tasks by service id, as far as nodes told this manager."""
         return self._parts.statuses.failed
 
-    def is_told(self, node_id: str) -> bool:
-        """Whether the node has a session here, by which it was told all that concerns it."""
-        return node_id in self._sessions and self._sessions[node_id].is_told
-
     def silence(self, node_id: str) -> float:
         """See Liveness.silence."""
         return self._parts.liveness.silence(node_id)

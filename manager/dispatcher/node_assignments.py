@@ -78,11 +78,6 @@ class NodeAssignments:
         self._marked()
 
     @property
-    def owes(self) -> bool:
-        """Whether anything may have changed that was not told yet."""
-        return any(self._marks.values())
-
-    @property
     def owes_endpoints(self) -> bool:
         """Whether services' endpoints may have changed that were not told yet."""
         return bool(self._marks["endpoints"])

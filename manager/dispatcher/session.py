@@ -95,11 +95,6 @@ class WorkerSession:
         self._membership: wire.MembershipUpdate | None = None  # as it was told
         self._membership_due = True
 
-    @property
-    def is_told(self) -> bool:
-        """Whether all that is marked for the worker has gone out."""
-        return bool(self._sequence) and not self._set.owes and not self._sending
-
     def look_at_membership(self) -> None:
         """It may be another one now."""
         self._membership_due = True

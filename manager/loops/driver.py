@@ -25,24 +25,19 @@ class Driver:
     def __init__(self, store: StateStore, loops: Sequence[Loop]) -> None:
         self._store = store
         self._loops = loops
-        self._term: Leadership | None = None  # while this manager leads
+        self._queue: WorkQueue | None = None  # while this manager leads
 
     def backlog(self) -> Mapping[str, int]:
         """How many keys each loop has to look at; nothing where this manager does not lead."""
-        return self._term.queue.backlog() if self._term else {}
-
-    @property
-    def idle(self) -> bool:
-        """Whether this manager leads, and no loop has work now or later."""
-        return self._term is not None and self._term.idle
+        return self._queue.backlog() if self._queue else {}
 
     async def run(self) -> None:
         """Lead whenever the store says so, for ever. Raises LoopError where a loop fails."""
         while True:
             await self._store.leadership(True)
             log.info("leading")
-            self._term = Leadership(self._store, WorkQueue(self._loops))
-            leading = asyncio.ensure_future(self._term.run())
+            self._queue = WorkQueue(self._loops)
+            leading = asyncio.ensure_future(Leadership(self._store, self._queue).run())
             ended = asyncio.ensure_future(self._store.leadership(False))
             try:
                 await asyncio.wait((leading, ended), return_when=asyncio.FIRST_COMPLETED)
@@ -50,7 +45,7 @@ class Driver:
                 ended.cancel()
                 leading.cancel()
                 await asyncio.wait((leading, ended))
-                self._term = None
+                self._queue = None
             if not leading.cancelled():
                 leading.result()
             log.info("not leading any more")
@@ -61,27 +56,22 @@ class Leadership:
 
     def __init__(self, store: StateStore, queue: WorkQueue) -> None:
         self._store = store
-        self.queue = queue
+        self._queue = queue
         self._seen = 0
-        self._done = -1  # the revision for which nothing was left to do, now or later
         self._moved = asyncio.Event()
-
-    @property
-    def idle(self) -> bool:
-        return self._done == self._store.view().revision
 
     async def run(self) -> None:
         events = self._store.watch()
         view = self._store.view()
         self._seen = view.revision
-        self.queue.start(view)
+        self._queue.start(view)
         async with asyncio.TaskGroup() as group:
             group.create_task(self._listen(events), name="driver events")
             group.create_task(self._work(), name="driver work")
 
     async def _listen(self, events: AsyncIterator[Event]) -> None:
         async for event in events:
-            self.queue.observe(event)
+            self._queue.observe(event)
             self._seen = event.revision
             self._moved.set()
 
@@ -90,12 +80,10 @@ class Leadership:
             view = self._store.view()
             if self._seen < view.revision:
                 await self._wait(None)
-            elif batch := self.queue.next(view):
+            elif batch := self._queue.next(view):
                 await self._commit(batch)
             else:
-                wake = self.queue.wake_at
-                if wake is None:
-                    self._done = view.revision
+                wake = self._queue.wake_at
                 await self._wait(None if wake is None else (wake - view.now).total_seconds())
 
     async def _wait(self, timeout: float | None) -> None:
@@ -107,10 +95,10 @@ class Leadership:
         try:
             await self._store.commit(batch.changes, leading=True)
         except VersionConflict:
-            self.queue.retry(batch)
+            self._queue.retry(batch)
         except (Unavailable, NoSpace) as error:
             log.warning("the store cannot commit changes, trying again", reason=error.message)
-            self.queue.retry(batch)
+            self._queue.retry(batch)
             await asyncio.sleep(RETRY)
         except TooLarge:
             if len(batch.changes) == 1:

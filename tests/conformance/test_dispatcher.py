@@ -120,21 +120,6 @@ async def test_a_session_brings_all_then_what_changes(world: World) -> None:
         assert (second.sequence, list(second.changed.tasks)) == (2, ["t1"])
 
 
-async def test_a_node_is_not_told_all_while_a_change_waits_for_its_round(world: World) -> None:
-    assert not world.dispatcher.is_told("n1")
-    async with world.peer() as peer:
-        await peer.hello()
-        await eventually(lambda: world.dispatcher.is_told("n1"))
-        committed = asyncio.ensure_future(world.store.commit([Put(task())]))
-        received, told = asyncio.ensure_future(peer.receive()), set()
-        while not received.done():
-            told.add(world.dispatcher.is_told("n1"))
-            await asyncio.sleep(0)
-        await asyncio.gather(committed, received)
-        assert False in told
-        await eventually(lambda: world.dispatcher.is_told("n1"))
-
-
 async def test_a_node_speaks_for_itself_alone_also_where_its_connection_has_ended(world: World) -> None:
     world.sender = Sender("n2", "worker", "cluster")
     async with world.peer() as peer:

@@ -75,9 +75,9 @@ def test_all_loops_of_a_node_give_way() -> None:
         async with working(worker.daemon.run(settings, member), member.run(), member.watch()) as tasks:
             for _ in range(MINUTES):
                 await asyncio.sleep(60)
-                assert await _nodes(settings) == ["ready"]  # which wakes the manager, and keeps it
                 child.check()
                 assert not any(task.done() for task in tasks), tasks
+            assert await _nodes(settings) == ["ready"]
         child.want(None)
         await child.stopped()
 

@@ -71,7 +71,7 @@ def children(pid: int) -> list[int]:
 
 
 def manager_of(node: Daemon) -> int:
-    """The pid of the manager child, which a request keeps from its rest."""
+    """Return the PID of the manager process once it serves requests."""
     node.ask("/nodes")
     return until(node.manager, "the manager runs") or 0
 

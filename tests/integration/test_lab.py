@@ -218,7 +218,6 @@ def test_the_outside_keeps_its_mac_address_while_hosts_go(lab: Lab) -> None:
 def test_daemons_are_killed_alone(lab: Lab) -> None:
     host = lab.managers[0]
     host.docker("run", "-d", "--name", "kept", "busybox", *_SLEEP)
-    host.docker("node", "ls")  # on a node that is alone, it may rest
     first = host.manager
     host.kill_daemon("manager")
     until(lambda: host.manager not in (None, first), "another manager runs")

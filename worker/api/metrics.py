@@ -50,7 +50,6 @@ class Metrics:
         return [web.get("/metrics", self.show, allow_head=False)]
 
     async def show(self, request: web.Request) -> web.Response:
-        text = await self._of_the_manager() if self._membership.manages else b""  # first: one that rests has no session
         page = Page("shoal_worker_")
         self._session(page)
         self._engine_numbers(page)
@@ -60,7 +59,9 @@ class Metrics:
             "requests_refused", "API requests that were answered by an error, by HTTP status", ("status",), refused
         )
         page.process()
+        text = b""
         if self._membership.manages:
+            text = await self._of_the_manager()
             page.gauge("manager_up", "1 where this node's manager answers", bool(text))
         containers, addresses = await container_metrics.page(self._engine), await web_metrics.page(self._engine)
         body = page.text() + containers.text() + addresses.text() + self._more() + text

@@ -65,7 +65,7 @@ async def _list(engine: Engine, manager: Manager, request: web.Request) -> web.R
     filters = Filters.parse(text, FILTERS)
     own = () if _is_confined() else engine.networks.list()
     found = [network for network in own if network.scope == "local" and is_wanted(network, filters)]
-    cluster = await _of_cluster(manager, text, filters)
+    cluster = await manager.get("/networks", None, **({"filters": text} if text else {}))
     if (
         cluster is None and not _is_confined()
     ):  # no manager here: as Docker's workers, show those that containers are on
@@ -75,19 +75,12 @@ async def _list(engine: Engine, manager: Manager, request: web.Request) -> web.R
     )
 
 
-async def _of_cluster(manager: Manager, text: str, filters: Filters) -> list[dict[str, Any]] | None:
-    if left := manager.rest.left:
-        return [each for each in left.networks if is_wanted(msgspec.convert(each, NetworkInspect), filters)]
-    found: list[dict[str, Any]] | None = await manager.get("/networks", None, **({"filters": text} if text else {}))
-    return found
-
-
 async def _inspect(engine: Engine, manager: Manager, request: web.Request) -> web.Response:
     reference, scope = request.match_info["id"], request.query.get("scope", "")
     local = None if _is_confined() else _local(engine, reference)
     if local is not None and scope in ("", local.scope):
         return answer(local)
-    if scope not in ("", "swarm") or (not scope and _is_surely_none(manager, reference)):
+    if scope not in ("", "swarm"):
         raise _not_found(reference)
     path = f"/networks/{quote(reference, safe='')}"
     cluster: dict[str, Any] | None = await manager.get(path, None, verbose=request.query.get("verbose", ""))
@@ -95,14 +88,6 @@ async def _inspect(engine: Engine, manager: Manager, request: web.Request) -> we
         return answer(_used(engine, reference))
     found = _with_containers(engine, cluster)
     return answer(await _confined(engine, manager, found) if _is_confined() else found)
-
-
-def _is_surely_none(manager: Manager, reference: str) -> bool:
-    """Whether a manager that rests has no such network: compose asks for each before it makes it."""
-    left = manager.rest.left
-    return left is not None and not any(
-        id.startswith(reference) or name == reference for id, name in left.network_names.items()
-    )
 
 
 def _is_confined() -> bool:

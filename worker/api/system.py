@@ -14,9 +14,8 @@ from common.version import ENGINE_VERSION, VERSION
 from worker.api import diskusage
 from worker.api.events import Events
 from worker.api.versions.asked import ENGINE_API, MIN_API
-from worker.membership.manager import Manager
+from worker.membership.manager import SWARM_INFO_PATH, Manager
 from worker.membership.membership import Membership
-from worker.membership.rest import INFO
 from worker.node import host
 from worker.node.node import Engine
 
@@ -113,8 +112,7 @@ class System:
         known = self._membership.info()
         if not self._membership.manages:
             return known
-        left = self._manager.rest.left
-        told: dict[str, Any] = left.info if left else await self._manager.get(INFO, _PENDING)
+        told: dict[str, Any] = await self._manager.get(SWARM_INFO_PATH, _PENDING)
         return known | told | ({"Error": known["Error"]} if known["Error"] else {})
 
     async def auth(self, request: web.Request) -> web.Response:

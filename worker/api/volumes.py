@@ -121,7 +121,7 @@ class _Volumes:
         """Return the names of the volumes that no container and no service references. Raises Unavailable without a manager."""
         idle = {info.name: info for info in volumes if not self._volumes.users(info.name)}
         candidates = [candidate for info in idle.values() if (candidate := _as_candidate(info))]
-        if not candidates or self._manager.rest.left:  # an idle manager is stopped only if there are no services
+        if not candidates:
             return set(idle)
         try:
             response = await self._manager.ask_any("POST", volume_references.PATH, ReferenceQuery(volumes=candidates))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
-from contextlib import asynccontextmanager
 from typing import Any, TypeVar
 
 import aiohttp
@@ -15,9 +14,9 @@ from common.errors import Unavailable
 from common.identity.client import LIMIT, Limit, ManagerClient, answer_of, encoded
 from common.settings import Settings
 from worker.membership.membership import Membership
-from worker.membership.rest import INFO, Rest
 
 T = TypeVar("T")
+SWARM_INFO_PATH = "/shoal/v1/swarm-info"
 _PATIENCE = 30.0  # seconds that a request waits for a manager that does not listen yet: a busy machine takes its time
 _RETRY = 0.05
 
@@ -33,14 +32,13 @@ def _never() -> bool:
 class Manager:
     """A client of the manager's API over its UNIX socket; one per daemon, used as an async context manager.
 
-    On a node without a manager only `ask_any` finds one. One that rests is woken.
+    On a node without a manager only `ask_any` finds one.
     """
 
     def __init__(self, settings: Settings, membership: Membership) -> None:
         self._own = f"unix://{settings.manager_socket}"
         self._membership = membership
         self._client = ManagerClient(membership.client_context)
-        self.rest = Rest(membership, self._client, self._own)
         self._lost = False  # it was waited for in vain: look-ups do without it at once until it answers again
 
     async def __aenter__(self) -> Manager:
@@ -49,22 +47,16 @@ class Manager:
     async def __aexit__(self, *_: object) -> None:
         await self._client.close()
 
-    @asynccontextmanager
-    async def request(self, method: str, path: str, **options: Any) -> AsyncIterator[aiohttp.ClientResponse]:
-        """Raises what aiohttp raises where the manager does not answer. Raises Unavailable once this client is closed: requests to
-        the daemon may still be under way."""
-        async with self.rest.use(), self._request(method, path, **options) as response:
-            yield response
+    def request(self, method: str, path: str, **options: Any) -> aiohttp.client._RequestContextManager:
+        """Start a request. `async with` raises aiohttp's errors if the manager does not respond.
 
-    def _request(self, method: str, path: str, **options: Any) -> aiohttp.client._RequestContextManager:
+        Raises Unavailable once this client is closed, because the daemon may still be handling requests during shutdown.
+        """
         headers = {**options.pop("headers", {}), **caller.headers()}
         return self._client.request(method, self._own, path, headers=headers, **options)
 
     async def get(self, path: str, default: Any, **params: str) -> Any:
-        """The JSON at `path`, or `default` where there is no manager here, or it does not come, or it refuses.
-
-        Some clients make such look-ups all day: they do not keep the manager from its rest.
-        """
+        """The JSON at `path`, or `default` where there is no manager here, or it does not come, or it refuses."""
         if not self._membership.manages:
             return default
         try:
@@ -75,12 +67,8 @@ class Manager:
             self._lost = True
             return default
 
-    async def of_tasks(self, path: str, default: Any, **params: str) -> Any:
-        """As `get`, for what is about tasks or other nodes: a manager that rests has neither."""
-        return default if self.rest.left else await self.get(path, default, **params)
-
     async def _get(self, path: str, default: Any, params: Mapping[str, str]) -> Any:
-        async with self.rest.use(lingers=False), self._request("GET", path, params=params) as response:
+        async with self.request("GET", path, params=params) as response:
             data = await response.read()
         self._lost = False
         return msgspec.json.decode(data) if response.status == 200 else default
@@ -118,7 +106,7 @@ class Manager:
         """Return once the manager answers, also one that is only being started, or none is wanted here any more."""
         while self._membership.manages:
             try:
-                async with self.request("GET", INFO) as response:
+                async with self.request("GET", SWARM_INFO_PATH) as response:
                     if response.status == 200:
                         return
             except (aiohttp.ClientError, OSError):
@@ -148,9 +136,8 @@ class Manager:
             await asyncio.sleep(_RETRY)
 
     async def lines(self, path: str) -> AsyncIterator[bytes]:
-        """Lines of an endless answer, until either side ends it. It begins once the manager does not rest."""
-        await self.rest.over()
-        async with self._request("GET", path) as response:
+        """Lines of an endless answer, until either side ends it."""
+        async with self.request("GET", path) as response:
             async for line in response.content:
                 yield line
 

@@ -176,7 +176,7 @@ class Membership:
         if self._identity.remains:
             await self._clear(self._identity)
         await self._look_around()
-        self.run_manager()
+        self._run_manager()
 
     def refused(self, reason: str) -> None:
         """Managers do not take this node in, for this reason; empty once one does."""
@@ -197,7 +197,8 @@ class Membership:
         identity are sealed, as long as no manager says otherwise.
         """
         another = identity.node_id != self.node_id or identity.cluster_id != self._identity.cluster_id
-        await self.pause_manager()  # whoever asks for the manager from now on meets the new one
+        self._process.want(None)
+        await self._process.stopped()  # whoever asks for the manager from now on meets the new one
         if another:
             self._file.unlock_key = unlock_key
             self._misplaced, self._double = "", False
@@ -207,7 +208,7 @@ class Membership:
         else:
             await self._clear(identity)
         self._take(identity)
-        self.run_manager(force_new)
+        self._run_manager(force_new)
         if another:
             self._begin_anew()
 
@@ -215,16 +216,10 @@ class Membership:
         """Go on with the keys that the identity holds sealed; the file stays as it is. Raises Unauthorized."""
         self._take(self._file.unlock(self._identity, key))
         await self._look_around()
-        self.run_manager()
+        self._run_manager()
         self._begin_anew()
 
-    async def pause_manager(self) -> None:
-        """Return once its process has ended. The node stays what it is."""
-        self._process.want(None)
-        await self._process.stopped()
-
-    def run_manager(self, force_new: bool = False) -> None:
-        """Have its process run where this node manages, also after a pause."""
+    def _run_manager(self, force_new: bool = False) -> None:
         self._process.want(ManagerStart(self._identity, force_new) if self.manages else None)
 
     async def _clear(self, identity: Identity) -> None:
@@ -297,7 +292,7 @@ class Membership:
             log.warning("this machine's address has changed", address=found.identity.advertise)
             await self.become(found.identity)
         elif before != self._double:
-            self.run_manager()
+            self._run_manager()
 
     def _until_renewal(self) -> float | None:
         """Seconds; None where there is nothing to renew."""

@@ -80,8 +80,7 @@ class Users:
             raise Unavailable(f"only managers know the cluster's users. {refusal}")
         try:
             async with asyncio.timeout(PATIENCE):
-                if self._manager.rest.left is None:  # one that rests has no users
-                    await self._current.wait()
+                await self._current.wait()
         except TimeoutError:
             raise Unavailable(
                 "this node's manager is away, or out of touch with the others: until it is back, nobody can tell here who "

@@ -45,10 +45,6 @@ async def _nothing(_: bool) -> Sequence[Finding]:
     return ()
 
 
-async def _at_once() -> None:
-    """For a manager that never rests."""
-
-
 class ManagerSession:
     """`run()` until cancelled. Stopping it touches no container."""
 
@@ -66,7 +62,6 @@ class ManagerSession:
         plans: Plan = lambda homes, targets: None,
         lease: Lease | None = None,
         volumes: TaskVolumes | None = None,
-        awake: Callable[[], Awaitable[None]] = _at_once,
     ) -> None:
         settings = engine.settings
         self._settings = settings
@@ -82,7 +77,6 @@ class ManagerSession:
         self._usage = usage
         self._plans = plans  # is told which volumes the node saves, and where
         self._volumes = volumes
-        self._awake = awake  # returns once the node's own manager does not rest
         self._checkup = checkup  # finds what is wrong with the node beside its network
         self._set = AssignmentSet(settings.root / "session" / "assignments")
         self._outbox = Outbox()
@@ -146,7 +140,6 @@ class ManagerSession:
     async def _keep_connected(self, agent: Agent, intake: Intake) -> None:
         dialer, node_id = Dialer(self._membership.managers, self._open), self._membership.node_id
         while True:
-            await self._awake()
             link = await dialer.dial()
             try:
                 log.info("session begins", manager=link.address)

@@ -36,7 +36,6 @@ import common.places
 import common.reach
 import common.registry
 import common.repository
-import common.rest
 import common.saving
 import common.settings
 import common.users
@@ -45,6 +44,7 @@ import common.wire
 import manager.api.balance
 import manager.api.glance
 import manager.api.runs
+import manager.api.swarm
 import manager.api.tokens
 import manager.api.users
 import manager.api.volumes
@@ -273,7 +273,7 @@ MESSAGES: dict[str, Any] = {
     "node certificate renewal request": common.identity.requests.RenewRequest,
     "node certificate response": common.identity.requests.Certified,
     "manager start message": common.identity.start.ManagerStart,
-    "manager idle status": common.rest.Duty,
+    "manager idle status": manager.api.swarm.LegacyIdleStatus,
     "cluster restore request": common.backup.Order,
     "collected doctor findings": common.checkup.Collected,
     "network attachment request": common.places.PlaceRequest,

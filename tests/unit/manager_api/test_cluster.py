@@ -39,6 +39,7 @@ from common.model.service import Canary, Schedule
 from common.model.stack import StackSpec
 from manager.api.events import described
 from manager.api.forgetting import PATH as FORGET
+from manager.dispatcher.dispatcher import Dispatcher
 from manager.state.vault import Vault
 from manager.store.base import KINDS, Changed, Put
 from manager.validation.releases import LATER
@@ -129,6 +130,14 @@ async def test_docker_info_knows_the_cluster(manager: Api) -> None:
     info = await manager.get("/shoal/v1/swarm-info")
     assert (info["LocalNodeState"], info["ControlAvailable"], info["Nodes"], info["Managers"]) == ("active", True, 1, 1)
     assert "JoinTokens" not in info["Cluster"]
+
+
+@pytest.mark.parametrize(("sessions", "has_session"), [(set(), False), ({"other"}, False), ({NODE}, True)])
+async def test_previous_daemon_sees_its_session_and_cannot_suspend_the_manager(
+    manager: Api, monkeypatch: pytest.MonkeyPatch, sessions: set[str], has_session: bool
+) -> None:
+    monkeypatch.setattr(Dispatcher, "sessions", frozenset(sessions))
+    assert await manager.get("/shoal/v1/rest") == {"session": has_session, "idle": False}
 
 
 async def test_a_node_is_updated_and_kept(manager: Api) -> None:
