@@ -11,7 +11,7 @@ from common.model.node import TLSInfo
 from common.wire import MembershipUpdate as MembershipMessage
 
 
-class Alone:
+class StaticMembership:
     """See worker/session/base.py."""
 
     def __init__(self, node_id: str, socket: Path) -> None:
@@ -33,9 +33,9 @@ class Alone:
     def data_path(self) -> str:
         return "192.0.2.1"  # so that its containers are others' peers
 
-    def told(self, message: MembershipMessage) -> None: ...
+    def apply_update(self, message: MembershipMessage) -> None: ...
 
-    def refused(self, reason: str) -> None: ...
+    def set_session_refusal(self, reason: str) -> None: ...
 
-    async def changed(self) -> None:
+    async def wait_for_change(self) -> None:
         await asyncio.get_running_loop().create_future()

@@ -4,31 +4,31 @@ from __future__ import annotations
 
 import time
 
-from bench.figure import Figure, medians
-from bench.memory import start
-from bench.peers import Peer, docker, shoal
+from bench.figure import BenchResult, interleaved_medians
+from bench.memory import start_container
+from bench.peers import BenchDaemon, run_dockerd, run_shoald
 
 CONTAINERS = 100
-SECONDS = 2.0
+ROUND_SECONDS = 2.0
 ROUNDS = 5
 
 
-def main() -> list[Figure]:
-    with shoal() as (ours, _), docker() as theirs:
+def main() -> list[BenchResult]:
+    with run_shoald() as (ours, _), run_dockerd() as theirs:
         peers = [ours] if theirs is None else [ours, theirs]
         for peer in peers:
             for _ in range(CONTAINERS):
-                start(peer)
-        rates = medians(ROUNDS, *(lambda peer=peer: rate(peer) for peer in peers))
+                start_container(peer)
+        rates = interleaved_medians(ROUNDS, *(lambda peer=peer: measure_request_rate(peer) for peer in peers))
         peer_value = rates[1] if theirs is not None else None
         name = "docker" if theirs is not None else ""
-        return [Figure(name="containers_json", value=rates[0], unit="1/s", peer=name, peer_value=peer_value)]
+        return [BenchResult(name="containers_json", value=rates[0], unit="1/s", peer=name, peer_value=peer_value)]
 
 
-def rate(peer: Peer) -> float:
+def measure_request_rate(peer: BenchDaemon) -> float:
     begin = time.perf_counter()
     count = 0
-    while (taken := time.perf_counter() - begin) < SECONDS:
+    while (taken := time.perf_counter() - begin) < ROUND_SECONDS:
         assert len(peer.client.get("/containers/json")) == CONTAINERS
         count += 1
     return count / taken

@@ -14,50 +14,50 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any
 
-from bench.peers import IMAGE, Peer
+from bench.peers import IMAGE, BenchDaemon
 from worker.runtime import workaround
 
 
-class Bundle:
+class BorrowedBundle:
     """A running container lends its root file system, its network namespace and its config.json."""
 
-    def __init__(self, ours: Peer, state: Path) -> None:
-        self._ours = ours
+    def __init__(self, ours: BenchDaemon, state: Path) -> None:
+        self._daemon = ours
         self._state = state
-        self._folder = state / "bare"
+        self._directory = state / "bare"
         self._runtime = shutil.which("crun") or "crun"
         self._config: dict[str, Any] = {}
-        self._lender = ""
+        self._template_id = ""
 
-    def __enter__(self) -> Bundle:
-        made = self._ours.client.post("/containers/create", {"Image": IMAGE, "Cmd": ["sleep", "1000"]})
-        self._lender = made["Id"]
-        self._ours.client.post(f"/containers/{self._lender}/start")
-        self._config = json.loads((self._state / "containers" / self._lender / "config.json").read_text())
+    def __enter__(self) -> BorrowedBundle:
+        made = self._daemon.client.post("/containers/create", {"Image": IMAGE, "Cmd": ["sleep", "1000"]})
+        self._template_id = made["Id"]
+        self._daemon.client.post(f"/containers/{self._template_id}/start")
+        self._config = json.loads((self._state / "containers" / self._template_id / "config.json").read_text())
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._ours.client.delete(f"/containers/{self._lender}?force=1")
-        shutil.rmtree(self._folder, ignore_errors=True)
+        self._daemon.client.delete(f"/containers/{self._template_id}?force=1")
+        shutil.rmtree(self._directory, ignore_errors=True)
 
-    def create_start(self, count: int = 1) -> float:
+    def time_create_start(self, count: int = 1) -> float:
         """Milliseconds until so many containers of the lent bundle run, started at once; they are removed afterwards."""
-        ids = [self._lend() for _ in range(count)]
-        taken = asyncio.run(self._timed(ids))
+        ids = [self._copy_bundle() for _ in range(count)]
+        taken = asyncio.run(self._time_starts(ids))
         for id in ids:
             self._crun("delete", "--force", id)
         return taken * 1000
 
-    def _lend(self) -> str:
+    def _copy_bundle(self) -> str:
         id = uuid.uuid4().hex * 2
-        folder = self._folder / id
+        folder = self._directory / id
         folder.mkdir(parents=True)
         cgroup = Path(self._config["linux"]["cgroupsPath"]).parent / id
         config = {**self._config, "linux": {**self._config["linux"], "cgroupsPath": str(cgroup)}}
         (folder / "config.json").write_text(json.dumps(config))
         return id
 
-    async def _timed(self, ids: list[str]) -> float:
+    async def _time_starts(self, ids: list[str]) -> float:
         asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(len(ids)))
         begin = time.perf_counter()
         await asyncio.gather(*map(self._create_start, ids))
@@ -65,17 +65,21 @@ class Bundle:
 
     async def _create_start(self, id: str) -> None:
         async with AsyncExitStack() as stack:
-            before = await stack.enter_async_context(workaround.hidden()) if workaround.needed() else []
-            await asyncio.to_thread(self._monitor, id, self._folder / id, [*before, self._runtime])
+            before = (
+                await stack.enter_async_context(workaround.hide_v2_controllers())
+                if workaround.is_workaround_needed()
+                else []
+            )
+            await asyncio.to_thread(self._start_with_conmon, id, self._directory / id, [*before, self._runtime])
 
-    def _monitor(self, id: str, folder: Path, program: list[str]) -> None:
+    def _start_with_conmon(self, id: str, folder: Path, program: list[str]) -> None:
         """Start conmon, wait until it reports the container's pid, and let that run."""
         read, write = os.pipe()
         command = ["conmon", "--api-version", "1", "--cid", id, "--cuuid", id, "--name", id, "--full-attach"]
         command += ["--runtime", program[0], "--bundle", str(folder), "--socket-dir-path", str(folder)]
         command += ["--exit-dir", str(folder), "--persist-dir", str(folder), "--container-pidfile", str(folder / "pid")]
         command += ["--log-path", f"k8s-file:{folder}/log", "--no-sync-log"]
-        for argument in (*program[1:], *self._globals):
+        for argument in (*program[1:], *self._global_args):
             command += ["--runtime-arg", argument]
         environment = {"PATH": os.environ["PATH"], "_OCI_SYNCPIPE": str(write)}
         subprocess.run(command, env=environment, pass_fds=[write], check=True)
@@ -87,8 +91,8 @@ class Bundle:
         self._crun("start", id)
 
     def _crun(self, *arguments: str) -> None:
-        subprocess.run([self._runtime, *self._globals, *arguments], check=True)
+        subprocess.run([self._runtime, *self._global_args, *arguments], check=True)
 
     @property
-    def _globals(self) -> list[str]:
-        return [f"--root={self._folder}/crun", "--cgroup-manager=cgroupfs"]
+    def _global_args(self) -> list[str]:
+        return [f"--root={self._directory}/crun", "--cgroup-manager=cgroupfs"]

@@ -16,93 +16,104 @@ from http.server import BaseHTTPRequestHandler
 from itertools import count
 from pathlib import Path
 
-from bench.builds import Clients, beside, clients, has_plugin
-from bench.figure import Figure, medians
-from bench.peers import Peer, docker, shoal
+from bench.builds import BuildClients, build_clients, comparison_ms, has_plugin
+from bench.figure import BenchResult, interleaved_medians
+from bench.peers import BenchDaemon, run_dockerd, run_shoald
 from tests.harness.images import layer
 
 ROUNDS, CACHED_ROUNDS = 7, 31
 _FILES = {"Dockerfile": b"FROM busybox\nARG number\nCOPY file /\n" + b"RUN true\n" * 5, "file": b"content"}
-_numbers = count()
+_build_counter = count()
 
 
-def main() -> list[Figure]:
-    with clients() as run, shoal() as (ours, _), docker() as theirs:
+def main() -> list[BenchResult]:
+    with build_clients() as run, run_shoald() as (ours, _), run_dockerd() as theirs:
         for name, content in _FILES.items():
-            (run.folder / name).write_bytes(content)
+            (run.project_dir / name).write_bytes(content)
         peers = [ours] + ([theirs] if theirs else [])
-        return [*_classic(run, peers), _by_api(peers), *(_buildx(run, peers) if has_plugin("buildx") else ())]
+        return [
+            *_measure_classic(run, peers),
+            _measure_api(peers),
+            *(_measure_buildx(run, peers) if has_plugin("buildx") else ()),
+        ]
 
 
-def _words(number: object = "warm") -> tuple[str, ...]:
+def _build_args(number: object = "warm") -> tuple[str, ...]:
     """Another `number` is another build."""
     return "build", "-q", "--build-arg", f"number={number}", "."
 
 
-def _classic(run: Clients, peers: list[Peer]) -> list[Figure]:
+def _measure_classic(run: BuildClients, peers: list[BenchDaemon]) -> list[BenchResult]:
     urls = [peer.url for peer in peers]
     for url in urls:
-        run.classic(url, *_words())
-    new, *their_new = medians(ROUNDS, *(lambda url=url: run.classic(url, *_words(next(_numbers))) for url in urls))
-    with _answering_at_once(run.folder.with_name("floor.sock")) as nobody:
-        floor, cached, *theirs = medians(
-            CACHED_ROUNDS, *(partial(run.classic, url, *_words()) for url in (nobody, *urls))
+        run.time_classic(url, *_build_args())
+    new, *their_new = interleaved_medians(
+        ROUNDS, *(lambda url=url: run.time_classic(url, *_build_args(next(_build_counter))) for url in urls)
+    )
+    with _stub_server(run.project_dir.with_name("floor.sock")) as nobody:
+        floor, cached, *theirs = interleaved_medians(
+            CACHED_ROUNDS, *(partial(run.time_classic, url, *_build_args()) for url in (nobody, *urls))
         )
     return [
-        beside("build_uncached_ms", new, "docker", their_new),
-        beside("build_cached_ms", cached, "docker", theirs),
-        beside("build_cached_floor_ms", floor, "docker", theirs),
+        comparison_ms("build_uncached_ms", new, "docker", their_new),
+        comparison_ms("build_cached_ms", cached, "docker", theirs),
+        comparison_ms("build_cached_floor_ms", floor, "docker", theirs),
     ]
 
 
-def _by_api(peers: list[Peer]) -> Figure:
+def _measure_api(peers: list[BenchDaemon]) -> BenchResult:
     archive = layer(_FILES)
 
-    def build(peer: Peer) -> float:
+    def build(peer: BenchDaemon) -> float:
         begin = time.perf_counter()
         peer.client.build(archive)
         return (time.perf_counter() - begin) * 1000
 
     for peer in peers:
         build(peer)
-    ours, *theirs = medians(CACHED_ROUNDS, *(partial(build, peer) for peer in peers))
-    return beside("build_cached_api_ms", ours, "docker", theirs)
+    ours, *theirs = interleaved_medians(CACHED_ROUNDS, *(partial(build, peer) for peer in peers))
+    return comparison_ms("build_cached_api_ms", ours, "docker", theirs)
 
 
-def _buildx(run: Clients, peers: list[Peer]) -> list[Figure]:
+def _measure_buildx(run: BuildClients, peers: list[BenchDaemon]) -> list[BenchResult]:
     url = peers[0].url
-    builds = [partial(run.shoal, url, *_words()), *(partial(run.docker, peer.url, *_words()) for peer in peers)]
+    builds = [
+        partial(run.time_shoal, url, *_build_args()),
+        *(partial(run.time_docker, peer.url, *_build_args()) for peer in peers),
+    ]
     for build in builds:
         build()
-    floor, own, cached, *theirs = medians(CACHED_ROUNDS, partial(run.docker, url, "buildx", "version"), *builds)
+    floor, own, cached, *theirs = interleaved_medians(
+        CACHED_ROUNDS, partial(run.time_docker, url, "buildx", "version"), *builds
+    )
     return [
-        beside("buildx_cached_ms", cached, "BuildKit", theirs),
-        beside("buildx_cached_floor_ms", floor, "BuildKit", theirs),
-        beside("shoal_build_cached_ms", own, "BuildKit", theirs),
+        comparison_ms("buildx_cached_ms", cached, "BuildKit", theirs),
+        comparison_ms("buildx_cached_floor_ms", floor, "BuildKit", theirs),
+        comparison_ms("shoal_build_cached_ms", own, "BuildKit", theirs),
     ]
 
 
-class _AtOnce(BaseHTTPRequestHandler):
+class _StubBuildHandler(BaseHTTPRequestHandler):
     """Reads a context, and names an image."""
 
     protocol_version = "HTTP/1.1"
 
     def do_HEAD(self) -> None:
-        self._answer(b"")
+        self._respond(b"")
 
     def do_POST(self) -> None:
         while size := int(self.rfile.readline(), 16):
             self.rfile.read(size + 2)
         self.rfile.readline()
-        self._answer(b'{"stream": "sha256:%b\\n"}\n' % (b"0" * 64))
+        self._respond(b'{"stream": "sha256:%b\\n"}\n' % (b"0" * 64))
 
-    def _answer(self, body: bytes) -> None:
+    def _respond(self, body: bytes) -> None:
         self.wfile.write(b"HTTP/1.1 200 OK\r\nApi-Version: 1.45\r\nContent-Length: %d\r\n\r\n%b" % (len(body), body))
 
 
 @contextmanager
-def _answering_at_once(socket: Path) -> Iterator[str]:
-    with socketserver.ThreadingUnixStreamServer(str(socket), _AtOnce) as server:
+def _stub_server(socket: Path) -> Iterator[str]:
+    with socketserver.ThreadingUnixStreamServer(str(socket), _StubBuildHandler) as server:
         threading.Thread(target=server.serve_forever).start()
         try:
             yield f"unix://{socket}"

@@ -10,51 +10,55 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-from bench.figure import Figure
-from bench.peers import PLAIN
+from bench.figure import BenchResult
+from bench.peers import USER_ENV
 from tests.harness.plugins import PLUGINS
 
-_FAST = Path("/dev/shm")
+_TMPFS = Path("/dev/shm")
 
 
-class Clients:
+class BuildClients:
     """Each method runs one command in `folder` against the daemon at `url`, and returns its milliseconds."""
 
     def __init__(self, top: Path) -> None:
-        self.folder = top / "project"
-        self.folder.mkdir()
+        self.project_dir = top / "project"
+        self.project_dir.mkdir()
         (top / "cli-plugins").symlink_to(PLUGINS)
-        self._environment = {**PLAIN, "DOCKER_CONFIG": str(top)}
+        self._environment = {**USER_ENV, "DOCKER_CONFIG": str(top)}
 
-    def classic(self, url: str, *words: str) -> float:
-        return self._time(["docker", *words], DOCKER_HOST=url, DOCKER_BUILDKIT="0")
+    def time_classic(self, url: str, *words: str) -> float:
+        return self._time_command(["docker", *words], DOCKER_HOST=url, DOCKER_BUILDKIT="0")
 
-    def docker(self, url: str, *words: str) -> float:
+    def time_docker(self, url: str, *words: str) -> float:
         """With its plugins buildx and compose."""
-        return self._time(["docker", *words], DOCKER_HOST=url, DOCKER_BUILDKIT="1")
+        return self._time_command(["docker", *words], DOCKER_HOST=url, DOCKER_BUILDKIT="1")
 
-    def shoal(self, url: str, *words: str) -> float:
-        return self._time([str(Path(sys.executable).with_name("shoal")), "-H", url, *words])
+    def time_shoal(self, url: str, *words: str) -> float:
+        return self._time_command([str(Path(sys.executable).with_name("shoal")), "-H", url, *words])
 
-    def _time(self, command: list[str], **more: str) -> float:
+    def _time_command(self, command: list[str], **more: str) -> float:
         begin = time.perf_counter()
-        done = subprocess.run(command, env=self._environment | more, cwd=self.folder, capture_output=True, check=False)
+        done = subprocess.run(
+            command, env=self._environment | more, cwd=self.project_dir, capture_output=True, check=False
+        )
         if done.returncode:
             raise RuntimeError(f"{' '.join(command)} failed:\n{done.stderr.decode(errors='replace')[-2000:]}")
         return (time.perf_counter() - begin) * 1000
 
 
 @contextmanager
-def clients() -> Iterator[Clients]:
+def build_clients() -> Iterator[BuildClients]:
     """With an empty folder in memory."""
-    with tempfile.TemporaryDirectory(dir=_FAST, prefix="shoal-bench-") as top:
-        yield Clients(Path(top))
+    with tempfile.TemporaryDirectory(dir=_TMPFS, prefix="shoal-bench-") as top:
+        yield BuildClients(Path(top))
 
 
 def has_plugin(name: str) -> bool:
     return (PLUGINS / f"docker-{name}").exists()
 
 
-def beside(name: str, value: float, peer: str, theirs: Sequence[float]) -> Figure:
+def comparison_ms(name: str, value: float, peer: str, theirs: Sequence[float]) -> BenchResult:
     """Milliseconds; `theirs` is empty where the peer is not installed."""
-    return Figure(name=name, value=value, unit="ms", peer=peer if theirs else "", peer_value=next(iter(theirs), None))
+    return BenchResult(
+        name=name, value=value, unit="ms", peer=peer if theirs else "", peer_value=next(iter(theirs), None)
+    )

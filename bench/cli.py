@@ -8,24 +8,25 @@ import sys
 import time
 from pathlib import Path
 
-from bench.figure import Figure, medians
-from bench.peers import IMAGE, PLAIN, shoal
+from bench.figure import BenchResult, interleaved_medians
+from bench.peers import IMAGE, USER_ENV, run_shoald
 
 ROUNDS = 20
-LINES = {"version": ("version",), "ps": ("ps",), "run_rm": ("run", "--rm", IMAGE, "true")}
+COMMANDS = {"version": ("version",), "ps": ("ps",), "run_rm": ("run", "--rm", IMAGE, "true")}
 
 
-def main() -> list[Figure]:
-    with shoal() as (ours, _):
+def main() -> list[BenchResult]:
+    with run_shoald() as (ours, _):
         clients = [str(Path(sys.executable).with_name("shoal")), *(["docker"] if shutil.which("docker") else [])]
         return [
-            _figure(name, [[client, "-H", ours.url, *words] for client in clients]) for name, words in LINES.items()
+            _compare_clients(name, [[client, "-H", ours.url, *words] for client in clients])
+            for name, words in COMMANDS.items()
         ]
 
 
-def _figure(name: str, commands: list[list[str]]) -> Figure:
-    own, *peers = medians(ROUNDS, *(lambda command=command: _time(command) for command in commands))
-    return Figure(
+def _compare_clients(name: str, commands: list[list[str]]) -> BenchResult:
+    own, *peers = interleaved_medians(ROUNDS, *(lambda command=command: _time_command(command) for command in commands))
+    return BenchResult(
         name=f"{name}_ms",
         value=own,
         unit="ms",
@@ -34,7 +35,7 @@ def _figure(name: str, commands: list[list[str]]) -> Figure:
     )
 
 
-def _time(command: list[str]) -> float:
+def _time_command(command: list[str]) -> float:
     begin = time.perf_counter()
-    subprocess.run(command, check=True, env=PLAIN, stdout=subprocess.DEVNULL)
+    subprocess.run(command, check=True, env=USER_ENV, stdout=subprocess.DEVNULL)
     return (time.perf_counter() - begin) * 1000

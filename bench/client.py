@@ -9,14 +9,14 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from tests.harness.api import Connection
+from tests.harness.api import UnixHttpConnection
 
 
-class Client:
+class ApiClient:
     """Raises RuntimeError with the answer where a request fails. A manager's own socket knows no `version`."""
 
     def __init__(self, path: Path, version: str = "1.41", *, timeout: float = 300) -> None:
-        self._connection = Connection(path, timeout)
+        self._connection = UnixHttpConnection(path, timeout)
         self._prefix = f"/v{version}" if version else ""
 
     def get(self, path: str, **filters: list[str]) -> Any:
@@ -33,7 +33,7 @@ class Client:
     def ping(self) -> None:
         self._request("GET", "/_ping", None, "application/json")
 
-    def load(self, archive: Path) -> None:
+    def load_image(self, archive: Path) -> None:
         self._request("POST", "/images/load?quiet=1", archive.read_bytes(), "application/x-tar")
 
     def build(self, context: bytes) -> None:
@@ -58,7 +58,7 @@ class Client:
         self._connection.close()
 
 
-def until(condition: Callable[[], bool], seconds: float = 300) -> float:
+def poll_until(condition: Callable[[], bool], seconds: float = 300) -> float:
     """Poll, with pauses three times as long as a poll takes, until `condition()`; return when the last poll began."""
     deadline = time.monotonic() + seconds
     while True:

@@ -8,53 +8,55 @@ import tempfile
 import time
 from pathlib import Path
 
-from bench.figure import Figure
+from bench.figure import BenchResult
 from common.model import Task
 from manager.raft.log import RaftLog
 from manager.store.base import Put
 from manager.store.store import StateStore, open_store
 
-LONE = 500  # commits, one after the other
+SEQUENTIAL_COMMITS = 500  # commits, one after the other
 PROPOSERS = 512
-EACH = 40  # commits of each proposer
+COMMITS_PER_PROPOSER = 40  # commits of each proposer
 
 
-def main() -> list[Figure]:
+def main() -> list[BenchResult]:
     with tempfile.TemporaryDirectory(prefix="shoal-bench-") as folder:
         return asyncio.run(measure(Path(folder)))
 
 
-async def measure(folder: Path) -> list[Figure]:
+async def measure(folder: Path) -> list[BenchResult]:
     async with open_store(RaftLog(folder, "bench")) as store:
-        lone = await lone_commits(store)
-        rate = await many_commits(store)
+        lone = await measure_commit_latency(store)
+        rate = await measure_commit_rate(store)
     begin = time.perf_counter()
     async with open_store(RaftLog(folder, "bench")):
         reopened = time.perf_counter() - begin
     return [
-        Figure(name="commit_1", value=lone * 1000, unit="ms"),
-        Figure(name=f"commits_{PROPOSERS}", value=rate, unit="1/s"),
-        Figure(name=f"reopen_{LONE + PROPOSERS * EACH}", value=reopened * 1000, unit="ms"),
+        BenchResult(name="commit_1", value=lone * 1000, unit="ms"),
+        BenchResult(name=f"commits_{PROPOSERS}", value=rate, unit="1/s"),
+        BenchResult(
+            name=f"reopen_{SEQUENTIAL_COMMITS + PROPOSERS * COMMITS_PER_PROPOSER}", value=reopened * 1000, unit="ms"
+        ),
     ]
 
 
-async def lone_commits(store: StateStore, turn: int = 0) -> float:
+async def measure_commit_latency(store: StateStore, turn: int = 0) -> float:
     """The median, in seconds; every `turn` makes objects of its own."""
     taken = []
-    for number in range(LONE):
+    for number in range(SEQUENTIAL_COMMITS):
         begin = time.perf_counter()
         await store.commit([Put(Task(id=f"lone{turn}.{number}", service_id="lone", slot=number + 1))])
         taken.append(time.perf_counter() - begin)
     return statistics.median(taken)
 
 
-async def many_commits(store: StateStore) -> float:
+async def measure_commit_rate(store: StateStore) -> float:
     """Commits per second."""
 
     async def propose(proposer: int) -> None:
-        for number in range(EACH):
+        for number in range(COMMITS_PER_PROPOSER):
             await store.commit([Put(Task(id=f"{proposer}.{number}", service_id=f"{proposer}", slot=number + 1))])
 
     begin = time.perf_counter()
     await asyncio.gather(*map(propose, range(PROPOSERS)))
-    return PROPOSERS * EACH / (time.perf_counter() - begin)
+    return PROPOSERS * COMMITS_PER_PROPOSER / (time.perf_counter() - begin)

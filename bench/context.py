@@ -8,41 +8,41 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from bench.builds import beside, clients, has_plugin
-from bench.figure import Figure, medians
-from bench.peers import Peer, docker, shoal
+from bench.builds import build_clients, comparison_ms, has_plugin
+from bench.figure import BenchResult, interleaved_medians
+from bench.peers import BenchDaemon, run_dockerd, run_shoald
 
 FILES, ROUNDS = 50_000, 3
 _PEER = "BuildKit"
 
 
-def main() -> list[Figure]:
-    with clients() as run, shoal() as (ours, _), docker() as theirs:
-        _fill(run.folder)
-        quick = {"shoal": _build(run.shoal, ours, "shoal")}
+def main() -> list[BenchResult]:
+    with build_clients() as run, run_shoald() as (ours, _), run_dockerd() as theirs:
+        _generate_files(run.project_dir)
+        quick = {"shoal": _timed_build(run.time_shoal, ours, "shoal")}
         if has_plugin("buildx"):
-            quick["buildx"] = _build(run.docker, ours, "buildx")
-            quick |= {_PEER: _build(run.docker, theirs, "buildx")} if theirs else {}
-        slow = {"classic": _build(run.classic, ours, "classic")}
-        first, unchanged = _taken(1, quick | slow), _taken(ROUNDS, quick) | _taken(1, slow)
+            quick["buildx"] = _timed_build(run.time_docker, ours, "buildx")
+            quick |= {_PEER: _timed_build(run.time_docker, theirs, "buildx")} if theirs else {}
+        slow = {"classic": _timed_build(run.time_classic, ours, "classic")}
+        first, unchanged = _median_times(1, quick | slow), _median_times(ROUNDS, quick) | _median_times(1, slow)
     return [
-        beside(f"context_{way}_{when}_ms", value, _PEER, [values[_PEER]] if _PEER in values else [])
+        comparison_ms(f"context_{way}_{when}_ms", value, _PEER, [values[_PEER]] if _PEER in values else [])
         for when, values in (("first", first), ("unchanged", unchanged))
         for way, value in values.items()
         if way != _PEER
     ]
 
 
-def _taken(rounds: int, builds: dict[str, Callable[[], float]]) -> dict[str, float]:
-    return dict(zip(builds, medians(rounds, *builds.values()), strict=True))
+def _median_times(rounds: int, builds: dict[str, Callable[[], float]]) -> dict[str, float]:
+    return dict(zip(builds, interleaved_medians(rounds, *builds.values()), strict=True))
 
 
-def _build(client: Callable[..., float], peer: Peer, way: str) -> Callable[[], float]:
+def _timed_build(client: Callable[..., float], peer: BenchDaemon, way: str) -> Callable[[], float]:
     """Each way copies to a place of its own, so that it finds nothing of another one in the cache."""
     return partial(client, peer.url, "build", "-q", "--build-arg", f"way={way}", ".")
 
 
-def _fill(top: Path) -> None:
+def _generate_files(top: Path) -> None:
     """As packages of Node.js: small files, twenty in a folder."""
     chance = random.Random(1)
     for number in range(FILES):

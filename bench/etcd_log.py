@@ -6,54 +6,64 @@ import asyncio
 import statistics
 import time
 
-from bench.consensus import EACH, LONE, PROPOSERS, lone_commits, many_commits
-from bench.figure import Figure
-from manager.etcd.client import Client
+from bench.consensus import (
+    COMMITS_PER_PROPOSER,
+    PROPOSERS,
+    SEQUENTIAL_COMMITS,
+    measure_commit_latency,
+    measure_commit_rate,
+)
+from bench.figure import BenchResult
+from manager.etcd.client import EtcdClient
 from manager.etcd.log import EtcdLog
-from manager.etcd.wire import put
+from manager.etcd.wire import put_op
 from manager.store.store import open_store
 from tests.harness.etcd import etcd
 
 VALUE = b"x" * 200
 
 
-def main() -> list[Figure]:
+def main() -> list[BenchResult]:
     with etcd() as server:
         return asyncio.run(measure(server.urls))
 
 
-async def measure(urls: list[str]) -> list[Figure]:
-    async with Client(urls) as client:
-        lone_put, put_rate = await lone_puts(client), await many_puts(client)
+async def measure(urls: list[str]) -> list[BenchResult]:
+    async with EtcdClient(urls) as client:
+        lone_put, put_rate = await measure_put_latency(client), await measure_put_rate(client)
     async with open_store(EtcdLog(urls, "/bench", "bench")) as store:
-        lone, rate = await lone_commits(store), await many_commits(store)
+        lone, rate = await measure_commit_latency(store), await measure_commit_rate(store)
     begin = time.perf_counter()
     async with open_store(EtcdLog(urls, "/bench", "bench")):
         reopened = time.perf_counter() - begin
     return [
-        Figure(name="etcd_commit_1", value=lone * 1000, unit="ms", peer="put", peer_value=lone_put * 1000),
-        Figure(name=f"etcd_commits_{PROPOSERS}", value=rate, unit="1/s", peer="puts", peer_value=put_rate),
-        Figure(name=f"etcd_reopen_{LONE + PROPOSERS * EACH}", value=reopened * 1000, unit="ms"),
+        BenchResult(name="etcd_commit_1", value=lone * 1000, unit="ms", peer="put", peer_value=lone_put * 1000),
+        BenchResult(name=f"etcd_commits_{PROPOSERS}", value=rate, unit="1/s", peer="puts", peer_value=put_rate),
+        BenchResult(
+            name=f"etcd_reopen_{SEQUENTIAL_COMMITS + PROPOSERS * COMMITS_PER_PROPOSER}",
+            value=reopened * 1000,
+            unit="ms",
+        ),
     ]
 
 
-async def lone_puts(client: Client) -> float:
+async def measure_put_latency(client: EtcdClient) -> float:
     """The median, in seconds."""
     taken = []
-    for number in range(LONE):
+    for number in range(SEQUENTIAL_COMMITS):
         begin = time.perf_counter()
-        await client.txn([], [put(b"/raw/lone%d" % number, VALUE)])
+        await client.txn([], [put_op(b"/raw/lone%d" % number, VALUE)])
         taken.append(time.perf_counter() - begin)
     return statistics.median(taken)
 
 
-async def many_puts(client: Client) -> float:
+async def measure_put_rate(client: EtcdClient) -> float:
     """Puts per second."""
 
     async def write(writer: int) -> None:
-        for number in range(EACH):
-            await client.txn([], [put(b"/raw/%d.%d" % (writer, number), VALUE)])
+        for number in range(COMMITS_PER_PROPOSER):
+            await client.txn([], [put_op(b"/raw/%d.%d" % (writer, number), VALUE)])
 
     begin = time.perf_counter()
     await asyncio.gather(*map(write, range(PROPOSERS)))
-    return PROPOSERS * EACH / (time.perf_counter() - begin)
+    return PROPOSERS * COMMITS_PER_PROPOSER / (time.perf_counter() - begin)

@@ -14,24 +14,24 @@ from collections.abc import Callable
 from itertools import count
 from pathlib import Path
 
-from bench.client import Client
-from bench.figure import Figure
+from bench.client import ApiClient
+from bench.figure import BenchResult
 from examples.lab.host import Host
-from tests.harness.lab import Formed, lab
+from tests.harness.lab import ClusterLab, lab
 
 ROUNDS = 9
 WORKER_ROUNDS = 3
 REPLICAS = 6
 SLEEP = ["sleep", "100000"]
-_ANSWER = 10.0  # seconds that a request may take
-_numbers = count(1)
+_REQUEST_TIMEOUT = 10.0  # seconds that a request may take
+_service_counter = count(1)
 
 
-def main() -> list[Figure]:
+def main() -> list[BenchResult]:
     with lab(managers=3, workers=2) as made:
-        cuts = [leader_lost(made, Host.kill) for _ in range(ROUNDS)]
-        kills = [leader_lost(made, lambda leader: leader.kill_daemon("manager")) for _ in range(ROUNDS)]
-        workers = [worker_lost(made) for _ in range(WORKER_ROUNDS)]
+        cuts = [time_leader_failover(made, Host.kill) for _ in range(ROUNDS)]
+        kills = [time_leader_failover(made, lambda leader: leader.kill_daemon("manager")) for _ in range(ROUNDS)]
+        workers = [time_worker_failover(made) for _ in range(WORKER_ROUNDS)]
     figures = (
         ("leader_power_cut", statistics.median(cuts)),
         ("leader_power_cut_worst", max(cuts)),
@@ -39,17 +39,17 @@ def main() -> list[Figure]:
         ("leader_killed_worst", max(kills)),
         ("worker_power_cut", statistics.median(workers)),
     )
-    return [Figure(name=name, value=value, unit="s") for name, value in figures]
+    return [BenchResult(name=name, value=value, unit="s") for name, value in figures]
 
 
-def leader_lost(made: Formed, lose: Callable[[Host], None]) -> float:
+def time_leader_failover(made: ClusterLab, lose: Callable[[Host], None]) -> float:
     """Seconds to the next service create; the cluster is whole again when this returns."""
     leader = made.cluster.leader()
     other = next(manager for manager in made.managers if manager.name != leader.name)
-    created = f"next{next(_numbers)}"
+    created = f"next{next(_service_counter)}"
     started = time.monotonic()
     lose(leader)
-    while not _created(other, created):
+    while not _try_create_service(other, created):
         time.sleep(0.01)
     taken = time.monotonic() - started
     leader.start()
@@ -58,9 +58,9 @@ def leader_lost(made: Formed, lose: Callable[[Host], None]) -> float:
     return taken
 
 
-def _created(manager: Host, name: str) -> bool:
+def _try_create_service(manager: Host, name: str) -> bool:
     """Whether this manager acknowledges a new service of no replicas."""
-    client = Client(Path(manager.url.removeprefix("unix://")), timeout=_ANSWER)
+    client = ApiClient(Path(manager.url.removeprefix("unix://")), timeout=_REQUEST_TIMEOUT)
     task = {"ContainerSpec": {"Image": "busybox:latest", "Command": SLEEP}}
     try:
         client.post("/services/create", {"Name": name, "TaskTemplate": task, "Mode": {"Replicated": {"Replicas": 0}}})
@@ -71,7 +71,7 @@ def _created(manager: Host, name: str) -> bool:
     return True
 
 
-def worker_lost(made: Formed) -> float:
+def time_worker_failover(made: ClusterLab) -> float:
     """Seconds until all tasks of a lost worker run elsewhere."""
     replicas = ("--replicas", str(REPLICAS), "--stop-signal", "KILL")
     made.cluster.ask(

@@ -10,58 +10,58 @@ import os
 import time
 from collections.abc import Sequence
 
-from bench.figure import Figure
+from bench.figure import BenchResult
 from examples.lab.hosts import Host, Lab
 from examples.lab.layout import BRIDGE, OUTSIDE
 from tests.harness.images import layer
 from tests.harness.lab import lab
 from tests.harness.upstream import UPSTREAM, Upstream, upstream
-from worker.runtime.cgroup_stats import used
+from worker.runtime.cgroup_stats import read_usage
 
 HOSTS, RATE, BYTES, LAYERS, ROUNDS = 5, "200mbit", 200_000_000, 4, 2
 
 
-def main() -> list[Figure]:
+def main() -> list[BenchResult]:
     with lab(3, HOSTS - 3, "--insecure-registries", OUTSIDE, disk=2 << 30) as made, upstream(made) as registry:
-        _shape(made)
-        rounds = [_round(made, registry, number) for number in range(ROUNDS)]
+        _limit_links(made)
+        rounds = [_measure_round(made, registry, number) for number in range(ROUNDS)]
     alone, all_hosts, read, work = (min(values) for values in zip(*rounds, strict=True))
     return [
-        Figure(name="five_hosts", value=all_hosts, unit="s", peer="one host alone", peer_value=alone),
-        Figure(name="five_hosts_read_upstream", value=read, unit="MB", peer="size", peer_value=BYTES / 1e6),
-        Figure(name="five_hosts_cpu_per_gb", value=work / (HOSTS * BYTES / 1e9), unit="s"),
+        BenchResult(name="five_hosts", value=all_hosts, unit="s", peer="one host alone", peer_value=alone),
+        BenchResult(name="five_hosts_read_upstream", value=read, unit="MB", peer="size", peer_value=BYTES / 1e6),
+        BenchResult(name="five_hosts_cpu_per_gb", value=work / (HOSTS * BYTES / 1e9), unit="s"),
     ]
 
 
-def _shape(made: Lab) -> None:
+def _limit_links(made: Lab) -> None:
     """Each host's link, each way, and the registry's."""
     for port in (BRIDGE, *(host.name for host in made.hosts)):
-        made.outside("tc", *_limit(port))
+        made.outside("tc", *_rate_limit_args(port))
     for host in made.hosts:
-        host.run("tc", *_limit("eth0"))
+        host.run("tc", *_rate_limit_args("eth0"))
 
 
-def _limit(device: str) -> Sequence[str]:
+def _rate_limit_args(device: str) -> Sequence[str]:
     return ("qdisc", "replace", "dev", device, "root", "tbf", "rate", RATE, "burst", "512kb", "latency", "100ms")
 
 
-def _round(made: Lab, registry: Upstream, number: int) -> tuple[float, float, float, float]:
+def _measure_round(made: Lab, registry: Upstream, number: int) -> tuple[float, float, float, float]:
     """Seconds that one host takes and that all of them take, what these read of the upstream, in MB, and their CPU seconds."""
     times, read, work = [], 0.0, 0.0
     for hosts in (made.hosts[-1:], made.hosts):
         name = f"round{number}:{len(hosts)}"
         registry.push(name, [layer({f"f{n}": os.urandom(BYTES // LAYERS)}) for n in range(LAYERS)])
-        begin, before = time.perf_counter(), _work(hosts)
+        begin, before = time.perf_counter(), _cpu_seconds(hosts)
         made.each(lambda host, name=name: _pull(host, name), hosts)  # type: ignore[misc]
         times.append(time.perf_counter() - begin)
-        read, work = registry.bytes() / 1e6, _work(hosts) - before
+        read, work = registry.bytes() / 1e6, _cpu_seconds(hosts) - before
         made.each(lambda host, name=name: host.docker("rmi", f"{UPSTREAM}/{name}"), hosts)  # type: ignore[misc]
     return times[0], times[1], read, work
 
 
-def _work(hosts: Sequence[Host]) -> float:
+def _cpu_seconds(hosts: Sequence[Host]) -> float:
     """CPU seconds of all their processes so far."""
-    return sum(used(host.group.cgroup).cpu for host in hosts) / 1e9
+    return sum(read_usage(host.group.cgroup).cpu for host in hosts) / 1e9
 
 
 def _pull(host: Host, name: str) -> None:

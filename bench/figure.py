@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 import msgspec
 
 
-class Figure(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+class BenchResult(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """`value` in `unit`, beside the same of a peer where there is one to measure."""
 
     name: str
@@ -23,7 +23,7 @@ class Figure(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.value / self.peer_value if self.peer_value else None
 
 
-def line(figure: Figure) -> str:
+def format_json_line(figure: BenchResult) -> str:
     """One JSON object."""
     fields = msgspec.to_builtins(figure)
     if figure.ratio is not None:
@@ -31,7 +31,7 @@ def line(figure: Figure) -> str:
     return msgspec.json.encode(fields).decode()
 
 
-def table(figures: Sequence[Figure]) -> str:
+def format_table(figures: Sequence[BenchResult]) -> str:
     rows = [("figure", "value", "unit", "peer", "peer's", "ratio")]
     for f in figures:
         ratio = "" if f.ratio is None else f"{f.ratio:.2f}"
@@ -43,7 +43,7 @@ def table(figures: Sequence[Figure]) -> str:
     )
 
 
-def medians(count: int, *measurements: Callable[[], float]) -> list[float]:
+def interleaved_medians(count: int, *measurements: Callable[[], float]) -> list[float]:
     """The median of each measurement over `count` rounds; in each round all are taken, so that they meet the same load."""
     taken: list[list[float]] = [[] for _ in measurements]
     for _ in range(count):

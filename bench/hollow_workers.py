@@ -16,78 +16,82 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from bench.alone import Alone
+from bench.alone import StaticMembership
 from common.errors import NotFound
 from common.model import Network, Task, WireGuard
 from common.settings import Settings
 from common.wire import Assignments, Complete, FromManager, Peer, ServiceEndpoint
 from worker.network.base import ClusterNetworks
 from worker.runtime.base import LogReader
-from worker.session.base import Phase, Seen
+from worker.session.base import ContainerPhase, ObservedContainer
 from worker.session.client import ManagerSession
-from worker.session.dialing import Dialer
-from worker.session.intake import Intake
+from worker.session.dialing import ManagerDialer
+from worker.session.intake import AssignmentProcessor
 from worker.session.logs import LogSender
-from worker.web.plan import Needs
+from worker.web.plan import ProxyInputs
 
-OPENING = 50  # sessions that are opened at once
-TELL = 0.02  # seconds
+CONNECT_BATCH_SIZE = 50  # sessions that are opened at once
+REPORT_INTERVAL = 0.02  # seconds
 
 
-def node_id(number: int) -> str:
+def hollow_node_id(number: int) -> str:
     return f"hollow{number:020}"
 
 
-class Progress:
+class ProgressCounters:
     """How many workers have their assignments, how many containers have been started, and how many peers all workers together
     know of."""
 
     def __init__(self) -> None:
         self.connected = self.started = self.peers = 0
 
-    async def tell(self, path: Path) -> None:
+    async def write_periodically(self, path: Path) -> None:
         while True:
             path.with_suffix(".new").write_text(f"{self.connected} {self.started} {self.peers}")
             path.with_suffix(".new").replace(path)
-            await asyncio.sleep(TELL)
+            await asyncio.sleep(REPORT_INTERVAL)
 
 
 class HollowHost:
     """A TaskHost whose containers do at once what they are told."""
 
-    def __init__(self, progress: Progress) -> None:
+    def __init__(self, progress: ProgressCounters) -> None:
         self._progress = progress
-        self._containers: dict[str, Seen] = {}
+        self._containers: dict[str, ObservedContainer] = {}
 
-    async def prepare(self, task: Task, assignments: Assignments) -> Seen:
-        return self._containers.setdefault(task.id, Seen(container_id=f"{task.id:0<64}", phase=Phase.CREATED))
+    async def prepare(self, task: Task, assignments: Assignments) -> ObservedContainer:
+        return self._containers.setdefault(
+            task.id, ObservedContainer(container_id=f"{task.id:0<64}", phase=ContainerPhase.CREATED)
+        )
 
-    async def start(self, task_id: str) -> Seen:
+    async def start(self, task_id: str) -> ObservedContainer:
         self._progress.started += 1
-        return self._become(task_id, phase=Phase.RUNNING, pid=1)
+        return self._update_container(task_id, phase=ContainerPhase.RUNNING, pid=1)
 
-    async def renew(self, task: Task, assignments: Assignments) -> Seen:
+    async def refresh_files(self, task: Task, assignments: Assignments) -> ObservedContainer:
         return self._containers[task.id]
 
-    async def stop(self, task_id: str) -> Seen | None:
-        return self._become(task_id, phase=Phase.EXITED, pid=0) if task_id in self._containers else None
+    async def stop(self, task_id: str) -> ObservedContainer | None:
+        return (
+            self._update_container(task_id, phase=ContainerPhase.EXITED, pid=0) if task_id in self._containers else None
+        )
 
     async def remove(self, task_id: str) -> None:
         self._containers.pop(task_id, None)
 
-    async def observe(self) -> Mapping[str, Seen]:
+    async def observe(self) -> Mapping[str, ObservedContainer]:
         return dict(self._containers)
 
-    async def watch(self) -> AsyncIterator[tuple[str, Seen | None]]:
+    async def watch(self) -> AsyncIterator[tuple[str, ObservedContainer | None]]:
         await asyncio.get_running_loop().create_future()
         yield "", None
 
-    def attend(self, lead: Callable[[str, Seen], Awaitable[None]]) -> None: ...
+    def on_manual_stop(self, lead: Callable[[str, ObservedContainer], Awaitable[None]]) -> None: ...
 
     def log(self, container_id: str) -> LogReader:
         raise NotFound(f"container {container_id} is hollow: it has no log")
 
-    def _become(self, task_id: str, **fields: Any) -> Seen:
+    def _update_container(self, task_id: str, **fields: Any) -> ObservedContainer:
         seen = self._containers[task_id] = replace(self._containers[task_id], **fields)
         return seen
 
@@ -95,64 +99,68 @@ class HollowHost:
 class HollowNetworks:
     """A ClusterNetworks that makes none."""
 
-    def __init__(self, progress: Progress) -> None:
+    def __init__(self, progress: ProgressCounters) -> None:
         self._progress = progress
-        self._known = 0
+        self._peer_count = 0
 
-    shows_clients = True
-    taken_ports = own_subnets = ()
-    web_trouble = ""
-    raw_refusals: Mapping[str, str] = MappingProxyType({})
+    preserves_client_ip = True
+    conflicting_ports = local_subnets = ()
+    proxy_error = ""
+    raw_config_errors: Mapping[str, str] = MappingProxyType({})
 
-    def described(self) -> None: ...
+    def wireguard_info(self) -> None: ...
 
-    def told(self, description: WireGuard | None) -> None: ...
+    def record_keys_sent(self, description: WireGuard | None) -> None: ...
 
-    def rotate(self, asked: int) -> None: ...
+    def rotate_keys(self, asked: int) -> None: ...
 
-    def guests(self) -> Sequence[str]:
+    def attached_containers(self) -> Sequence[str]:
         return ()
 
-    async def ensure(self, network: Network, *, patient: bool = False) -> None: ...
+    async def ensure_network(self, network: Network, *, patient: bool = False) -> None: ...
 
-    async def forget_idle(self, needed: Callable[[], Collection[str]]) -> None: ...
+    async def remove_unused(self, needed: Callable[[], Collection[str]]) -> None: ...
 
-    async def reach(self, peers: Sequence[Peer]) -> None:
-        self._progress.peers += len(peers) - self._known
-        self._known = len(peers)
+    async def set_peers(self, peers: Sequence[Peer]) -> None:
+        self._progress.peers += len(peers) - self._peer_count
+        self._peer_count = len(peers)
 
-    async def program(self, endpoints: Sequence[ServiceEndpoint], web: Needs | None = None) -> None: ...
+    async def set_endpoints(self, endpoints: Sequence[ServiceEndpoint], web: ProxyInputs | None = None) -> None: ...
 
 
 class HollowSession(ManagerSession):
     """Counts itself once it has its first assignments."""
 
-    def __init__(self, engine: Any, node_id: str, manager: Path, host: HollowHost, progress: Progress) -> None:
-        super().__init__(engine, Alone(node_id, manager), host)
-        self._progress, self._counted = progress, False
+    def __init__(self, engine: Any, node_id: str, manager: Path, host: HollowHost, progress: ProgressCounters) -> None:
+        super().__init__(engine, StaticMembership(node_id, manager), host)
+        self._progress, self._is_connected = progress, False
 
-    def _receive(self, message: FromManager, intake: Intake, logs: LogSender, dialer: Dialer) -> None:
-        super()._receive(message, intake, logs, dialer)
-        if not self._counted and isinstance(message, Complete):
-            self._counted = True
+    def _handle_message(
+        self, message: FromManager, intake: AssignmentProcessor, logs: LogSender, dialer: ManagerDialer
+    ) -> None:
+        super()._handle_message(message, intake, logs, dialer)
+        if not self._is_connected and isinstance(message, Complete):
+            self._is_connected = True
             self._progress.connected += 1
 
 
-async def work(folder: Path, first: int, count: int) -> None:
+async def run_workers(folder: Path, first: int, count: int) -> None:
     """Opens the sessions a few at a time; the manager of a real cluster has as many machines to help it."""
-    progress = Progress()
+    progress = ProgressCounters()
     async with asyncio.TaskGroup() as group:
-        group.create_task(progress.tell(folder / f"progress{first}"))
+        group.create_task(progress.write_periodically(folder / f"progress{first}"))
         for number in range(first, first + count):
             settings = Settings(root=folder / "workers" / str(number), state=folder)
             networks: ClusterNetworks = HollowNetworks(progress)
             engine: Any = SimpleNamespace(settings=settings, networks=networks)
-            session = HollowSession(engine, node_id(number), settings.manager_socket, HollowHost(progress), progress)
+            session = HollowSession(
+                engine, hollow_node_id(number), settings.manager_socket, HollowHost(progress), progress
+            )
             group.create_task(session.run())
-            if number % OPENING == 0:
+            if number % CONNECT_BATCH_SIZE == 0:
                 await asyncio.sleep(0)
 
 
 if __name__ == "__main__":
     gc.disable()  # it would walk thousands of workers again and again: a cost that a worker of its own does not have
-    asyncio.run(work(Path(sys.argv[1]), int(sys.argv[2]), int(sys.argv[3])))
+    asyncio.run(run_workers(Path(sys.argv[1]), int(sys.argv[2]), int(sys.argv[3])))

@@ -12,10 +12,10 @@ from collections.abc import Sequence
 
 import structlog
 
-from bench.figure import Figure, line, table
-from bench.needs import missing
+from bench.figure import BenchResult, format_json_line, format_table
+from bench.needs import missing_programs
 
-NAMES = (
+BENCHMARKS = (
     "start",
     "restart",
     "service",
@@ -49,25 +49,25 @@ NAMES = (
 def main(arguments: Sequence[str]) -> int:
     """Exits with code 2 and the usage where a NAME is not known; 1 where a program is missing."""
     given = _parser().parse_args(arguments)
-    names = NAMES if "all" in given.names else given.names
-    if absent := missing(names):
+    names = BENCHMARKS if "all" in given.names else given.names
+    if absent := missing_programs(names):
         print(f"bench/run needs {', '.join(absent)}: run `packaging/setup bench` first.", file=sys.stderr)
         return 1
-    log_aside()
+    log_to_stderr()
     sizes = {name: value for name in ("nodes", "tasks") if (value := getattr(given, name)) is not None}
-    figures: list[Figure] = []
+    figures: list[BenchResult] = []
     for name in names:
         measure = importlib.import_module(f"bench.{name}").main
-        found: list[Figure] = measure(**sizes) if inspect.signature(measure).parameters else measure()
+        found: list[BenchResult] = measure(**sizes) if inspect.signature(measure).parameters else measure()
         figures += found
         if given.json:
-            print("\n".join(map(line, found)), flush=True)
+            print("\n".join(map(format_json_line, found)), flush=True)
     if not given.json:
-        print(table(figures))
+        print(format_table(figures))
     return 0
 
 
-def log_aside() -> None:
+def log_to_stderr() -> None:
     """Parts of Shoal run in this process, whose standard output is for the figures alone."""
     quiet = structlog.make_filtering_bound_logger(logging.WARNING)
     structlog.configure(logger_factory=structlog.PrintLoggerFactory(sys.stderr), wrapper_class=quiet)
@@ -75,7 +75,9 @@ def log_aside() -> None:
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser("bench/run")
-    parser.add_argument("names", nargs="+", metavar="NAME", choices=(*NAMES, "all"), help=", ".join((*NAMES, "all")))
+    parser.add_argument(
+        "names", nargs="+", metavar="NAME", choices=(*BENCHMARKS, "all"), help=", ".join((*BENCHMARKS, "all"))
+    )
     parser.add_argument("--json", action="store_true", help="one JSON object per figure")
     parser.add_argument("--nodes", type=int, help="how many hollow nodes")
     parser.add_argument("--tasks", type=int, help="how many hollow tasks")

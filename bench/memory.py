@@ -6,78 +6,78 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
-from bench.figure import Figure
-from bench.peers import IMAGE, INIT, Peer, docker, shoal
+from bench.figure import BenchResult
+from bench.peers import IMAGE, SWARM_INIT_REQUEST, BenchDaemon, run_dockerd, run_shoald
 
 CONTAINERS = 50
-SETTLED = 0.02  # a figure that changes less than this share in a second has settled
+STABLE_THRESHOLD = 0.02  # a figure that changes less than this share in a second has settled
 
 
-def main() -> list[Figure]:
-    with shoal(new=True) as (ours, _), docker() as theirs:
+def main() -> list[BenchResult]:
+    with run_shoald(new=True) as (ours, _), run_dockerd() as theirs:
         ours.client.get("/nodes")  # returns once the manager has started
         idle, each = measure(ours)
-        ours.client.post("/swarm/init", INIT)
-        values = {"idle_pss_mb": idle, "per_container_mb": each, "idle_manager_pss_mb": settled(ours)}
+        ours.client.post("/swarm/init", SWARM_INIT_REQUEST)
+        values = {"idle_pss_mb": idle, "per_container_mb": each, "idle_manager_pss_mb": stable_pss_mb(ours)}
         if theirs is None:
-            return [Figure(name=name, value=value, unit="MB") for name, value in values.items()]
+            return [BenchResult(name=name, value=value, unit="MB") for name, value in values.items()]
         their_idle, their_each = measure(theirs)
-        theirs.swarm()
+        theirs.ensure_swarm()
         return [
-            Figure(name=name, value=value, unit="MB", peer="docker", peer_value=peer)
-            for (name, value), peer in zip(values.items(), (their_idle, their_each, settled(theirs)), strict=True)
+            BenchResult(name=name, value=value, unit="MB", peer="docker", peer_value=peer)
+            for (name, value), peer in zip(values.items(), (their_idle, their_each, stable_pss_mb(theirs)), strict=True)
         ]
 
 
-def measure(peer: Peer) -> tuple[float, float]:
+def measure(peer: BenchDaemon) -> tuple[float, float]:
     """(MB idle, MB that one running container adds to daemons and monitors)."""
-    idle = settled(peer)
-    ids = [start(peer) for _ in range(CONTAINERS)]
-    loaded = settled(peer)
+    idle = stable_pss_mb(peer)
+    ids = [start_container(peer) for _ in range(CONTAINERS)]
+    loaded = stable_pss_mb(peer)
     for id in ids:
         peer.client.delete(f"/containers/{id}?force=1")
     return idle, (loaded - idle) / CONTAINERS
 
 
-def start(peer: Peer) -> str:
+def start_container(peer: BenchDaemon) -> str:
     id: str = peer.client.post("/containers/create", {"Image": IMAGE, "Cmd": ["sleep", "100000"]})["Id"]
     peer.client.post(f"/containers/{id}/start")
     return id
 
 
-def settled(peer: Peer) -> float:
-    before = total(peer)
+def stable_pss_mb(peer: BenchDaemon) -> float:
+    before = total_pss_mb(peer)
     while True:
         time.sleep(1)
-        now = total(peer)
-        if abs(now - before) < SETTLED * before:
+        now = total_pss_mb(peer)
+        if abs(now - before) < STABLE_THRESHOLD * before:
             return now
         before = now
 
 
-def total(peer: Peer) -> float:
+def total_pss_mb(peer: BenchDaemon) -> float:
     """PSS in MB of the daemon, its children and its containers' monitors; not of the containers' own processes."""
-    mine = [pid for pid in _pids() if _belongs(pid, peer) and not _contained(pid)]
-    return sum(map(_pss, mine)) / 1e6
+    mine = [pid for pid in _pids() if _belongs_to_daemon(pid, peer) and not _is_in_container(pid)]
+    return sum(map(_pss_bytes, mine)) / 1e6
 
 
 def _pids() -> list[int]:
     return [int(path.name) for path in Path("/proc").iterdir() if path.name.isdigit()]
 
 
-def _belongs(pid: int, peer: Peer) -> bool:
+def _belongs_to_daemon(pid: int, peer: BenchDaemon) -> bool:
     """Daemons and monitors carry the peer's folder in their command line; other children are found by their ancestors."""
     folder = str(peer.socket.parent.parent if peer.name == "shoal" else peer.socket.parent)
     seen: set[int] = set()
     while pid > 1 and pid not in seen:
         seen.add(pid)
-        if pid == peer.main_pid or folder in _read(pid, "cmdline"):
+        if pid == peer.main_pid or folder in _read_proc_file(pid, "cmdline"):
             return True
-        pid = _parent(pid)
+        pid = _parent_pid(pid)
     return False
 
 
-def _contained(pid: int) -> bool:
+def _is_in_container(pid: int) -> bool:
     """A container's own process: it has another pid namespace than this one."""
     try:
         return Path(f"/proc/{pid}/ns/pid").readlink() != Path("/proc/self/ns/pid").readlink()
@@ -85,18 +85,18 @@ def _contained(pid: int) -> bool:
         return True
 
 
-def _parent(pid: int) -> int:
-    stat = _read(pid, "stat")
+def _parent_pid(pid: int) -> int:
+    stat = _read_proc_file(pid, "stat")
     return int(stat.rpartition(")")[2].split()[1]) if stat else 0
 
 
-def _pss(pid: int) -> int:
+def _pss_bytes(pid: int) -> int:
     """Bytes."""
-    lines = _read(pid, "smaps_rollup").splitlines()
+    lines = _read_proc_file(pid, "smaps_rollup").splitlines()
     return next((int(text.split()[1]) * 1024 for text in lines if text.startswith("Pss:")), 0)
 
 
-def _read(pid: int, name: str) -> str:
+def _read_proc_file(pid: int, name: str) -> str:
     try:
         return Path(f"/proc/{pid}/{name}").read_text(errors="replace")
     except OSError:

@@ -14,13 +14,13 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
-from bench.figure import Figure
+from bench.figure import BenchResult
 from examples.lab.host import Host
-from tests.harness.lab import Formed, lab
+from tests.harness.lab import ClusterLab, lab
 
 DISK = "/var/tmp"
-SIZE, CHANGED, PIECE = 10**9, 10**7, 20_000  # bytes
-_IN_A_FOLDER = 500
+VOLUME_SIZE, CHANGED_SIZE, BLOCK_SIZE = 10**9, 10**7, 20_000  # bytes
+_FILES_PER_DIRECTORY = 500
 _PROGRAM = """
 stamp() { read now idle < /proc/uptime; echo $now >> /shared/stamps; }
 stamp
@@ -29,50 +29,52 @@ change() { while read piece file place; do
 done < /shared/places; }
 trap 'change; stamp; exit' TERM
 sleep 100000 & wait
-""".replace("PIECE", str(PIECE))
+""".replace("PIECE", str(BLOCK_SIZE))
 
 
-class Shape(NamedTuple):
+class VolumeLayout(NamedTuple):
     name: str
     files: int
 
-    def place(self, piece: int) -> tuple[str, int]:
+    def locate_block(self, piece: int) -> tuple[str, int]:
         """The file with this piece of the volume, and which one of its pieces it is."""
-        file, place = divmod(piece, SIZE // PIECE // self.files)
-        return f"{file // _IN_A_FOLDER}/{file}", place
+        file, place = divmod(piece, VOLUME_SIZE // BLOCK_SIZE // self.files)
+        return f"{file // _FILES_PER_DIRECTORY}/{file}", place
 
-    def changed(self) -> Iterator[tuple[str, int]]:
-        return map(self.place, range(0, SIZE // PIECE, SIZE // CHANGED))
-
-
-SHAPES = (Shape("one_file", 1), Shape("small_files", SIZE // PIECE))
+    def changed_blocks(self) -> Iterator[tuple[str, int]]:
+        return map(self.locate_block, range(0, VOLUME_SIZE // BLOCK_SIZE, VOLUME_SIZE // CHANGED_SIZE))
 
 
-def main() -> list[Figure]:
-    with lab(1, 1, new=True, disk=4 * SIZE, disks=DISK) as made:
-        return [measure(made, shape) for shape in SHAPES]
+LAYOUTS = (VolumeLayout("one_file", 1), VolumeLayout("small_files", VOLUME_SIZE // BLOCK_SIZE))
 
 
-def measure(made: Formed, shape: Shape) -> Figure:
+def main() -> list[BenchResult]:
+    with lab(1, 1, new=True, disk=4 * VOLUME_SIZE, disks=DISK) as made:
+        return [measure(made, shape) for shape in LAYOUTS]
+
+
+def measure(made: ClusterLab, shape: VolumeLayout) -> BenchResult:
     with TemporaryDirectory(dir=DISK, prefix="shoal-move-") as folder:
-        service = Service(made, shape, Path(folder))
+        service = VolumeService(made, shape, Path(folder))
         home = made.host(made.cluster.running(service.name)[0].host)
         other = next(host for host in made.hosts if host.name != home.name)
-        service.fill(home)
-        restart = service.stop_by("service", "update", "--force", "--detach", service.name)
-        move = service.stop_by("volume", "move", "--detach", service.volume, other.name)
-        service.check(other)
+        service.fill_volume(home)
+        restart = service.measure_downtime("service", "update", "--force", "--detach", service.name)
+        move = service.measure_downtime("volume", "move", "--detach", service.volume, other.name)
+        service.verify_data(other)
         service.remove()
-    return Figure(name=f"move_stop_{shape.name}", value=move, unit="s", peer="restart", peer_value=restart)
+    return BenchResult(name=f"move_stop_{shape.name}", value=move, unit="s", peer="restart", peer_value=restart)
 
 
-class Service:
+class VolumeService:
     """It runs once this is made. `shared`: a folder that it sees on each host."""
 
-    def __init__(self, made: Formed, shape: Shape, shared: Path) -> None:
-        self._made, self._shape, self._shared = made, shape, shared
+    def __init__(self, made: ClusterLab, shape: VolumeLayout, shared: Path) -> None:
+        self._lab, self._layout, self._shared = made, shape, shared
         self.name, self.volume = f"{shape.name}_db", f"{shape.name}_data"
-        (shared / "places").write_text("".join(f"{n} {file} {at}\n" for n, (file, at) in enumerate(shape.changed())))
+        (shared / "places").write_text(
+            "".join(f"{n} {file} {at}\n" for n, (file, at) in enumerate(shape.changed_blocks()))
+        )
         (shared / "program").write_text(_PROGRAM)
         db = {
             "image": "busybox",
@@ -81,44 +83,46 @@ class Service:
             "stop_grace_period": "60s",
             "volumes": ["data:/data", f"{shared}:/shared"],
         }
-        self._file = shared / "compose.json"
-        self._file.write_text(json.dumps({"name": shape.name, "services": {"db": db}, "volumes": {"data": {}}}))
-        made.managers[0].shoal("up", "-d", "-f", str(self._file))
+        self._compose_file = shared / "compose.json"
+        self._compose_file.write_text(json.dumps({"name": shape.name, "services": {"db": db}, "volumes": {"data": {}}}))
+        made.managers[0].shoal("up", "-d", "-f", str(self._compose_file))
         made.cluster.until_running(self.name, 1)
 
-    def fill(self, host: Host) -> None:
-        data, noise = self._data(host), os.urandom(PIECE)
-        for piece in range(SIZE // PIECE):
-            path = data / self._shape.place(piece)[0]
+    def fill_volume(self, host: Host) -> None:
+        data, noise = self._data_dir(host), os.urandom(BLOCK_SIZE)
+        for piece in range(VOLUME_SIZE // BLOCK_SIZE):
+            path = data / self._layout.locate_block(piece)[0]
             path.parent.mkdir(exist_ok=True)
             with path.open("ab") as file:
                 file.write(piece.to_bytes(8) + noise[8:])
         host.run("sync", "--file-system", "/var/lib/shoal")
 
-    def stop_by(self, *command: str) -> float:
+    def measure_downtime(self, *command: str) -> float:
         """Seconds for which the program did not run."""
-        before = len(self._stamps())
-        (self._shared / "new").write_bytes(os.urandom(CHANGED))
-        self._made.managers[0].shoal(*command)
-        self._made.cluster.until(lambda: len(self._stamps()) >= before + 2, f"{self.name} runs again", timeout=300)
-        ended, began = self._stamps()[before:]
+        before = len(self._timestamps())
+        (self._shared / "new").write_bytes(os.urandom(CHANGED_SIZE))
+        self._lab.managers[0].shoal(*command)
+        self._lab.cluster.until(lambda: len(self._timestamps()) >= before + 2, f"{self.name} runs again", timeout=300)
+        ended, began = self._timestamps()[before:]
         return began - ended
 
-    def check(self, host: Host) -> None:
+    def verify_data(self, host: Host) -> None:
         """That the last changes are there."""
-        data = self._data(host)
+        data = self._data_dir(host)
         assert data.exists(), f"{self.name} was started again before its volume had moved"
         with (self._shared / "new").open("rb") as new:
-            for name, place in self._shape.changed():
+            for name, place in self._layout.changed_blocks():
                 with (data / name).open("rb") as file:
-                    assert os.pread(file.fileno(), PIECE, place * PIECE) == new.read(PIECE), f"{name} is not as it was"
+                    assert os.pread(file.fileno(), BLOCK_SIZE, place * BLOCK_SIZE) == new.read(BLOCK_SIZE), (
+                        f"{name} is not as it was"
+                    )
 
     def remove(self) -> None:
         (self._shared / "places").write_text("")
-        self._made.managers[0].shoal("down", "-v", "-f", str(self._file))
+        self._lab.managers[0].shoal("down", "-v", "-f", str(self._compose_file))
 
-    def _stamps(self) -> list[float]:
+    def _timestamps(self) -> list[float]:
         return [*map(float, (self._shared / "stamps").read_text().split())]
 
-    def _data(self, host: Host) -> Path:
+    def _data_dir(self, host: Host) -> Path:
         return host.root / "var/lib/shoal/volumes" / self.volume / "_data"

@@ -6,22 +6,22 @@ from __future__ import annotations
 import shutil
 from collections.abc import Iterable
 
-_NODE = ("ip", "nsenter", "conmon", "crun", "busybox", "docker")
-_LAB = (*_NODE, "nft", "tc")
-_NEEDED = {
+_NODE_PROGRAMS = ("ip", "nsenter", "conmon", "crun", "busybox", "docker")
+_LAB_PROGRAMS = (*_NODE_PROGRAMS, "nft", "tc")
+_PROGRAMS_BY_BENCHMARK = {
     **dict.fromkeys(("consensus", "scheduler", "hollow", "scale", "mesh"), ()),
     **dict.fromkeys(("managers", "etcd_log"), ("etcd",)),
-    **dict.fromkeys(("failover", "reach", "changes"), _LAB),
-    "pull": (*_NODE, "docker-registry", "skopeo", "curl", "mkfs.ext4"),
-    "serve": (*_NODE, "docker-registry", "curl", "ss"),
-    "fanout": (*_LAB, "docker-registry", "skopeo", "mkfs.ext4"),
-    "overlay": (*_LAB, "wg", "wireguard-go"),
-    "web": (*_NODE, "haproxy", "ab", "curl"),
-    "cp": (*_NODE, "mkfs.ext4"),
+    **dict.fromkeys(("failover", "reach", "changes"), _LAB_PROGRAMS),
+    "pull": (*_NODE_PROGRAMS, "docker-registry", "skopeo", "curl", "mkfs.ext4"),
+    "serve": (*_NODE_PROGRAMS, "docker-registry", "curl", "ss"),
+    "fanout": (*_LAB_PROGRAMS, "docker-registry", "skopeo", "mkfs.ext4"),
+    "overlay": (*_LAB_PROGRAMS, "wg", "wireguard-go"),
+    "web": (*_NODE_PROGRAMS, "haproxy", "ab", "curl"),
+    "cp": (*_NODE_PROGRAMS, "mkfs.ext4"),
 }  # any other NAME starts a node
 
 
-def missing(names: Iterable[str]) -> list[str]:
+def missing_programs(names: Iterable[str]) -> list[str]:
     """What these NAMEs run and the PATH does not have."""
-    needed = {program for name in names for program in _NEEDED.get(name, _NODE)}
+    needed = {program for name in names for program in _PROGRAMS_BY_BENCHMARK.get(name, _NODE_PROGRAMS)}
     return sorted(program for program in needed if shutil.which(program) is None)

@@ -10,56 +10,56 @@ import statistics
 import time
 from ipaddress import ip_address, ip_network
 
-from bench.figure import Figure
-from bench.ways import Way, round_trip, throughput
+from bench.figure import BenchResult
+from bench.ways import NetworkPath, measure_round_trip, measure_throughput
 from common.ids import object_id
 from common.model import Network, NetworkSpec
 from common.model.network import IPAM, IPAMPool
 from common.wire import Peer
 from examples.lab.host import Host
-from tests.harness.lab import Formed, lab
-from tests.harness.networks import World, at, world
-from worker.network.base import Here
+from tests.harness.lab import ClusterLab, lab
+from tests.harness.networks import NetworkTestbed, network_testbed, static_attachment
+from worker.network.base import LocalNodeInfo
 
 ROUNDS = 5
 SLEEP = ("sleep", "100000")
 PEERS = 1000
-_SIDES = (("a", 1), ("b", 2))  # of the VXLAN by hand
+_ENDPOINTS = (("a", 1), ("b", 2))  # of the VXLAN by hand
 
 
-def main() -> list[Figure]:
+def main() -> list[BenchResult]:
     with lab(managers=1, workers=1) as made:
-        rates, trips = _both(made)
+        rates, trips = _measure_unencrypted(made)
         overlay, by_hand, vip, direct = rates
-        encrypted, tunnel = _encrypted(made)
-    many, one_more = asyncio.run(_programming())
+        encrypted, tunnel = _measure_encrypted(made)
+    many, one_more = asyncio.run(_measure_programming())
     return [
-        Figure(name="tcp_ratio", value=overlay / 1e9, unit="Gbit/s", peer="by hand", peer_value=by_hand / 1e9),
-        Figure(name="vip_ratio", value=vip / 1e9, unit="Gbit/s", peer="direct", peer_value=direct / 1e9),
-        Figure(name="latency_us", value=trips[0] * 1e6, unit="us", peer="by hand", peer_value=trips[1] * 1e6),
-        Figure(name="vip_latency_us", value=trips[2] * 1e6, unit="us", peer="direct", peer_value=trips[3] * 1e6),
-        Figure(
+        BenchResult(name="tcp_ratio", value=overlay / 1e9, unit="Gbit/s", peer="by hand", peer_value=by_hand / 1e9),
+        BenchResult(name="vip_ratio", value=vip / 1e9, unit="Gbit/s", peer="direct", peer_value=direct / 1e9),
+        BenchResult(name="latency_us", value=trips[0] * 1e6, unit="us", peer="by hand", peer_value=trips[1] * 1e6),
+        BenchResult(name="vip_latency_us", value=trips[2] * 1e6, unit="us", peer="direct", peer_value=trips[3] * 1e6),
+        BenchResult(
             name="encrypted_ratio", value=encrypted / 1e9, unit="Gbit/s", peer="tunnel by hand", peer_value=tunnel / 1e9
         ),
-        Figure(name="program_1k_s", value=many, unit="s"),
-        Figure(name="program_one_more_ms", value=one_more * 1e3, unit="ms"),
+        BenchResult(name="program_1k_s", value=many, unit="s"),
+        BenchResult(name="program_one_more_ms", value=one_more * 1e3, unit="ms"),
     ]
 
 
-def _both(made: Formed) -> tuple[list[float], list[float]]:
+def _measure_unencrypted(made: ClusterLab) -> tuple[list[float], list[float]]:
     """Bits per second, and seconds for a round trip: overlay, by hand, through a VIP, to the task directly."""
     one, two = made.hosts
-    client, server = _pair(made, "app", "client", "server")
-    found = one.docker("exec", _container(one, "client"), "nslookup", "-type=a", "server")
+    client, server = _deploy_pair(made, "app", "client", "server")
+    found = one.docker("exec", _container_id(one, "client"), "nslookup", "-type=a", "server")
     vip = found.partition("Name:")[2].split("Address: ")[1].split()[0]
     address = _address(two, "server")
-    _by_hand(one, two)
-    direct, hand = Way(client, server, address), Way("/run/netns/a", "/run/netns/b", "10.200.0.2")
-    ways = (direct, hand, Way(client, server, vip), direct)
-    return throughput((one, two), ways), round_trip((one, two), ways)
+    _set_up_vxlan(one, two)
+    direct, hand = NetworkPath(client, server, address), NetworkPath("/run/netns/a", "/run/netns/b", "10.200.0.2")
+    ways = (direct, hand, NetworkPath(client, server, vip), direct)
+    return measure_throughput((one, two), ways), measure_round_trip((one, two), ways)
 
 
-def _pair(made: Formed, network: str, *names: str, options: tuple[str, ...] = ()) -> tuple[str, str]:
+def _deploy_pair(made: ClusterLab, network: str, *names: str, options: tuple[str, ...] = ()) -> tuple[str, str]:
     """A network and a container of each name on it, one on each host; their network namespaces."""
     made.cluster.ask("network", "create", "-d", "overlay", *options, network)
     words = ("service", "create", "--detach", "--no-resolve-image", "--network", network, "--constraint")
@@ -70,19 +70,21 @@ def _pair(made: Formed, network: str, *names: str, options: tuple[str, ...] = ()
     return first, second
 
 
-def _encrypted(made: Formed) -> list[float]:
+def _measure_encrypted(made: ClusterLab) -> list[float]:
     """Bits per second: between containers on an encrypted network, between the hosts through a tunnel by hand."""
     one, two = made.hosts
-    asker, answerer = _pair(made, "back", "asker", "answerer", options=("--opt", "encrypted"))
-    _tunnel_by_hand(one, two)
+    asker, answerer = _deploy_pair(made, "back", "asker", "answerer", options=("--opt", "encrypted"))
+    _set_up_wireguard(one, two)
     host = "/proc/1/ns/net"
-    return throughput((one, two), (Way(asker, answerer, _address(two, "answerer")), Way(host, host, "10.201.0.2")))
+    return measure_throughput(
+        (one, two), (NetworkPath(asker, answerer, _address(two, "answerer")), NetworkPath(host, host, "10.201.0.2"))
+    )
 
 
-def _tunnel_by_hand(*hosts: Host) -> None:
+def _set_up_wireguard(*hosts: Host) -> None:
     """Over the kernel's WireGuard or, where there is none, in user space."""
     keys = []
-    for host, (_, number) in zip(hosts, _SIDES, strict=True):
+    for host, (_, number) in zip(hosts, _ENDPOINTS, strict=True):
         host.run(
             "sh",
             "-c",
@@ -92,13 +94,13 @@ def _tunnel_by_hand(*hosts: Host) -> None:
         host.run("ip", "addr", "add", f"10.201.0.{number}/24", "dev", "hwg")
         host.run("ip", "link", "set", "hwg", "mtu", str(int(host.run("cat", "/sys/class/net/eth0/mtu")) - 60), "up")
         keys.append(host.run("wg", "show", "hwg", "public-key").strip())
-    for host, other, key, (_, far) in zip(hosts, hosts[::-1], keys[::-1], _SIDES[::-1], strict=True):
+    for host, other, key, (_, far) in zip(hosts, hosts[::-1], keys[::-1], _ENDPOINTS[::-1], strict=True):
         host.run(*f"wg set hwg peer {key} endpoint {other.ip}:51821 allowed-ips 10.201.0.{far}/32".split())
 
 
-def _by_hand(*hosts: Host) -> None:
+def _set_up_vxlan(*hosts: Host) -> None:
     """A namespace on each host, on a bridge with a VXLAN device of the same kind and size, and static entries."""
-    ends = list(zip(hosts, _SIDES, strict=True))
+    ends = list(zip(hosts, _ENDPOINTS, strict=True))
     for host, (name, number) in ends:
         mac, mtu = f"02:42:0a:c8:00:{number:02x}", str(int(host.run("cat", "/sys/class/net/eth0/mtu")) - 50)
         for line in (
@@ -121,37 +123,37 @@ def _by_hand(*hosts: Host) -> None:
                 host.run(*f"ip neigh add 10.200.0.{far} lladdr {theirs} dev hvx nud permanent".split())
 
 
-def _container(host: Host, service: str) -> str:
+def _container_id(host: Host, service: str) -> str:
     return host.docker("ps", "-q", "--filter", f"label=com.docker.swarm.service.name={service}").strip()
 
 
 def _namespace(host: Host, service: str) -> str:
-    return host.docker("inspect", "-f", "/proc/{{.State.Pid}}/ns/net", _container(host, service)).strip()
+    return host.docker("inspect", "-f", "/proc/{{.State.Pid}}/ns/net", _container_id(host, service)).strip()
 
 
 def _address(host: Host, service: str) -> str:
     """The first of its container on the host."""
-    return host.docker("exec", _container(host, service), "hostname", "-i").split()[0]
+    return host.docker("exec", _container_id(host, service), "hostname", "-i").split()[0]
 
 
-async def _programming() -> tuple[float, float]:
+async def _measure_programming() -> tuple[float, float]:
     """Seconds for the first 1,000 peers of a network on a node, and for one more; the medians."""
-    async with world() as here:
-        taken = [await _program(here) for _ in range(ROUNDS)]
+    async with network_testbed() as here:
+        taken = [await _time_programming(here) for _ in range(ROUNDS)]
     first, second = zip(*taken, strict=True)
     return statistics.median(first), statistics.median(second)
 
 
-async def _program(here: World) -> tuple[float, float]:
-    here.plane.place = Here("me", here.host.address)
+async def _time_programming(here: NetworkTestbed) -> tuple[float, float]:
+    here.plane.place = LocalNodeInfo("me", here.host.address)
     subnet = ip_network("10.50.0.0/16")
     ipam = IPAM(config=[IPAMPool(subnet=str(subnet), gateway=str(subnet[1]))])
     network = Network(
         id=object_id(), spec=NetworkSpec(name="app", driver="overlay", attachable=True), ipam=ipam, vni=77
     )
     here.plane.networks["app"] = network
-    await here.networks.reach([])
-    sandbox = await here.open("c", at("app"))
+    await here.networks.set_peers([])
+    sandbox = await here.open("c", static_attachment("app"))
     base = int(ip_address("10.50.1.0"))
     peers = [
         Peer(
@@ -164,8 +166,8 @@ async def _program(here: World) -> tuple[float, float]:
     ]
     moments = [time.monotonic()]
     for known in (peers[:-1], peers):
-        await here.networks.reach(known)
+        await here.networks.set_peers(known)
         moments.append(time.monotonic())
     await here.networks.close(sandbox.container_id)
-    await here.networks.forget_idle(set)
+    await here.networks.remove_unused(set)
     return moments[1] - moments[0], moments[2] - moments[1]

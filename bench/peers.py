@@ -12,25 +12,25 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from bench.client import Client
+from bench.client import ApiClient
 from tests.harness.daemon import Daemon, daemon
 from tests.harness.images import busybox_archive
 from tests.harness.machine import run
 
 IMAGE = "busybox:latest"
-INIT = {"ListenAddr": "127.0.0.1:2377", "AdvertiseAddr": "127.0.0.1"}
-_FAST = Path("/dev/shm")
+SWARM_INIT_REQUEST = {"ListenAddr": "127.0.0.1:2377", "AdvertiseAddr": "127.0.0.1"}
+_TMPFS = Path("/dev/shm")
 # Clients start as users start them: unbuffered output and modules compiled anew at each start are for developers.
-PLAIN = {name: value for name, value in os.environ.items() if not name.startswith("PYTHON")}
+USER_ENV = {name: value for name, value in os.environ.items() if not name.startswith("PYTHON")}
 
 
 @dataclass
-class Peer:
+class BenchDaemon:
     """A running daemon: its name, its API and the pids that are its own (not its containers')."""
 
     name: str
     socket: Path
-    client: Client
+    client: ApiClient
     main_pid: int
 
     def image_id(self) -> str:
@@ -41,25 +41,25 @@ class Peer:
     def url(self) -> str:
         return f"unix://{self.socket}"
 
-    def swarm(self) -> None:
+    def ensure_swarm(self) -> None:
         """Make it a cluster of one, where it is not one from the start."""
         if self.name == "docker" and self.client.get("/info")["Swarm"]["LocalNodeState"] != "active":
-            self.client.post("/swarm/init", INIT)
+            self.client.post("/swarm/init", SWARM_INIT_REQUEST)
 
 
 @contextmanager
-def shoal(*flags: str, disk: Path = _FAST, new: bool = False) -> Iterator[tuple[Peer, Daemon]]:
+def run_shoald(*flags: str, disk: Path = _TMPFS, new: bool = False) -> Iterator[tuple[BenchDaemon, Daemon]]:
     """`new`: started as users do it, and not from the tests' process that has all modules loaded."""
     with daemon(*flags, disk=disk, new=new) as ours:
-        client = Client(ours.socket)
-        client.load(busybox_archive())
+        client = ApiClient(ours.socket)
+        client.load_image(busybox_archive())
         assert ours.process is not None
-        yield Peer("shoal", ours.socket, client, ours.process.pid), ours
+        yield BenchDaemon("shoal", ours.socket, client, ours.process.pid), ours
         client.close()
 
 
 @contextmanager
-def docker(disk: Path = _FAST, beside: str = "") -> Iterator[Peer | None]:
+def run_dockerd(disk: Path = _TMPFS, beside: str = "") -> Iterator[BenchDaemon | None]:
     """dockerd with private folders on `disk`, in a network namespace of its own, or without networks in the one that it is `beside`.
 
     None where it is not installed.
@@ -73,20 +73,22 @@ def docker(disk: Path = _FAST, beside: str = "") -> Iterator[Peer | None]:
     if not beside:
         run("ip", "netns", "add", netns)
         run("ip", "-n", netns, "link", "set", "lo", "up")
-    process = _dockerd(folder, netns, *(("--bridge=none", "--iptables=false", "--ip6tables=false") if beside else ()))
+    process = _spawn_dockerd(
+        folder, netns, *(("--bridge=none", "--iptables=false", "--ip6tables=false") if beside else ())
+    )
     try:
-        peer = _ready(folder, process)
+        peer = _wait_until_ready(folder, process)
         yield peer
-        _empty(peer)
+        _remove_containers(peer)
     finally:
         process.send_signal(signal.SIGTERM)
         process.wait(60)
-        _sweep(folder)
+        _clean_up(folder)
         if not beside:
             run("ip", "netns", "del", netns, check=False)
 
 
-def _dockerd(folder: Path, netns: str, *options: str) -> subprocess.Popen[bytes]:
+def _spawn_dockerd(folder: Path, netns: str, *options: str) -> subprocess.Popen[bytes]:
     config = folder / "daemon.json"
     config.write_text("{}")
     command = ["nsenter", f"--net=/run/netns/{netns}", "--", "dockerd", "--config-file", str(config)]
@@ -98,29 +100,29 @@ def _dockerd(folder: Path, netns: str, *options: str) -> subprocess.Popen[bytes]
         return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
 
 
-def _ready(folder: Path, process: subprocess.Popen[bytes]) -> Peer:
+def _wait_until_ready(folder: Path, process: subprocess.Popen[bytes]) -> BenchDaemon:
     socket = folder / "docker.sock"
     deadline = time.monotonic() + 60
     while True:
         if process.poll() is not None or time.monotonic() > deadline:
             raise RuntimeError(f"dockerd did not come up:\n{(folder / 'log').read_text()[-2000:]}")
         try:
-            client = Client(socket)
+            client = ApiClient(socket)
             client.ping()
             break
         except OSError:
             time.sleep(0.1)
-    client.load(busybox_archive())
-    return Peer("docker", socket, client, process.pid)
+    client.load_image(busybox_archive())
+    return BenchDaemon("docker", socket, client, process.pid)
 
 
-def _empty(peer: Peer) -> None:
+def _remove_containers(peer: BenchDaemon) -> None:
     for container in peer.client.get("/containers/json?all=1"):
         peer.client.delete(f"/containers/{container['Id']}?force=1&v=1")
     peer.client.close()
 
 
-def _sweep(folder: Path) -> None:
+def _clean_up(folder: Path) -> None:
     """Unmount what dockerd left below its folder, and remove that."""
     points = [line.split()[4] for line in Path("/proc/self/mountinfo").read_text().splitlines()]
     for point in sorted((p for p in points if p.startswith(f"{folder}/")), reverse=True):

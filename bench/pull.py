@@ -18,52 +18,52 @@ from pathlib import Path
 
 import zstandard
 
-from bench.figure import Figure, medians
-from bench.peers import Peer, docker, shoal
+from bench.figure import BenchResult, interleaved_medians
+from bench.peers import BenchDaemon, run_dockerd, run_shoald
 from tests.harness.daemon import Daemon
 from tests.harness.images import archive, layer
 from tests.harness.machine import run
 from tests.harness.registry import docker_registry
 
 ROUNDS, LAYERS = 3, 8
-_FILES, _BYTES = 24_500, 376 << 20
-_FAST = Path("/dev/shm")
-_DISK = 8 << 30
-_PACK: dict[str, Callable[[bytes], bytes]] = {
+_MAX_FILES, _MAX_BYTES = 24_500, 376 << 20
+_TMPFS = Path("/dev/shm")
+_DISK_SIZE = 8 << 30
+_COMPRESSORS: dict[str, Callable[[bytes], bytes]] = {
     "gzip": lambda data: gzip.compress(data, 6),
     "zstd": lambda data: zstandard.compress(data, 3),
 }
 
 
-def main() -> list[Figure]:
-    tars = _tars()
+def main() -> list[BenchResult]:
+    tars = _make_layers()
     figures = []
     with journaled_disk() as disk:
         for form, suffix in (("auto", ""), ("files", "_files")):
-            with shoal("--layer-format", form, disk=disk) as (_, daemon), docker_registry(daemon, 5000):
-                figures += [_measure(daemon, kind, tars, disk, suffix) for kind in _PACK]
+            with run_shoald("--layer-format", form, disk=disk) as (_, daemon), docker_registry(daemon, 5000):
+                figures += [_measure(daemon, kind, tars, disk, suffix) for kind in _COMPRESSORS]
                 if form == "auto":
-                    figures += _beside_docker(daemon, disk)
+                    figures += _compare_with_docker(daemon, disk)
     return figures
 
 
-def _beside_docker(daemon: Daemon, disk: Path) -> list[Figure]:
+def _compare_with_docker(daemon: Daemon, disk: Path) -> list[BenchResult]:
     """The same image pulled by dockerd, where that is installed."""
-    with docker(disk, daemon.netns) as peer:
+    with run_dockerd(disk, daemon.netns) as peer:
         if peer is None:
             return []
-        return [_docker_figure(daemon, peer, "gzip")]  # releases before 23 know no zstd
+        return [_docker_result(daemon, peer, "gzip")]  # releases before 23 know no zstd
 
 
-def _docker_figure(daemon: Daemon, peer: Peer, kind: str) -> Figure:
+def _docker_result(daemon: Daemon, peer: BenchDaemon, kind: str) -> BenchResult:
     name = f"localhost:5000/{kind}:1"
-    ours, theirs = medians(ROUNDS, lambda: _pull(daemon, name), lambda: _docker_pull(peer, name))
-    return Figure(
+    ours, theirs = interleaved_medians(ROUNDS, lambda: _time_pull(daemon, name), lambda: _time_docker_pull(peer, name))
+    return BenchResult(
         name=f"pull_{LAYERS}_layers_{kind}_docker", value=ours, unit="s", peer="docker pull", peer_value=theirs
     )
 
 
-def _docker_pull(peer: Peer, name: str) -> float:
+def _time_docker_pull(peer: BenchDaemon, name: str) -> float:
     begin = time.perf_counter()
     run("docker", "-H", peer.url, "pull", "-q", name)
     took = time.perf_counter() - begin
@@ -71,23 +71,25 @@ def _docker_pull(peer: Peer, name: str) -> float:
     return took
 
 
-def _measure(daemon: Daemon, kind: str, tars: list[bytes], disk: Path, suffix: str) -> Figure:
+def _measure(daemon: Daemon, kind: str, tars: list[bytes], disk: Path, suffix: str) -> BenchResult:
     name = f"localhost:5000/{kind}:1"
-    _publish(daemon, name, _packed(archive(tars, [name]), _PACK[kind]))
-    with _skopeo_folder(disk) as folder:
-        ours, theirs = medians(ROUNDS, lambda: _pull(daemon, name), lambda: _skopeo(daemon, name, folder))
+    _publish(daemon, name, _compress_layers(archive(tars, [name]), _COMPRESSORS[kind]))
+    with _skopeo_storage(disk) as folder:
+        ours, theirs = interleaved_medians(
+            ROUNDS, lambda: _time_pull(daemon, name), lambda: _time_skopeo(daemon, name, folder)
+        )
     figure = f"pull_{LAYERS}_layers_{kind}{suffix}"
-    return Figure(name=figure, value=ours, unit="s", peer="skopeo", peer_value=theirs)
+    return BenchResult(name=figure, value=ours, unit="s", peer="skopeo", peer_value=theirs)
 
 
 @contextmanager
 def journaled_disk() -> Iterator[Path]:
     """An ext4 of its own: the journal makes its times steady, whatever was removed before."""
-    folder = Path(tempfile.mkdtemp(prefix="shoal-disk-", dir=_FAST))
+    folder = Path(tempfile.mkdtemp(prefix="shoal-disk-", dir=_TMPFS))
     file, point = folder / "ext4", folder / "d"
     point.mkdir()
     try:
-        run("truncate", "--size", str(_DISK), str(file))
+        run("truncate", "--size", str(_DISK_SIZE), str(file))
         run("mkfs.ext4", "-q", str(file))
         run("mount", "-o", "loop", str(file), str(point))
         yield point
@@ -96,7 +98,7 @@ def journaled_disk() -> Iterator[Path]:
         shutil.rmtree(folder)
 
 
-def _pull(daemon: Daemon, name: str) -> float:
+def _time_pull(daemon: Daemon, name: str) -> float:
     repository, _, tag = name.rpartition(":")
     begin = time.perf_counter()
     said = daemon.curl(f"/images/create?fromImage={repository}&tag={tag}", "-X", "POST")
@@ -106,7 +108,7 @@ def _pull(daemon: Daemon, name: str) -> float:
     return took
 
 
-def _skopeo(daemon: Daemon, name: str, folder: Path) -> float:
+def _time_skopeo(daemon: Daemon, name: str, folder: Path) -> float:
     store = f"containers-storage:[overlay@{folder}/root+{folder}/run]app:1"
     command = ["skopeo", "--insecure-policy", "copy", "-q", "--src-tls-verify=false", f"docker://{name}", store]
     begin = time.perf_counter()
@@ -117,7 +119,7 @@ def _skopeo(daemon: Daemon, name: str, folder: Path) -> float:
 
 
 @contextmanager
-def _skopeo_folder(disk: Path) -> Iterator[Path]:
+def _skopeo_storage(disk: Path) -> Iterator[Path]:
     folder = Path(tempfile.mkdtemp(prefix="shoal-skopeo-", dir=disk))
     try:
         yield folder
@@ -137,7 +139,7 @@ def _publish(daemon: Daemon, name: str, data: bytes) -> None:
     daemon.docker("rmi", name)
 
 
-def _packed(data: bytes, pack: Callable[[bytes], bytes]) -> bytes:
+def _compress_layers(data: bytes, pack: Callable[[bytes], bytes]) -> bytes:
     """The archive with its layers compressed, which the store keeps as they are."""
     with tarfile.open(fileobj=io.BytesIO(data)) as tar:
         members = {info.name: tar.extractfile(info) for info in tar.getmembers()}
@@ -146,20 +148,20 @@ def _packed(data: bytes, pack: Callable[[bytes], bytes]) -> bytes:
     return layer({name: pack(data) if name.endswith("layer.tar") else data for name, data in contents.items()})
 
 
-def _tars() -> list[bytes]:
+def _make_layers() -> list[bytes]:
     """Files of this machine's /usr, about as many and as large as those of a common image, in equal layers."""
     layers: list[dict[str, bytes | str | None]] = [{} for _ in range(LAYERS)]
     count = size = 0
-    for path in _files():
-        if count >= _FILES or size >= _BYTES:
+    for path in _sample_files():
+        if count >= _MAX_FILES or size >= _MAX_BYTES:
             break
         data = path.read_bytes()
-        layers[size * LAYERS // _BYTES % LAYERS][str(path)[1:]] = data
+        layers[size * LAYERS // _MAX_BYTES % LAYERS][str(path)[1:]] = data
         count, size = count + 1, size + len(data)
     return [layer(files) for files in layers if files]
 
 
-def _files() -> Iterator[Path]:
+def _sample_files() -> Iterator[Path]:
     """Many small files among some large ones, the same each time on one machine."""
     for folder, _, names in os.walk("/usr"):
         for name in sorted(names):

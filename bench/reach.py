@@ -5,14 +5,14 @@ from __future__ import annotations
 import subprocess
 import time
 
-from bench.figure import Figure, medians
+from bench.figure import BenchResult, interleaved_medians
 from examples.lab.host import Host
 from tests.harness.lab import lab
 
 ROUNDS = 40
 
 
-def main() -> list[Figure]:
+def main() -> list[BenchResult]:
     with lab(managers=1, workers=1) as made:
         manager = made.managers[0]
         made.cluster.ask(
@@ -20,11 +20,11 @@ def main() -> list[Figure]:
         )
         made.cluster.until_running("task", 2)
         names = [f"task.{host.docker('info', '--format', '{{.Swarm.NodeID}}').strip()}" for host in made.hosts]
-        own, other = medians(ROUNDS, *(lambda name=name: _time(manager, name) for name in names))
-    return [Figure(name="exec_on_another_node_ms", value=other, unit="ms", peer="on its own node", peer_value=own)]
+        own, other = interleaved_medians(ROUNDS, *(lambda name=name: _time_exec(manager, name) for name in names))
+    return [BenchResult(name="exec_on_another_node_ms", value=other, unit="ms", peer="on its own node", peer_value=own)]
 
 
-def _time(manager: Host, name: str) -> float:
+def _time_exec(manager: Host, name: str) -> float:
     begin = time.perf_counter()
     subprocess.run(["docker", "-H", manager.url, "exec", name, "true"], check=True)
     return (time.perf_counter() - begin) * 1000

@@ -4,27 +4,27 @@ from __future__ import annotations
 
 import time
 
-from bench.figure import Figure, medians
-from bench.memory import start
-from bench.peers import shoal
+from bench.figure import BenchResult, interleaved_medians
+from bench.memory import start_container
+from bench.peers import run_shoald
 from tests.harness.daemon import Daemon
 
 CONTAINERS = 300
 ROUNDS = 3
 
 
-def main() -> list[Figure]:
-    with shoal(new=True) as (ours, daemon):
-        [empty] = medians(ROUNDS, lambda: _restart(daemon))
+def main() -> list[BenchResult]:
+    with run_shoald(new=True) as (ours, daemon):
+        [empty] = interleaved_medians(ROUNDS, lambda: _time_restart(daemon))
         ours.client.close()
         for _ in range(CONTAINERS):
-            start(ours)
-        [full] = medians(ROUNDS, lambda: _restart(daemon))
+            start_container(ours)
+        [full] = interleaved_medians(ROUNDS, lambda: _time_restart(daemon))
         assert len(daemon.ask("/containers/json")) == CONTAINERS
-    return [Figure(name=f"restart_{CONTAINERS}", value=full, unit="ms", peer="no containers", peer_value=empty)]
+    return [BenchResult(name=f"restart_{CONTAINERS}", value=full, unit="ms", peer="no containers", peer_value=empty)]
 
 
-def _restart(daemon: Daemon) -> float:
+def _time_restart(daemon: Daemon) -> float:
     """Milliseconds."""
     daemon.stop()
     begin = time.perf_counter()

@@ -10,11 +10,11 @@ import sys
 from itertools import pairwise
 from statistics import median
 
-from bench.figure import Figure
-from bench.hollow import Run, measure, short
+from bench.figure import BenchResult
+from bench.hollow import RunStats, format_count, measure
 
 SIZES = ((100, 5), (1000, 3), (10_000, 1))  # nodes, rounds
-EACH = 30  # tasks for each node
+TASKS_PER_NODE = 30  # tasks for each node
 UNITS = {
     "connect": "s",
     "connect_cpu": "s",
@@ -25,34 +25,36 @@ UNITS = {
     "idle_cpu": "%",
     "manager_mb": "MB",
 }
-GROWTH = ("placed", "work", "cpu", "manager_mb")
+GROWTH_METRICS = ("placed", "work", "cpu", "manager_mb")
 
 
-def main(nodes: int = 10_000) -> list[Figure]:
+def main(nodes: int = 10_000) -> list[BenchResult]:
     """Up to so many `nodes`."""
-    costs = {size: _costs(size, rounds) for size, rounds in SIZES if size <= nodes}
+    costs = {size: _median_costs(size, rounds) for size, rounds in SIZES if size <= nodes}
     return [
         *(
-            Figure(name=f"{short(size)}_{what}", value=value, unit=UNITS[what])
+            BenchResult(name=f"{format_count(size)}_{what}", value=value, unit=UNITS[what])
             for size, cost in costs.items()
             for what, value in cost.items()
         ),
         *(
-            Figure(
-                name=f"{what}_{short(small)}_to_{short(large)}", value=costs[large][what] / costs[small][what], unit="x"
+            BenchResult(
+                name=f"{what}_{format_count(small)}_to_{format_count(large)}",
+                value=costs[large][what] / costs[small][what],
+                unit="x",
             )
             for small, large in pairwise(costs)
-            for what in GROWTH
+            for what in GROWTH_METRICS
         ),
     ]
 
 
-def _costs(size: int, rounds: int) -> dict[str, float]:
+def _median_costs(size: int, rounds: int) -> dict[str, float]:
     runs = [_run(size) for _ in range(rounds)]
     return {what: median(getattr(run, what) for run in runs) for what in UNITS}
 
 
-def _run(size: int) -> Run:
-    run = measure(size, size * EACH)
+def _run(size: int) -> RunStats:
+    run = measure(size, size * TASKS_PER_NODE)
     print(f"{size} nodes: {run.placed:.1f} s, the manager's work {run.work:.2f} s", file=sys.stderr, flush=True)
     return run

@@ -9,7 +9,7 @@ import asyncio
 import statistics
 import time
 
-from bench.figure import Figure
+from bench.figure import BenchResult
 from common.model import (
     ContainerSpec,
     Node,
@@ -32,33 +32,36 @@ from manager.store.memory_log import MemoryLog
 from manager.store.store import StateStore, open_store
 
 ROUNDS = 3
-CHUNK = 10_000  # objects in one commit while the state is prepared
+BATCH_SIZE = 10_000  # objects in one commit while the state is prepared
 CONSTRAINTS = ["node.labels.zone == 1", "node.role == worker", "node.labels.missing != x"]
 
 
-def main() -> list[Figure]:
+def main() -> list[BenchResult]:
     return [
-        *figures("place_10k_1k", 10_000, 1_000, []),
-        *figures("place_100k_1k", 100_000, 1_000, []),
-        *figures("constraints_100k_5k", 100_000, 5_000, CONSTRAINTS),
+        *measure_scenario("place_10k_1k", 10_000, 1_000, []),
+        *measure_scenario("place_100k_1k", 100_000, 1_000, []),
+        *measure_scenario("constraints_100k_5k", 100_000, 5_000, CONSTRAINTS),
     ]
 
 
-def figures(name: str, tasks: int, nodes: int, constraints: list[str]) -> list[Figure]:
+def measure_scenario(name: str, tasks: int, nodes: int, constraints: list[str]) -> list[BenchResult]:
     """The medians of time passed and, for when others use the machine too, of the processor's time."""
     rounds = [asyncio.run(measure(tasks, nodes, constraints)) for _ in range(ROUNDS)]
     passed, used = (statistics.median(values) for values in zip(*rounds, strict=True))
-    return [Figure(name=f"{name}_s", value=passed, unit="s"), Figure(name=f"{name}_cpu_s", value=used, unit="s")]
+    return [
+        BenchResult(name=f"{name}_s", value=passed, unit="s"),
+        BenchResult(name=f"{name}_cpu_s", value=used, unit="s"),
+    ]
 
 
 async def measure(tasks: int, nodes: int, constraints: list[str]) -> tuple[float, float]:
     """Seconds until `tasks` tasks are assigned to the `nodes` nodes that the constraints leave: passed, and of the processor."""
     async with open_store(MemoryLog()) as store:
-        await _prepare(store, tasks, nodes, constraints)
+        await _seed_store(store, tasks, nodes, constraints)
         agenda, events = WorkQueue([Scheduler()]), store.watch()
         begin, begin_used = time.perf_counter(), time.process_time()
         agenda.start(store.view())
-        while (batch := agenda.next(store.view())) is not None:
+        while (batch := agenda.next_batch(store.view())) is not None:
             await store.commit(batch.changes)
             agenda.observe(await anext(events))
         taken = time.perf_counter() - begin, time.process_time() - begin_used
@@ -66,7 +69,7 @@ async def measure(tasks: int, nodes: int, constraints: list[str]) -> tuple[float
     return taken
 
 
-async def _prepare(store: StateStore, tasks: int, nodes: int, constraints: list[str]) -> None:
+async def _seed_store(store: StateStore, tasks: int, nodes: int, constraints: list[str]) -> None:
     template = TaskSpec(container_spec=ContainerSpec(image="x"), placement=Placement(constraints=constraints))
     version = Version(index=1)
     objects: list[Node | Service | Task] = [_node(number) for number in range(nodes)]
@@ -83,8 +86,8 @@ async def _prepare(store: StateStore, tasks: int, nodes: int, constraints: list[
         )
         for number in range(tasks)
     ]
-    for start in range(0, len(objects), CHUNK):
-        await store.commit([Put(object) for object in objects[start : start + CHUNK]])
+    for start in range(0, len(objects), BATCH_SIZE):
+        await store.commit([Put(object) for object in objects[start : start + BATCH_SIZE]])
 
 
 def _node(number: int) -> Node:

@@ -16,88 +16,90 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from bench.figure import Figure, medians
-from bench.peers import shoal
+from bench.figure import BenchResult, interleaved_medians
+from bench.peers import run_shoald
 from common import grants
 from common.identity.tls import Tls
 from tests.harness.daemon import Daemon
-from tests.harness.identities import Root
+from tests.harness.identities import RootIssuer
 from tests.harness.machine import run
 from tests.harness.registry import docker_registry
 from tests.harness.wait import until
 
 ROUNDS = 7
-_SIZE = 200 << 20
-_FAST = Path("/dev/shm")
-_HOLDER, _ASKER, _CLUSTER_KEY = "holder", "asker", bytes(32)
-_OURS, _THEIRS = 5001, 5000
-_PEER, _NGINX = 7946, 7947
+_BLOB_SIZE = 200 << 20
+_TMPFS = Path("/dev/shm")
+_SERVER_NODE, _CLIENT_NODE, _CLUSTER_KEY = "holder", "asker", bytes(32)
+_SHOAL_REGISTRY_PORT, _DOCKER_REGISTRY_PORT = 5001, 5000
+_PEER_PORT, _NGINX_PORT = 7946, 7947
 
 
-def main() -> list[Figure]:
+def main() -> list[BenchResult]:
     with (
-        shoal("--registry", f"localhost:{_OURS}") as (_, daemon),
-        docker_registry(daemon, _THEIRS),
-        _folder() as folder,
+        run_shoald("--registry", f"localhost:{_SHOAL_REGISTRY_PORT}") as (_, daemon),
+        docker_registry(daemon, _DOCKER_REGISTRY_PORT),
+        _temp_dir() as folder,
     ):
-        blob = _blob(folder)
-        return [*_plain(daemon, blob), _mutual(daemon, folder, blob)]
+        blob = _create_blob(folder)
+        return [*_measure_registries(daemon, blob), _measure_mutual_tls(daemon, folder, blob)]
 
 
-def _plain(daemon: Daemon, blob: Path) -> list[Figure]:
+def _measure_registries(daemon: Daemon, blob: Path) -> list[BenchResult]:
     """Throughput, and the servers' own work, which other load on the machine changes less."""
-    ports = (_OURS, _THEIRS)
+    ports = (_SHOAL_REGISTRY_PORT, _DOCKER_REGISTRY_PORT)
     urls = [_push(daemon, blob, f"http://localhost:{port}") for port in ports]
-    pids = [_listener(daemon, port) for port in ports]
-    before = [_spent(pid) for pid in pids]
-    ours, theirs = medians(ROUNDS, *(lambda url=url: _speed(daemon, url) for url in urls))
-    work = [(_spent(pid) - spent) / (ROUNDS * _SIZE / 1e9) for pid, spent in zip(pids, before, strict=True)]
+    pids = [_listener_pid(daemon, port) for port in ports]
+    before = [_cpu_seconds(pid) for pid in pids]
+    ours, theirs = interleaved_medians(ROUNDS, *(lambda url=url: _download_speed(daemon, url) for url in urls))
+    work = [(_cpu_seconds(pid) - spent) / (ROUNDS * _BLOB_SIZE / 1e9) for pid, spent in zip(pids, before, strict=True)]
     return [
-        Figure(name="serve_blob", value=ours, unit="MB/s", peer="docker-registry", peer_value=theirs),
-        Figure(name="serve_blob_cpu", value=work[0], unit="s/GB", peer="docker-registry", peer_value=work[1]),
+        BenchResult(name="serve_blob", value=ours, unit="MB/s", peer="docker-registry", peer_value=theirs),
+        BenchResult(name="serve_blob_cpu", value=work[0], unit="s/GB", peer="docker-registry", peer_value=work[1]),
     ]
 
 
-def _listener(daemon: Daemon, port: int) -> int:
+def _listener_pid(daemon: Daemon, port: int) -> int:
     """The process that listens there."""
     found = re.search(r"pid=(\d+)", run(*daemon.inside("ss", "-Hltnp", f"sport = :{port}")))
     assert found, f"nobody listens on port {port}"
     return int(found[1])
 
 
-def _spent(pid: int) -> float:
+def _cpu_seconds(pid: int) -> float:
     """Seconds of processor time."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
-def _mutual(daemon: Daemon, folder: Path, blob: Path) -> Figure:
-    root = Root()
-    holder, asker = root.identity(_HOLDER), root.identity(_ASKER)
-    for name, identity in ((_HOLDER, holder), (_ASKER, asker)):
+def _measure_mutual_tls(daemon: Daemon, folder: Path, blob: Path) -> BenchResult:
+    root = RootIssuer()
+    holder, asker = root.identity(_SERVER_NODE), root.identity(_CLIENT_NODE)
+    for name, identity in ((_SERVER_NODE, holder), (_CLIENT_NODE, asker)):
         assert identity.keys is not None
         (folder / f"{name}.pem").write_text(identity.certificate)
         (folder / f"{name}-key.pem").write_text(identity.keys.tls)
     (folder / "ca.pem").write_text(root.pem)
-    (folder / "holder.json").write_bytes(_encoded(holder))
+    (folder / "holder.json").write_bytes(_encode_identity(holder))
     digest = bytes.fromhex(blob.name)
-    grant = grants.grant(grants.key_of(_CLUSTER_KEY, _HOLDER), _ASKER, digest, proved=True, now=time.time())
-    options = [*_certificates(folder, _PEER), "-H", f"Shoal-Grant: {grant}"]
-    url = f"https://shoal-manager:{_PEER}/shoal/v1/blobs/sha256:{blob.name}"
-    command = [sys.executable, "-m", "bench.serve", str(folder), str(_PEER)]
-    with _running(daemon, command, _PEER), _nginx(daemon, folder) as peer:
+    grant = grants.issue_grant(
+        grants.derive_grant_key(_CLUSTER_KEY, _SERVER_NODE), _CLIENT_NODE, digest, proved=True, now=time.time()
+    )
+    options = [*_curl_tls_options(folder, _PEER_PORT), "-H", f"Shoal-Grant: {grant}"]
+    url = f"https://shoal-manager:{_PEER_PORT}/shoal/v1/blobs/sha256:{blob.name}"
+    command = [sys.executable, "-m", "bench.serve", str(folder), str(_PEER_PORT)]
+    with _run_server(daemon, command, _PEER_PORT), _nginx(daemon, folder) as peer:
         if not peer:
-            return Figure(name="serve_blob_mutual_tls", value=_speed(daemon, url, *options), unit="MB/s")
-        theirs = f"https://shoal-manager:{_NGINX}/{blob.name}"
-        values = medians(
+            return BenchResult(name="serve_blob_mutual_tls", value=_download_speed(daemon, url, *options), unit="MB/s")
+        theirs = f"https://shoal-manager:{_NGINX_PORT}/{blob.name}"
+        values = interleaved_medians(
             ROUNDS,
-            lambda: _speed(daemon, url, *options),
-            lambda: _speed(daemon, theirs, *_certificates(folder, _NGINX)),
+            lambda: _download_speed(daemon, url, *options),
+            lambda: _download_speed(daemon, theirs, *_curl_tls_options(folder, _NGINX_PORT)),
         )
-    return Figure(name="serve_blob_mutual_tls", value=values[0], unit="MB/s", peer="nginx", peer_value=values[1])
+    return BenchResult(name="serve_blob_mutual_tls", value=values[0], unit="MB/s", peer="nginx", peer_value=values[1])
 
 
-def _certificates(folder: Path, port: int) -> list[str]:
+def _curl_tls_options(folder: Path, port: int) -> list[str]:
     """curl's options for the certificate of the asker."""
     files = [
         "--cacert",
@@ -110,7 +112,7 @@ def _certificates(folder: Path, port: int) -> list[str]:
     return [*files, "--resolve", f"shoal-manager:{port}:127.0.0.1"]
 
 
-def _speed(daemon: Daemon, url: str, *options: str) -> float:
+def _download_speed(daemon: Daemon, url: str, *options: str) -> float:
     told = run(*daemon.inside("curl", "-sS", "-f", "-o", "/dev/null", "-w", "%{speed_download}", *options, url))
     return float(told) / 1e6
 
@@ -138,16 +140,16 @@ daemon off; pid {folder}/nginx.pid; error_log stderr; worker_processes 1;
 events {{}}
 http {{ access_log off; sendfile on; client_body_temp_path {folder}/t1; proxy_temp_path {folder}/t2;
   fastcgi_temp_path {folder}/t3; uwsgi_temp_path {folder}/t4; scgi_temp_path {folder}/t5;
-  server {{ listen 127.0.0.1:{_NGINX} ssl; root {folder}/blobs; ssl_protocols TLSv1.3;
+  server {{ listen 127.0.0.1:{_NGINX_PORT} ssl; root {folder}/blobs; ssl_protocols TLSv1.3;
     ssl_certificate {folder}/holder.pem; ssl_certificate_key {folder}/holder-key.pem;
     ssl_client_certificate {folder}/ca.pem; ssl_verify_client on; }} }}
 """)
-    with _running(daemon, [program, "-p", str(folder), "-c", str(config)], _NGINX):
+    with _run_server(daemon, [program, "-p", str(folder), "-c", str(config)], _NGINX_PORT):
         yield True
 
 
 @contextmanager
-def _running(daemon: Daemon, command: Sequence[str], port: int) -> Iterator[None]:
+def _run_server(daemon: Daemon, command: Sequence[str], port: int) -> Iterator[None]:
     process = subprocess.Popen(daemon.inside(*command))
     probe = daemon.inside("bash", "-c", f"exec 3<>/dev/tcp/127.0.0.1/{port}")
     try:
@@ -159,8 +161,8 @@ def _running(daemon: Daemon, command: Sequence[str], port: int) -> Iterator[None
 
 
 @contextmanager
-def _folder() -> Iterator[Path]:
-    folder = Path(tempfile.mkdtemp(prefix="shoal-serve-", dir=_FAST))
+def _temp_dir() -> Iterator[Path]:
+    folder = Path(tempfile.mkdtemp(prefix="shoal-serve-", dir=_TMPFS))
     try:
         folder.chmod(0o755)
         yield folder
@@ -168,8 +170,8 @@ def _folder() -> Iterator[Path]:
         shutil.rmtree(folder)
 
 
-def _blob(folder: Path) -> Path:
-    data = os.urandom(_SIZE)
+def _create_blob(folder: Path) -> Path:
+    data = os.urandom(_BLOB_SIZE)
     path = folder / "blobs" / hashlib.sha256(data).hexdigest()
     path.parent.mkdir()
     path.write_bytes(data)
@@ -177,7 +179,7 @@ def _blob(folder: Path) -> Path:
     return path
 
 
-def _encoded(identity: object) -> bytes:
+def _encode_identity(identity: object) -> bytes:
     import msgspec
 
     return msgspec.json.encode(identity)
@@ -191,21 +193,21 @@ async def _serve(folder: Path, port: int) -> None:
     from common.settings import Settings
     from worker.images.store import LocalImages
     from worker.node.events import EventBus
-    from worker.sharing.arrivals import Arrivals
-    from worker.sharing.inventory import Inventory
-    from worker.sharing.questions import BlobQuestions
-    from worker.sharing.server import Server
+    from worker.sharing.arrivals import ActiveDownloads
+    from worker.sharing.inventory import BlobInventory
+    from worker.sharing.questions import BlobLocator
+    from worker.sharing.server import PeerServer
 
-    parts = LocalImages(Settings(root=folder / "node"), EventBus()).parts
-    parts.layout.make()
+    parts = LocalImages(Settings(root=folder / "node"), EventBus()).components
+    parts.layout.create_directories()
     for blob in (folder / "blobs").iterdir():
         with suppress(FileExistsError):
             os.link(blob, parts.layout.blobs / blob.name)
     identity = msgspec.json.decode((folder / "holder.json").read_bytes(), type=Identity)
-    arrivals = Arrivals(parts.layout)
-    line = BlobQuestions(Inventory(parts.layout, arrivals))
-    line.grant_key = grants.key_of(_CLUSTER_KEY, _HOLDER)
-    async with Server(parts.blobs, arrivals, line).serve("127.0.0.1", port, Tls(identity), identity.cluster_id):
+    arrivals = ActiveDownloads(parts.layout)
+    line = BlobLocator(BlobInventory(parts.layout, arrivals))
+    line.grant_key = grants.derive_grant_key(_CLUSTER_KEY, _SERVER_NODE)
+    async with PeerServer(parts.blobs, arrivals, line).serve("127.0.0.1", port, Tls(identity), identity.cluster_id):
         await asyncio.get_running_loop().create_future()
 
 

@@ -5,38 +5,42 @@ from __future__ import annotations
 import time
 from typing import Any
 
-from bench.client import until
-from bench.figure import Figure, medians
-from bench.peers import Peer, docker, shoal
+from bench.client import poll_until
+from bench.figure import BenchResult, interleaved_medians
+from bench.peers import BenchDaemon, run_dockerd, run_shoald
 
 TASKS = 100
 ROUNDS = 3
 
 
-def main() -> list[Figure]:
-    with shoal() as (ours, _), docker() as theirs:
-        ours.swarm()
+def main() -> list[BenchResult]:
+    with run_shoald() as (ours, _), run_dockerd() as theirs:
+        ours.ensure_swarm()
         if theirs is None:
-            [value] = medians(ROUNDS, lambda: all_running(ours, TASKS))
-            return [Figure(name=f"tasks_{TASKS}_running", value=value, unit="s")]
-        theirs.swarm()
-        value, peer_value = medians(ROUNDS, lambda: all_running(ours, TASKS), lambda: all_running(theirs, TASKS))
+            [value] = interleaved_medians(ROUNDS, lambda: time_service_start(ours, TASKS))
+            return [BenchResult(name=f"tasks_{TASKS}_running", value=value, unit="s")]
+        theirs.ensure_swarm()
+        value, peer_value = interleaved_medians(
+            ROUNDS, lambda: time_service_start(ours, TASKS), lambda: time_service_start(theirs, TASKS)
+        )
         return [
-            Figure(name=f"tasks_{TASKS}_running", value=value, unit="s", peer="docker swarm", peer_value=peer_value)
+            BenchResult(
+                name=f"tasks_{TASKS}_running", value=value, unit="s", peer="docker swarm", peer_value=peer_value
+            )
         ]
 
 
-def all_running(peer: Peer, count: int) -> float:
+def time_service_start(peer: BenchDaemon, count: int) -> float:
     """Seconds from the service's creation until all its tasks run; the service is gone afterwards."""
     begin = time.monotonic()
-    id = peer.client.post("/services/create", service("bench", peer.image_id(), count))["ID"]
-    end = until(lambda: running(peer, id) >= count)
+    id = peer.client.post("/services/create", service_spec("bench", peer.image_id(), count))["ID"]
+    end = poll_until(lambda: count_running_tasks(peer, id) >= count)
     peer.client.delete(f"/services/{id}")
-    until(lambda: not peer.client.get("/containers/json?all=1"))
+    poll_until(lambda: not peer.client.get("/containers/json?all=1"))
     return end - begin
 
 
-def service(name: str, image: str, replicas: int) -> dict[str, Any]:
+def service_spec(name: str, image: str, replicas: int) -> dict[str, Any]:
     return {
         "Name": name,
         "TaskTemplate": {"ContainerSpec": {"Image": image, "Command": ["sleep", "100000"], "StopSignal": "SIGKILL"}},
@@ -44,6 +48,6 @@ def service(name: str, image: str, replicas: int) -> dict[str, Any]:
     }
 
 
-def running(peer: Peer, service_id: str) -> int:
+def count_running_tasks(peer: BenchDaemon, service_id: str) -> int:
     tasks = peer.client.get("/tasks", service=[service_id])
     return sum(task["Status"]["State"] == "running" for task in tasks)

@@ -9,54 +9,62 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from bench import bare
-from bench.client import Client
-from bench.figure import Figure, medians
-from bench.peers import IMAGE, PLAIN, Peer, docker, shoal
+from bench.client import ApiClient
+from bench.figure import BenchResult, interleaved_medians
+from bench.peers import IMAGE, USER_ENV, BenchDaemon, run_dockerd, run_shoald
 
 ROUNDS = 20
-AT_ONCE = 16
+CONCURRENT_STARTS = 16
 REPO = Path(__file__).resolve().parents[1]
 
 
-def main() -> list[Figure]:
-    with shoal() as (ours, daemon), docker() as theirs:
-        figures = _against_bare(ours, bare.Bundle(ours, daemon.state))
+def main() -> list[BenchResult]:
+    with run_shoald() as (ours, daemon), run_dockerd() as theirs:
+        figures = _against_bare(ours, bare.BorrowedBundle(ours, daemon.state))
         if theirs is not None:
             figures += _against_docker(ours, theirs)
         return figures
 
 
-def _against_bare(ours: Peer, bundle: bare.Bundle) -> list[Figure]:
+def _against_bare(ours: BenchDaemon, bundle: bare.BorrowedBundle) -> list[BenchResult]:
     with bundle:
-        ours_ms, bare_ms = medians(ROUNDS, lambda: create_start(ours), bundle.create_start)
-        many, bare_many = medians(
-            ROUNDS // 2, lambda: create_start(ours, AT_ONCE), lambda: bundle.create_start(AT_ONCE)
+        ours_ms, bare_ms = interleaved_medians(ROUNDS, lambda: time_create_start(ours), bundle.time_create_start)
+        many, bare_many = interleaved_medians(
+            ROUNDS // 2,
+            lambda: time_create_start(ours, CONCURRENT_STARTS),
+            lambda: bundle.time_create_start(CONCURRENT_STARTS),
         )
     return [
-        Figure(name="create_start_bridge", value=ours_ms, unit="ms", peer="conmon+crun", peer_value=bare_ms),
-        Figure(name=f"create_start_{AT_ONCE}_at_once", value=many, unit="ms", peer="conmon+crun", peer_value=bare_many),
+        BenchResult(name="create_start_bridge", value=ours_ms, unit="ms", peer="conmon+crun", peer_value=bare_ms),
+        BenchResult(
+            name=f"create_start_{CONCURRENT_STARTS}_at_once",
+            value=many,
+            unit="ms",
+            peer="conmon+crun",
+            peer_value=bare_many,
+        ),
     ]
 
 
-def _against_docker(ours: Peer, theirs: Peer) -> list[Figure]:
-    ours_ms, theirs_ms = medians(ROUNDS, lambda: create_start(ours), lambda: create_start(theirs))
+def _against_docker(ours: BenchDaemon, theirs: BenchDaemon) -> list[BenchResult]:
+    ours_ms, theirs_ms = interleaved_medians(ROUNDS, lambda: time_create_start(ours), lambda: time_create_start(theirs))
     shoal_cli = [str(Path(sys.executable).with_name("shoal")), "-H", ours.url]
-    ours_run, same_client, theirs_run = medians(
+    ours_run, same_client, theirs_run = interleaved_medians(
         ROUNDS,
-        lambda: run_rm(shoal_cli),
-        lambda: run_rm(["docker", "-H", ours.url]),
-        lambda: run_rm(["docker", "-H", theirs.url]),
+        lambda: time_run_rm(shoal_cli),
+        lambda: time_run_rm(["docker", "-H", ours.url]),
+        lambda: time_run_rm(["docker", "-H", theirs.url]),
     )
     return [
-        Figure(name="create_start_bridge", value=ours_ms, unit="ms", peer="docker", peer_value=theirs_ms),
-        Figure(name="run_rm", value=ours_run, unit="ms", peer="docker", peer_value=theirs_run),
-        Figure(name="run_rm_docker_client", value=same_client, unit="ms", peer="docker", peer_value=theirs_run),
+        BenchResult(name="create_start_bridge", value=ours_ms, unit="ms", peer="docker", peer_value=theirs_ms),
+        BenchResult(name="run_rm", value=ours_run, unit="ms", peer="docker", peer_value=theirs_run),
+        BenchResult(name="run_rm_docker_client", value=same_client, unit="ms", peer="docker", peer_value=theirs_run),
     ]
 
 
-def create_start(peer: Peer, count: int = 1) -> float:
+def time_create_start(peer: BenchDaemon, count: int = 1) -> float:
     """Milliseconds of POST create and POST start of so many containers on the default bridge, at once; they are removed afterwards."""
-    clients = [Client(peer.socket) for _ in range(count)]
+    clients = [ApiClient(peer.socket) for _ in range(count)]
     with ThreadPoolExecutor(count) as threads:
         begin = time.perf_counter()
         ids = list(threads.map(_create_start, clients))
@@ -67,14 +75,16 @@ def create_start(peer: Peer, count: int = 1) -> float:
     return taken * 1000
 
 
-def _create_start(client: Client) -> str:
+def _create_start(client: ApiClient) -> str:
     id: str = client.post("/containers/create", {"Image": IMAGE, "Cmd": ["sleep", "1000"]})["Id"]
     client.post(f"/containers/{id}/start")
     return id
 
 
-def run_rm(client: list[str]) -> float:
+def time_run_rm(client: list[str]) -> float:
     """Milliseconds of a whole `run --rm IMAGE true`."""
     begin = time.perf_counter()
-    subprocess.run([*client, "run", "--rm", IMAGE, "true"], check=True, cwd=REPO, env=PLAIN, stdout=subprocess.DEVNULL)
+    subprocess.run(
+        [*client, "run", "--rm", IMAGE, "true"], check=True, cwd=REPO, env=USER_ENV, stdout=subprocess.DEVNULL
+    )
     return (time.perf_counter() - begin) * 1000

@@ -8,42 +8,47 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from bench.builds import Clients, beside, clients, has_plugin
-from bench.figure import Figure, medians
-from bench.peers import IMAGE, docker, shoal
+from bench.builds import BuildClients, build_clients, comparison_ms, has_plugin
+from bench.figure import BenchResult, interleaved_medians
+from bench.peers import IMAGE, run_dockerd, run_shoald
 
 ROUNDS = 5
-_FILES = 30  # of each service that is built
-_RUNS = {"command": ["sleep", "3600"], "stop_signal": "SIGKILL"}
+_FILES_PER_SERVICE = 30  # of each service that is built
+_SERVICE_DEFAULTS = {"command": ["sleep", "3600"], "stop_signal": "SIGKILL"}
 
 
-def main() -> list[Figure]:
-    with clients() as run, shoal("--registry", "localhost:5000") as (ours, _), docker() as theirs:
+def main() -> list[BenchResult]:
+    with build_clients() as run, run_shoald("--registry", "localhost:5000") as (ours, _), run_dockerd() as theirs:
         compose = [theirs.url] if theirs and has_plugin("compose") and has_plugin("buildx") else []
-        plain = {f"s{number}": {"image": IMAGE, **_RUNS} for number in range(3)}
-        built = {f"s{number}": {"build": _sources(run.folder, number), **_RUNS} for number in range(20)}
+        plain = {f"s{number}": {"image": IMAGE, **_SERVICE_DEFAULTS} for number in range(3)}
+        built = {
+            f"s{number}": {"build": _write_build_context(run.project_dir, number), **_SERVICE_DEFAULTS}
+            for number in range(20)
+        }
         return [
-            _figure("up_unchanged_ms", run, plain, ours.url, compose),
-            _figure("up_20_built_unchanged_ms", run, built, ours.url, compose, "--build"),
+            _measure_up("up_unchanged_ms", run, plain, ours.url, compose),
+            _measure_up("up_20_built_unchanged_ms", run, built, ours.url, compose, "--build"),
         ]
 
 
-def _figure(name: str, run: Clients, services: dict[str, Any], ours: str, theirs: list[str], *flags: str) -> Figure:
-    (run.folder / "compose.yaml").write_text(json.dumps({"services": services}))
+def _measure_up(
+    name: str, run: BuildClients, services: dict[str, Any], ours: str, theirs: list[str], *flags: str
+) -> BenchResult:
+    (run.project_dir / "compose.yaml").write_text(json.dumps({"services": services}))
     ups = [
-        partial(run.shoal, ours, "up", "-d"),
-        *(partial(run.docker, url, "compose", "up", "-d", *flags) for url in theirs),
+        partial(run.time_shoal, ours, "up", "-d"),
+        *(partial(run.time_docker, url, "compose", "up", "-d", *flags) for url in theirs),
     ]
-    run.shoal(ours, "up", "--wait")
-    medians(1, *ups)
-    own, *others = medians(ROUNDS, *ups)
-    return beside(name, own, "docker compose", others)
+    run.time_shoal(ours, "up", "--wait")
+    interleaved_medians(1, *ups)
+    own, *others = interleaved_medians(ROUNDS, *ups)
+    return comparison_ms(name, own, "docker compose", others)
 
 
-def _sources(top: Path, number: int) -> str:
+def _write_build_context(top: Path, number: int) -> str:
     folder = top / f"s{number}"
     folder.mkdir()
-    for file in range(_FILES):
+    for file in range(_FILES_PER_SERVICE):
         (folder / f"{file}.txt").write_text(f"line of {number}, {file}\n" * 100)
     (folder / "Dockerfile").write_text("FROM busybox\nWORKDIR /app\nCOPY 0.txt .\nRUN cp 0.txt made\nCOPY . .\n")
     return folder.name

@@ -13,10 +13,10 @@ from typing import NamedTuple
 
 from examples.lab.host import Host
 
-_SECONDS = 2.0  # for a connection of each way
+_SAMPLE_SECONDS = 2.0  # for a connection of each way
 _CONNECTIONS = 4
-_MUCH = 16 << 20
-_COMMON = """
+_BULK_SIZE = 16 << 20
+_SCRIPT_PRELUDE = """
 import ctypes, os, socket, sys, time
 def enter(namespace):
     descriptor = os.open(namespace, os.O_RDONLY)
@@ -24,7 +24,7 @@ def enter(namespace):
     os.close(descriptor)
 size, seconds, connections = int(sys.argv[1]), float(sys.argv[2]), int(sys.argv[3])
 """
-_ANSWER = f"""{_COMMON}
+_SERVER_SCRIPT = f"""{_SCRIPT_PRELUDE}
 listeners = []
 for number, namespace in enumerate(sys.argv[4:]):
     enter(namespace)
@@ -41,7 +41,7 @@ for _ in range(connections):
     while all(heard(peer) and peer.send(b"x") for peer in peers):
         peers.append(peers.pop(0))
 """
-_ASK = f"""{_COMMON}
+_CLIENT_SCRIPT = f"""{_SCRIPT_PRELUDE}
 import json
 data, took = bytes(min(size, 1 << 20)), [[] for _ in sys.argv[4:]]
 for _ in range(connections):
@@ -66,7 +66,7 @@ print(json.dumps(took))
 """
 
 
-class Way(NamedTuple):
+class NetworkPath(NamedTuple):
     """Files of network namespaces as the hosts see them, and the other end's address on the way."""
 
     here: str
@@ -74,23 +74,23 @@ class Way(NamedTuple):
     address: str
 
 
-def throughput(ends: tuple[Host, Host], ways: Sequence[Way]) -> list[float]:
+def measure_throughput(ends: tuple[Host, Host], ways: Sequence[NetworkPath]) -> list[float]:
     """Bits per second of one TCP stream over each way."""
-    return [_MUCH * 8 / seconds for seconds in _exchange(ends, ways, _MUCH)]
+    return [_BULK_SIZE * 8 / seconds for seconds in _exchange(ends, ways, _BULK_SIZE)]
 
 
-def round_trip(ends: tuple[Host, Host], ways: Sequence[Way]) -> list[float]:
+def measure_round_trip(ends: tuple[Host, Host], ways: Sequence[NetworkPath]) -> list[float]:
     """Seconds for a byte to the other end's process and back over each way, on an open TCP connection."""
     return _exchange(ends, ways, 1)
 
 
-def _exchange(ends: tuple[Host, Host], ways: Sequence[Way], size: int) -> list[float]:
+def _exchange(ends: tuple[Host, Host], ways: Sequence[NetworkPath], size: int) -> list[float]:
     """Seconds until `size` bytes have arrived and the answer is back, the medians of very many."""
     source, target = ends
-    given = (str(size), str(_SECONDS), str(_CONNECTIONS))
-    answer = target.command("python3", "-c", _ANSWER, *given, *(way.there for way in ways))
+    given = (str(size), str(_SAMPLE_SECONDS), str(_CONNECTIONS))
+    answer = target.command("python3", "-c", _SERVER_SCRIPT, *given, *(way.there for way in ways))
     with subprocess.Popen(answer, stdout=subprocess.PIPE, text=True) as server:
         assert server.stdout is not None
         assert server.stdout.readline() == "listening\n"
-        asked = source.run("python3", "-c", _ASK, *given, *(f"{way.here}={way.address}" for way in ways))
+        asked = source.run("python3", "-c", _CLIENT_SCRIPT, *given, *(f"{way.here}={way.address}" for way in ways))
     return [statistics.median(took) for took in json.loads(asked)]

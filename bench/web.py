@@ -11,37 +11,37 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from bench.client import until
-from bench.figure import Figure, medians
-from bench.peers import Peer, shoal
+from bench.client import poll_until
+from bench.figure import BenchResult, interleaved_medians
+from bench.peers import BenchDaemon, run_shoald
 from tests.harness.daemon import Daemon
-from worker.web.authority import provisional
+from worker.web.authority import make_placeholder_certificate
 
 ROUNDS = 11
 TASKS = 2
-HOST, OURS, BY_HAND = "shop.internal", 443, 8443
-LARGE = 100_000  # bytes
-_DEFAULTS = """defaults
+HOST, SHOAL_PORT, BASELINE_PORT = "shop.internal", 443, 8443
+LARGE_BODY_SIZE = 100_000  # bytes
+_DEFAULTS_CONFIG = """defaults
   mode http
   timeout connect 3s
   timeout client 1m
   timeout server 1m
 """
-_TASK = f"""global
+_TASK_CONFIG = f"""global
   maxconn 1000
-  tune.bufsize {2 * LARGE}
-{_DEFAULTS}
+  tune.bufsize {2 * LARGE_BODY_SIZE}
+{_DEFAULTS_CONFIG}
 frontend task
   bind :8000
   http-request return status 200 content-type text/plain file /bench/large if {{ path /large }}
   http-request return status 200 content-type text/plain string small
 """
-_PROXY = f"""global
+_PROXY_CONFIG = f"""global
   maxconn 1000
   ssl-default-bind-options ssl-min-ver TLSv1.2 no-tls-tickets
-{_DEFAULTS}
+{_DEFAULTS_CONFIG}
 frontend web
-  bind :{BY_HAND} ssl crt shop.pem alpn h2,http/1.1
+  bind :{BASELINE_PORT} ssl crt shop.pem alpn h2,http/1.1
   option forwardfor
   http-request set-header X-Forwarded-Proto https
   use_backend shop if {{ hdr(host) -i {HOST} }}
@@ -50,31 +50,33 @@ backend shop
 """
 
 
-def main() -> list[Figure]:
-    with shoal() as (peer, daemon):
+def main() -> list[BenchResult]:
+    with run_shoald() as (peer, daemon):
         folder = daemon.folder / "bench"
         folder.mkdir()
-        (folder / "large").write_bytes(b"x" * LARGE)
-        (folder / "task.cfg").write_text(_TASK)
-        peer.client.post("/services/create", _service(folder))
-        until(lambda: len(_addresses(peer)) == TASKS)
-        with _by_hand(daemon, folder, _addresses(peer)):
-            for port in (OURS, BY_HAND):
-                until(lambda port=port: _answers(daemon, port))  # type: ignore[misc]
+        (folder / "large").write_bytes(b"x" * LARGE_BODY_SIZE)
+        (folder / "task.cfg").write_text(_TASK_CONFIG)
+        peer.client.post("/services/create", _service_spec(folder))
+        poll_until(lambda: len(_task_addresses(peer)) == TASKS)
+        with _run_baseline_proxy(daemon, folder, _task_addresses(peer)):
+            for port in (SHOAL_PORT, BASELINE_PORT):
+                poll_until(lambda port=port: _is_serving(daemon, port))  # type: ignore[misc]
             return [
-                _figure(daemon, "web_kept_per_s", "-k", "-c8", "-n2000"),
-                _figure(daemon, "web_one_client_per_s", "-k", "-c1", "-n300"),
-                _figure(daemon, "web_new_per_s", "-c8", "-n60"),
-                _figure(daemon, "web_100_kb_per_s", "-k", "-c8", "-n400", path="large"),
+                _compare_rates(daemon, "web_kept_per_s", "-k", "-c8", "-n2000"),
+                _compare_rates(daemon, "web_one_client_per_s", "-k", "-c1", "-n300"),
+                _compare_rates(daemon, "web_new_per_s", "-c8", "-n60"),
+                _compare_rates(daemon, "web_100_kb_per_s", "-k", "-c8", "-n400", path="large"),
             ]
 
 
-def _figure(daemon: Daemon, name: str, *options: str, path: str = "") -> Figure:
-    ours, theirs = medians(ROUNDS, *(lambda port=port: _rate(daemon, port, path, *options) for port in (OURS, BY_HAND)))
-    return Figure(name=name, value=ours, unit="1/s", peer="haproxy by hand", peer_value=theirs)
+def _compare_rates(daemon: Daemon, name: str, *options: str, path: str = "") -> BenchResult:
+    ours, theirs = interleaved_medians(
+        ROUNDS, *(lambda port=port: _request_rate(daemon, port, path, *options) for port in (SHOAL_PORT, BASELINE_PORT))
+    )
+    return BenchResult(name=name, value=ours, unit="1/s", peer="haproxy by hand", peer_value=theirs)
 
 
-def _rate(daemon: Daemon, port: int, path: str, *options: str) -> float:
+def _request_rate(daemon: Daemon, port: int, path: str, *options: str) -> float:
     """Answers a second. Raises RuntimeError where one is missing or wrong."""
     command = daemon.inside("ab", "-q", *options, "-H", f"Host: {HOST}", f"https://127.0.0.1:{port}/{path}")
     said = subprocess.run(command, capture_output=True, text=True, check=True).stdout
@@ -84,17 +86,17 @@ def _rate(daemon: Daemon, port: int, path: str, *options: str) -> float:
     return float(rate[1])
 
 
-def _answers(daemon: Daemon, port: int) -> bool:
+def _is_serving(daemon: Daemon, port: int) -> bool:
     url = f"https://{HOST}:{port}/"
     command = daemon.inside("curl", "-sk", "--connect-to", "::127.0.0.1:", "-H", f"Host: {HOST}", url)
     return subprocess.run(command, capture_output=True, check=False).stdout == b"small"
 
 
 @contextmanager
-def _by_hand(daemon: Daemon, folder: Path, addresses: list[str]) -> Iterator[None]:
-    (folder / "shop.pem").write_bytes(provisional(HOST))
+def _run_baseline_proxy(daemon: Daemon, folder: Path, addresses: list[str]) -> Iterator[None]:
+    (folder / "shop.pem").write_bytes(make_placeholder_certificate(HOST))
     servers = (f"  server task{number} {address}:8000\n" for number, address in enumerate(addresses))
-    (folder / "proxy.cfg").write_text(_PROXY + "".join(servers))
+    (folder / "proxy.cfg").write_text(_PROXY_CONFIG + "".join(servers))
     command = daemon.inside("haproxy", "-f", "proxy.cfg")
     # a session of its own, as ours: the kernel shares processors among sessions
     with subprocess.Popen(command, cwd=folder, stderr=subprocess.DEVNULL, start_new_session=True) as proxy:
@@ -104,13 +106,13 @@ def _by_hand(daemon: Daemon, folder: Path, addresses: list[str]) -> Iterator[Non
             proxy.kill()
 
 
-def _addresses(peer: Peer) -> list[str]:
+def _task_addresses(peer: BenchDaemon) -> list[str]:
     """Of the tasks that run, on the network by which nodes lead to them."""
     running = [task for task in peer.client.get("/tasks") if task["Status"]["State"] == "running"]
     return [task["NetworksAttachments"][0]["Addresses"][0].partition("/")[0] for task in running]
 
 
-def _service(folder: Path) -> dict[str, Any]:
+def _service_spec(folder: Path) -> dict[str, Any]:
     """The tasks have this machine's own HAProxy."""
     places = {"/usr": "/usr", "/lib": "/usr/lib", "/lib64": "/usr/lib64", "/bench": str(folder)}
     mounts = [{"Type": "bind", "Target": to, "Source": at, "ReadOnly": True} for to, at in places.items()]

@@ -10,57 +10,61 @@ from typing import Any
 
 from cli.api.errors import CliError
 
-FILES = {"ca": "ca.pem", "cert": "cert.pem", "key": "key.pem"}
-_META, _TLS = "meta.json", "tls/docker/"
-_MOST = 1 << 20  # bytes of one file in it
-_NO_CONTEXT = "this is no context: `shoal user create` and `docker context export` write them"
+TLS_FILE_NAMES = {"ca": "ca.pem", "cert": "cert.pem", "key": "key.pem"}
+_META_FILE, _TLS_DIR = "meta.json", "tls/docker/"
+_MAX_MEMBER_SIZE = 1 << 20  # bytes of one file in it
+_INVALID_ARCHIVE_MESSAGE = "this is no context: `shoal user create` and `docker context export` write them"
 
 
-def packed(name: str, host: str, description: str, files: dict[str, bytes], *, skip_verify: bool = False) -> bytes:
+def pack_context(
+    name: str, host: str, description: str, files: dict[str, bytes], *, skip_verify: bool = False
+) -> bytes:
     """`files` by the keys of FILES."""
     docker = {"Host": host, "SkipTLSVerify": skip_verify}
     meta = {"Name": name, "Metadata": {"Description": description}, "Endpoints": {"docker": docker}}
     target = io.BytesIO()
     with tarfile.open(fileobj=target, mode="w") as archive:
-        _add(archive, _META, json.dumps(meta).encode())
+        _add_member(archive, _META_FILE, json.dumps(meta).encode())
         for key, data in files.items():
-            _add(archive, _TLS + FILES[key], data)
+            _add_member(archive, _TLS_DIR + TLS_FILE_NAMES[key], data)
     return target.getvalue()
 
 
-def _add(archive: tarfile.TarFile, name: str, data: bytes) -> None:
+def _add_member(archive: tarfile.TarFile, name: str, data: bytes) -> None:
     member = tarfile.TarInfo(name)
     member.size, member.mode = len(data), 0o600
     archive.addfile(member, io.BytesIO(data))
 
 
-def unpacked(data: bytes) -> tuple[dict[str, Any], dict[str, bytes]]:
+def unpack_context(data: bytes) -> tuple[dict[str, Any], dict[str, bytes]]:
     """The context's endpoint with its Description, and its files by the keys of FILES. Raises CliError."""
-    members = _members(data)
+    members = _read_members(data)
     try:
-        meta = json.loads(members[_META])
+        meta = json.loads(members[_META_FILE])
         docker = {"Description": (meta.get("Metadata") or {}).get("Description") or "", **meta["Endpoints"]["docker"]}
     except (KeyError, TypeError, AttributeError, ValueError):
-        raise CliError(_NO_CONTEXT) from None
+        raise CliError(_INVALID_ARCHIVE_MESSAGE) from None
     if not isinstance(docker.get("Host"), str):
         raise CliError("this context has no address of a daemon")
-    return docker, {key: members[_TLS + file] for key, file in FILES.items() if _TLS + file in members}
+    return docker, {key: members[_TLS_DIR + file] for key, file in TLS_FILE_NAMES.items() if _TLS_DIR + file in members}
 
 
-def _members(data: bytes) -> dict[str, bytes]:
-    wanted = {_META, *(_TLS + file for file in FILES.values())}
+def _read_members(data: bytes) -> dict[str, bytes]:
+    wanted = {_META_FILE, *(_TLS_DIR + file for file in TLS_FILE_NAMES.values())}
     try:
         if zipfile.is_zipfile(io.BytesIO(data)):
             with zipfile.ZipFile(io.BytesIO(data)) as packed:
                 return {
                     i.filename: packed.read(i)
                     for i in packed.infolist()
-                    if i.filename in wanted and i.file_size <= _MOST
+                    if i.filename in wanted and i.file_size <= _MAX_MEMBER_SIZE
                 }
         with tarfile.open(fileobj=io.BytesIO(data)) as archive:
             files = (
-                (m.name, archive.extractfile(m)) for m in archive if m.name in wanted and m.isfile() and m.size <= _MOST
+                (m.name, archive.extractfile(m))
+                for m in archive
+                if m.name in wanted and m.isfile() and m.size <= _MAX_MEMBER_SIZE
             )
             return {name: file.read() for name, file in files if file is not None}
     except (tarfile.TarError, zipfile.BadZipFile, OSError, RuntimeError):
-        raise CliError(_NO_CONTEXT) from None
+        raise CliError(_INVALID_ARCHIVE_MESSAGE) from None

@@ -18,50 +18,50 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
-DEFAULT = "default"
+DEFAULT_CONTEXT = "default"
 
 
-def _is_name(text: str) -> bool:
+def _is_valid_name(text: str) -> bool:
     import re
 
     return bool(re.fullmatch(r"[a-zA-Z0-9][a-zA-Z0-9_.+-]+", text))
 
 
-def folder() -> str:
+def config_dir() -> str:
     return os.environ.get("SHOAL_CONFIG") or os.path.expanduser("~/.shoal")
 
 
 def check_name(name: str) -> None:
-    if name == DEFAULT:
+    if name == DEFAULT_CONTEXT:
         raise CliError('"default" is a reserved context name')
-    if not _is_name(name):
+    if not _is_valid_name(name):
         raise CliError(
             f"context name {name!r} is invalid: letters, digits and _.+- after a letter or digit, two at least"
         )
 
 
-def settings() -> dict[str, Any]:
+def load_config() -> dict[str, Any]:
     """The user's configuration, {} where there is none. Raises CliError where it is not JSON."""
-    return _read(os.path.join(folder(), "config.json")) or {}
+    return _read_json(os.path.join(config_dir(), "config.json")) or {}
 
 
-def current() -> str:
-    return str(settings().get("currentContext") or DEFAULT)
+def current_context() -> str:
+    return str(load_config().get("currentContext") or DEFAULT_CONTEXT)
 
 
-def use(name: str) -> None:
+def set_current_context(name: str) -> None:
     """Make `name` the context in use; "default" puts things back."""
-    if name != DEFAULT:
+    if name != DEFAULT_CONTEXT:
         load(name)
-    config = settings()
-    config["currentContext"] = "" if name == DEFAULT else name
-    _write(os.path.join(folder(), "config.json"), config)
+    config = load_config()
+    config["currentContext"] = "" if name == DEFAULT_CONTEXT else name
+    _write_json(os.path.join(config_dir(), "config.json"), config)
 
 
-def names() -> list[str]:
+def list_contexts() -> list[str]:
     """All contexts kept in files, sorted."""
     try:
-        files = os.listdir(os.path.join(folder(), "contexts"))
+        files = os.listdir(os.path.join(config_dir(), "contexts"))
     except FileNotFoundError:
         return []
     return sorted(name.removesuffix(".json") for name in files if name.endswith(".json"))
@@ -69,7 +69,7 @@ def names() -> list[str]:
 
 def load(name: str) -> dict[str, Any]:
     """Raises CliError where there is no such context."""
-    found = _read(_path(name)) if _is_name(name) else None
+    found = _read_json(_context_path(name)) if _is_valid_name(name) else None
     if found is None:
         raise CliError(f'context "{name}" does not exist: `shoal context ls` shows those that do')
     return found
@@ -77,12 +77,12 @@ def load(name: str) -> dict[str, Any]:
 
 def save(context: dict[str, Any]) -> None:
     check_name(context["Name"])
-    _write(_path(context["Name"]), context)
+    _write_json(_context_path(context["Name"]), context)
 
 
-def keep_files(name: str, files: dict[str, bytes]) -> dict[str, str]:
+def save_tls_files(name: str, files: dict[str, bytes]) -> dict[str, str]:
     """Put an imported context's files where only this user reads them; their paths by the same keys."""
-    target = _files(name)
+    target = _tls_dir(name)
     try:
         os.makedirs(target, mode=0o700, exist_ok=True)
         paths = {key: os.path.join(target, f"{key}.pem") for key in files}
@@ -96,25 +96,25 @@ def keep_files(name: str, files: dict[str, bytes]) -> dict[str, str]:
 
 def remove(name: str) -> None:
     load(name)
-    os.unlink(_path(name))
-    if os.path.isdir(_files(name)):
+    os.unlink(_context_path(name))
+    if os.path.isdir(_tls_dir(name)):
         import shutil
 
-        shutil.rmtree(_files(name))
+        shutil.rmtree(_tls_dir(name))
 
 
-def _files(name: str) -> str:
-    return os.path.join(folder(), "contexts", "tls", name)
+def _tls_dir(name: str) -> str:
+    return os.path.join(config_dir(), "contexts", "tls", name)
 
 
-def _path(name: str) -> str:
-    return os.path.join(folder(), "contexts", name + ".json")
+def _context_path(name: str) -> str:
+    return os.path.join(config_dir(), "contexts", name + ".json")
 
 
-def _read(path: str) -> dict[str, Any] | None:
+def _read_json(path: str) -> dict[str, Any] | None:
     try:
         with open(path, "rb") as file:
-            found = _decoded(file.read())
+            found = _parse_json(file.read())
     except FileNotFoundError:
         return None
     except (OSError, ValueError) as error:
@@ -124,17 +124,17 @@ def _read(path: str) -> dict[str, Any] | None:
     return found
 
 
-def _decoded(data: bytes) -> Any:
+def _parse_json(data: bytes) -> Any:
     """As we write it, or as an editor saved it; the reader for those loads more than most commands need."""
     try:
         return decode(data)
     except ValueError:
-        from common.textfiles import decode as text_of
+        from common.textfiles import decode_text as text_of
 
         return decode(text_of(data).encode())
 
 
-def _write(path: str, content: dict[str, Any]) -> None:
+def _write_json(path: str, content: dict[str, Any]) -> None:
     import json
 
     try:

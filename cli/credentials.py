@@ -13,21 +13,21 @@ from cli.api.errors import CliError
 from cli.flags import grammar
 from common.textfiles import read_text
 
-HUB = "https://index.docker.io/v1/"
-_TOKEN = "<token>"
-Account = dict[str, str]
+DOCKER_HUB_SERVER = "https://index.docker.io/v1/"
+_TOKEN_USERNAME = "<token>"
+RegistryAuth = dict[str, str]
 T = TypeVar("T")
 
 
-class Accounts:
+class CredentialStore:
     """One file; read anew for each object."""
 
     def __init__(self, environment: Mapping[str, str] = os.environ) -> None:
         folder = environment.get("DOCKER_CONFIG") or os.path.join(environment.get("HOME") or "/root", ".docker")
         self._path = os.path.join(folder, "config.json")
-        self._config = self._read()
+        self._config = self._read_config()
 
-    def _read(self) -> dict[str, Any]:
+    def _read_config(self) -> dict[str, Any]:
         try:
             found: dict[str, Any] = json.loads(read_text(self._path) or "{}")
         except FileNotFoundError:
@@ -36,66 +36,69 @@ class Accounts:
             raise CliError(f"{self._path} cannot be read: {error}") from None
         return found
 
-    def get(self, server: str) -> Account:
+    def get(self, server: str) -> RegistryAuth:
         """Empty where none is kept."""
-        if helper := self._helper(server):
-            found = _ask_helper(helper, "get", server)
-            return _from_helper(server, json.loads(found)) if found else {}
-        entry = next((e for name, e in (self._config.get("auths") or {}).items() if _host(name) == _host(server)), None)
+        if helper := self._helper_name(server):
+            found = _run_helper(helper, "get", server)
+            return _parse_helper_credentials(server, json.loads(found)) if found else {}
+        entry = next(
+            (e for name, e in (self._config.get("auths") or {}).items() if _server_host(name) == _server_host(server)),
+            None,
+        )
         if not entry:
             return {}
         name, _, password = base64.b64decode(entry.get("auth", "")).decode().partition(":")
         account = {"username": name, "password": password, "serveraddress": server}
         return account | ({"identitytoken": entry["identitytoken"]} if entry.get("identitytoken") else {})
 
-    def every(self) -> dict[str, Account]:
+    def get_all(self) -> dict[str, RegistryAuth]:
         """All that are kept, by registry: for a build, whose images may come from any."""
         servers = {*(self._config.get("auths") or {}), *(self._config.get("credHelpers") or {})}
         failures = set[str]()
         if helper := self._config.get("credsStore"):
-            servers |= set(json.loads(_tried(failures, _ask_helper, helper, "list", "") or "{}"))
-        return self.of(servers, failures)
+            servers |= set(json.loads(_call_recording_failure(failures, _run_helper, helper, "list", "") or "{}"))
+        return self.get_many(servers, failures)
 
-    def of(self, servers: Iterable[str], failures: Iterable[str] = ()) -> dict[str, Account]:
+    def get_many(self, servers: Iterable[str], failures: Iterable[str] = ()) -> dict[str, RegistryAuth]:
         """Those that are kept for these registries. Helpers that fail are only warned of: the images may be public."""
         failed = {*failures}
-        found = {server: _tried(failed, self.get, server) for server in sorted(servers)}
+        found = {server: _call_recording_failure(failed, self.get, server) for server in sorted(servers)}
         for failure in sorted(failed):
             grammar.echo(f"WARNING: {failure}", err=True)
         return {server: account for server, account in found.items() if account}
 
-    def keep(self, server: str, account: Account) -> str:
+    def save(self, server: str, account: RegistryAuth) -> str:
         """Where it went, to be shown."""
-        if helper := self._helper(server):
+        if helper := self._helper_name(server):
             secret = account.get("identitytoken") or account["password"]
-            name = _TOKEN if account.get("identitytoken") else account["username"]
-            _ask_helper(helper, "store", json.dumps({"ServerURL": server, "Username": name, "Secret": secret}))
+            name = _TOKEN_USERNAME if account.get("identitytoken") else account["username"]
+            _run_helper(helper, "store", json.dumps({"ServerURL": server, "Username": name, "Secret": secret}))
             return f"the credential helper {helper}"
         packed = base64.b64encode(f"{account['username']}:{account['password']}".encode()).decode()
         entry = {"auth": packed}
         if token := account.get("identitytoken"):
             entry = {"auth": base64.b64encode(f"{account['username']}:".encode()).decode(), "identitytoken": token}
         self._config["auths"] = {**(self._config.get("auths") or {}), server: entry}
-        self._write()
+        self._write_config()
         return self._path
 
-    def forget(self, server: str) -> bool:
+    def remove(self, server: str) -> bool:
         """Whether there was one."""
-        if helper := self._helper(server):
-            _ask_helper(helper, "erase", server)
+        if helper := self._helper_name(server):
+            _run_helper(helper, "erase", server)
             return True
-        names = [name for name in self._config.get("auths") or {} if _host(name) == _host(server)]
+        names = [name for name in self._config.get("auths") or {} if _server_host(name) == _server_host(server)]
         for name in names:
             del self._config["auths"][name]
         if names:
-            self._write()
+            self._write_config()
         return bool(names)
 
-    def _helper(self, server: str) -> str:
+    def _helper_name(self, server: str) -> str:
         special = self._config.get("credHelpers") or {}
-        return str(special.get(_host(server)) or special.get(server) or self._config.get("credsStore") or "")
+        return str(special.get(_server_host(server)) or special.get(server) or self._config.get("credsStore") or "")
 
-    def _write(self) -> None:
+    def _write_config(self) -> None:
         folder = os.path.dirname(self._path)
         os.makedirs(folder, 0o700, exist_ok=True)
         aside = os.path.join(folder, f".config.json.{os.getpid()}")
@@ -104,41 +107,45 @@ class Accounts:
         os.replace(aside, self._path)
 
 
-def header(account: Mapping[str, Any]) -> str:
+def encode_auth_header(account: Mapping[str, Any]) -> str:
     """The value of X-Registry-Auth; with accounts by registry, that of X-Registry-Config."""
     return base64.urlsafe_b64encode(json.dumps(account).encode()).decode()
 
 
-def server_of(image: str) -> str:
+def registry_server(image: str) -> str:
     """The registry that an image's name belongs to, as accounts are filed."""
     first, slash, _ = image.partition("/")
     if slash and (any(mark in first for mark in ".:") or first == "localhost"):
-        return HUB if first in ("docker.io", "index.docker.io") else first
-    return HUB
+        return DOCKER_HUB_SERVER if first in ("docker.io", "index.docker.io") else first
+    return DOCKER_HUB_SERVER
 
 
-def image_headers(image: str) -> dict[str, str]:
+def image_auth_headers(image: str) -> dict[str, str]:
     """The headers that a request about this image needs."""
-    server = server_of(image)
-    return {"X-Registry-Auth": header(Accounts().of([server]).get(server, {}))}
+    server = registry_server(image)
+    return {"X-Registry-Auth": encode_auth_header(CredentialStore().get_many([server]).get(server, {}))}
 
 
-def stack_headers(images: Iterable[str]) -> dict[str, str]:
+def stack_auth_headers(images: Iterable[str]) -> dict[str, str]:
     """The same for a request about several images."""
-    return {"X-Registry-Config": header(Accounts().of({server_of(image) for image in images}))}
+    return {
+        "X-Registry-Config": encode_auth_header(
+            CredentialStore().get_many({registry_server(image) for image in images})
+        )
+    }
 
 
-def _host(server: str) -> str:
+def _server_host(server: str) -> str:
     return re.sub(r"^https?://", "", server).split("/")[0]
 
 
-def _from_helper(server: str, found: dict[str, str]) -> Account:
-    if found.get("Username") == _TOKEN:
+def _parse_helper_credentials(server: str, found: dict[str, str]) -> RegistryAuth:
+    if found.get("Username") == _TOKEN_USERNAME:
         return {"identitytoken": found.get("Secret", ""), "serveraddress": server}
     return {"username": found.get("Username", ""), "password": found.get("Secret", ""), "serveraddress": server}
 
 
-def _tried(failures: set[str], work: Callable[..., T], *arguments: str) -> T | None:
+def _call_recording_failure(failures: set[str], work: Callable[..., T], *arguments: str) -> T | None:
     try:
         return work(*arguments)
     except CliError as error:
@@ -146,7 +153,7 @@ def _tried(failures: set[str], work: Callable[..., T], *arguments: str) -> T | N
         return None
 
 
-def _ask_helper(helper: str, verb: str, text: str) -> str:
+def _run_helper(helper: str, verb: str, text: str) -> str:
     """Its answer; empty where it has nothing."""
     import subprocess
 

@@ -20,7 +20,7 @@ DEFAULT_HOST = "unix:///run/shoal/shoal.sock"
 TLS_PORT, PLAIN_PORT = 2376, 2375
 
 
-class _Plain:
+class _ValueObject:
     """Equal where all fields are."""
 
     def __eq__(self, other: object) -> bool:
@@ -29,17 +29,17 @@ class _Plain:
     __hash__ = None  # type: ignore[assignment]
 
 
-class Tls(_Plain):
+class TlsConfig(_ValueObject):
     """Files of the client's side of TLS, and whether the server's certificate is verified."""
 
     def __init__(self, ca: str = "", cert: str = "", key: str = "", verify: bool = True) -> None:
         self.ca, self.cert, self.key, self.verify = ca, cert, key, verify
 
 
-class Endpoint(_Plain):
+class Endpoint(_ValueObject):
     """Where a daemon listens: `path` of a UNIX socket, or `host` and `port`."""
 
-    def __init__(self, url: str, path: str = "", host: str = "", port: int = 0, tls: Tls | None = None) -> None:
+    def __init__(self, url: str, path: str = "", host: str = "", port: int = 0, tls: TlsConfig | None = None) -> None:
         self.url, self.path, self.host, self.port, self.tls = url, path, host, port, tls
 
     @property
@@ -47,7 +47,7 @@ class Endpoint(_Plain):
         return f"{self.host}:{self.port}" if self.host else "shoal"
 
 
-class Choice:
+class ConnectionOptions:
     """The global options that choose the daemon, as they were given."""
 
     def __init__(
@@ -64,15 +64,15 @@ class Choice:
         self.cacert, self.cert, self.key = cacert, cert, key
 
 
-def choose(choice: Choice, env: Mapping[str, str] = os.environ) -> Endpoint:
+def resolve_endpoint(choice: ConnectionOptions, env: Mapping[str, str] = os.environ) -> Endpoint:
     """The endpoint of the daemon. Raises CliError for a contradiction, an unknown context or a bad address."""
     if choice.host and choice.context:
         raise CliError("conflicting options: give either -H or --context, not both")
     host = choice.host or ("" if choice.context else env.get("SHOAL_HOST") or env.get("DOCKER_HOST") or "")
     name = context_name(choice.context, host, env)
-    if name == contexts.DEFAULT:
-        return parse(host or DEFAULT_HOST, _tls(choice, env))
-    return _of_context(contexts.load(name))
+    if name == contexts.DEFAULT_CONTEXT:
+        return parse_daemon_address(host or DEFAULT_HOST, _tls_config(choice, env))
+    return _context_endpoint(contexts.load(name))
 
 
 def context_name(asked: str, host: str = "", env: Mapping[str, str] = os.environ) -> str:
@@ -80,11 +80,11 @@ def context_name(asked: str, host: str = "", env: Mapping[str, str] = os.environ
     if asked:
         return asked
     if host:
-        return contexts.DEFAULT
-    return env.get("SHOAL_CONTEXT") or env.get("DOCKER_CONTEXT") or contexts.current()
+        return contexts.DEFAULT_CONTEXT
+    return env.get("SHOAL_CONTEXT") or env.get("DOCKER_CONTEXT") or contexts.current_context()
 
 
-def parse(host: str, tls: Tls | None = None) -> Endpoint:
+def parse_daemon_address(host: str, tls: TlsConfig | None = None) -> Endpoint:
     """Parse "unix:///path", "tcp://host[:port]", or a bare "host:port" or "/path"."""
     scheme, separator, rest = host.partition("://")
     if not separator:
@@ -94,12 +94,12 @@ def parse(host: str, tls: Tls | None = None) -> Endpoint:
     if scheme not in ("tcp", "http", "https"):
         raise CliError(f"invalid address {host!r}: it starts with unix:// or tcp://")
     if scheme == "https" and tls is None:
-        tls = Tls()
-    name, port = _split(rest.rstrip("/"), TLS_PORT if tls else PLAIN_PORT)
+        tls = TlsConfig()
+    name, port = _split_host_port(rest.rstrip("/"), TLS_PORT if tls else PLAIN_PORT)
     return Endpoint(f"tcp://{rest.rstrip('/')}", host=name, port=port, tls=tls)
 
 
-def _split(address: str, default: int) -> tuple[str, int]:
+def _split_host_port(address: str, default: int) -> tuple[str, int]:
     name, colon, port = address.rpartition(":")
     if not colon or port.endswith("]"):
         name, port = address, str(default)
@@ -108,23 +108,23 @@ def _split(address: str, default: int) -> tuple[str, int]:
     return name.strip("[]") or "127.0.0.1", int(port)
 
 
-def _tls(choice: Choice, env: Mapping[str, str]) -> Tls | None:
+def _tls_config(choice: ConnectionOptions, env: Mapping[str, str]) -> TlsConfig | None:
     verify = choice.tlsverify or bool(env.get("SHOAL_TLS_VERIFY") or env.get("DOCKER_TLS_VERIFY"))
     if not (verify or choice.tls):
         return None
-    folder = env.get("SHOAL_CERT_PATH") or env.get("DOCKER_CERT_PATH") or contexts.folder()
+    folder = env.get("SHOAL_CERT_PATH") or env.get("DOCKER_CERT_PATH") or contexts.config_dir()
     files = (os.path.join(folder, name) for name in ("ca.pem", "cert.pem", "key.pem"))
     chosen = (choice.cacert, choice.cert, choice.key)
-    ca, cert, key = (given or _existing(path) for given, path in zip(chosen, files, strict=True))
-    return Tls(ca, cert, key, verify)
+    ca, cert, key = (given or _path_if_exists(path) for given, path in zip(chosen, files, strict=True))
+    return TlsConfig(ca, cert, key, verify)
 
 
-def _existing(path: str) -> str:
+def _path_if_exists(path: str) -> str:
     return path if os.path.exists(path) else ""
 
 
-def _of_context(context: dict[str, Any]) -> Endpoint:
+def _context_endpoint(context: dict[str, Any]) -> Endpoint:
     docker = context["Endpoints"]["docker"]
     files = docker.get("TLS") or {}
-    tls = Tls(files.get("ca", ""), files.get("cert", ""), files.get("key", ""), not docker.get("SkipTLSVerify"))
-    return parse(docker["Host"], tls if files or docker.get("SkipTLSVerify") else None)
+    tls = TlsConfig(files.get("ca", ""), files.get("cert", ""), files.get("key", ""), not docker.get("SkipTLSVerify"))
+    return parse_daemon_address(docker["Host"], tls if files or docker.get("SkipTLSVerify") else None)

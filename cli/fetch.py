@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from cli.api.client import Client
-from cli.credentials import image_headers
-from cli.show.progress import show_messages
+from cli.credentials import image_auth_headers
+from cli.show.progress import print_progress_messages
 
 
-def fetch(client: Client, repository: str, tag: str, *, platform: str | None = None, quiet: bool = False) -> None:
+def pull_image(client: Client, repository: str, tag: str, *, platform: str | None = None, quiet: bool = False) -> None:
     """Pull with progress; it goes to stderr where `quiet` is False and stdout is kept for others. Raises ApiError."""
     query = {"fromImage": repository, "tag": tag or None, "platform": platform}
-    headers = image_headers(repository)
+    headers = image_auth_headers(repository)
     with client.stream("POST", "/images/create", query=query, headers=headers) as response:
-        show_messages(response.documents(), quiet=quiet)
+        print_progress_messages(response.iter_json(), quiet=quiet)

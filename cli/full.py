@@ -10,22 +10,22 @@ import click
 
 from cli import catalog
 from cli.api.errors import EXIT_DAEMON
-from cli.catalog import Entry, load
+from cli.catalog import CommandEntry, load_command
 from cli.flags import guess
-from cli.flags.grammar import BadParameter, Between, Choice, Command, Context, Parameter
-from cli.flags.switches import take
-from common.masking import masked
+from cli.flags.grammar import BadParameter, Choice, Command, Context, FloatRange, Parameter
+from cli.flags.switches import extract_bool_flags
+from common.masking import mask_credentials
 
-_WIDTH = 120
+_HELP_WIDTH = 120
 
 
-class Group(click.Group):
+class LazyGroup(click.Group):
     """A group over a table of entries, which are loaded only when they are used. `session`: made of the options before all commands."""
 
     session: Callable[..., Any]
 
-    def __init__(self, *, table: Mapping[str, Entry], **attrs: Any) -> None:
-        super().__init__(**attrs, context_settings={"max_content_width": _WIDTH})
+    def __init__(self, *, table: Mapping[str, CommandEntry], **attrs: Any) -> None:
+        super().__init__(**attrs, context_settings={"max_content_width": _HELP_WIDTH})
         self._table = table
 
     def list_commands(self, ctx: click.Context) -> list[str]:
@@ -36,15 +36,15 @@ class Group(click.Group):
         if entry is None:
             return None
         if isinstance(entry.target, dict):
-            return Group(name=cmd_name, table=entry.target, help=entry.summary)
-        return Full(cmd_name, load(entry))
+            return LazyGroup(name=cmd_name, table=entry.target, help=entry.summary)
+        return ClickCommand(cmd_name, load_command(entry))
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         name = args[0]
         if not name.startswith("-") and name not in self._table:
-            raise click.UsageError(guess.command(ctx.command_path, self._table, args), ctx)
+            raise click.UsageError(guess.unknown_command_message(ctx.command_path, self._table, args), ctx)
         return super().resolve_command(ctx, args)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
@@ -57,16 +57,16 @@ class Group(click.Group):
                 formatter.write_dl(rows)
 
 
-class Full(click.Command):
+class ClickCommand(click.Command):
     """One of our commands with Docker's manners: switches with values, a usage line in Docker's words, examples in the help."""
 
     def __init__(self, name: str, declared: Command) -> None:
         settings = {
             "allow_interspersed_args": declared.interspersed,
             "allow_extra_args": True,
-            "max_content_width": _WIDTH,
+            "max_content_width": _HELP_WIDTH,
         }
-        parameters = [_parameter(parameter) for parameter in declared.parameters]
+        parameters = [_to_click_parameter(parameter) for parameter in declared.parameters]
         super().__init__(
             name,
             params=parameters,
@@ -77,14 +77,14 @@ class Full(click.Command):
         self._declared = declared
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        rest, given = take(args, self.get_params(ctx), ctx.allow_interspersed_args)
+        rest, given = extract_bool_flags(args, self.get_params(ctx), ctx.allow_interspersed_args)
         try:
             left = super().parse_args(ctx, rest)
         except click.UsageError as error:
             error.ctx = error.ctx or ctx
             raise
         if left and not ctx.resilient_parsing:
-            raise click.UsageError(guess.surplus(ctx.command_path, self._declared, left), ctx)
+            raise click.UsageError(guess.extra_arguments_message(ctx.command_path, self._declared, left), ctx)
         ctx.params.update(given)
         return left
 
@@ -107,34 +107,34 @@ class Full(click.Command):
                     formatter.write(f"{'':>{formatter.current_indent}}{example}\n")
 
 
-def _parameter(own: Parameter) -> click.Parameter:
+def _to_click_parameter(own: Parameter) -> click.Parameter:
     attrs = dict(own.attrs)
     if "type" in attrs:
-        attrs["type"] = _type(attrs["type"])
+        attrs["type"] = _to_click_type(attrs["type"])
     if callback := attrs.get("callback"):
-        attrs["callback"] = _callback(own, callback)
+        attrs["callback"] = _to_click_callback(own, callback)
     if own.names:
-        return click.Option(list(own.words), **attrs)
-    return click.Argument(list(own.words), shell_complete=_names, **attrs)
+        return click.Option(list(own.declarations), **attrs)
+    return click.Argument(list(own.declarations), shell_complete=_complete_argument, **attrs)
 
 
-def _names(ctx: click.Context, param: click.Parameter, begin: str) -> list[str]:
-    from cli.names.complete import names
+def _complete_argument(ctx: click.Context, param: click.Parameter, begin: str) -> list[str]:
+    from cli.names.complete import complete_names
 
     first = ctx.find_root()
-    assert isinstance(first.command, Group)
-    return names(first.command.session(**first.params), param.metavar or "", begin)
+    assert isinstance(first.command, LazyGroup)
+    return complete_names(first.command.session(**first.params), param.metavar or "", begin)
 
 
-def _type(kind: Any) -> Any:
+def _to_click_type(kind: Any) -> Any:
     if isinstance(kind, Choice):
         return click.Choice(kind.choices)
-    if isinstance(kind, Between):
+    if isinstance(kind, FloatRange):
         return click.FloatRange(kind.low, kind.high)
-    return kind if isinstance(kind, type) else _Parsed(kind)
+    return kind if isinstance(kind, type) else _ClickValueType(kind)
 
 
-class _Parsed(click.ParamType):  # type: ignore[type-arg]
+class _ClickValueType(click.ParamType):  # type: ignore[type-arg]
     """A value read by one of our parsers; `name` is what the help calls it."""
 
     def __init__(self, kind: Any) -> None:
@@ -149,7 +149,9 @@ class _Parsed(click.ParamType):  # type: ignore[type-arg]
             self.fail(str(error), param, ctx)
 
 
-def _callback(own: Parameter, callback: Callable[..., Any]) -> Callable[[click.Context, click.Parameter, Any], Any]:
+def _to_click_callback(
+    own: Parameter, callback: Callable[..., Any]
+) -> Callable[[click.Context, click.Parameter, Any], Any]:
     def call(ctx: click.Context, param: click.Parameter, value: Any) -> Any:
         try:
             return callback(ctx, own, value)
@@ -159,31 +161,31 @@ def _callback(own: Parameter, callback: Callable[..., Any]) -> Callable[[click.C
     return call
 
 
-def root(declared: Command) -> Group:
+def create_root_group(declared: Command) -> LazyGroup:
     """The whole command line; `declared` has the options before the command's name."""
-    group = Group(
+    group = LazyGroup(
         table=catalog.ROOT,
-        params=[_parameter(parameter) for parameter in declared.parameters],
+        params=[_to_click_parameter(parameter) for parameter in declared.parameters],
         help=declared.function.__doc__,
         callback=lambda **params: None,
     )
 
     @click.pass_context
-    def begin(ctx: click.Context, /, **params: Any) -> None:
+    def create_session(ctx: click.Context, /, **params: Any) -> None:
         ctx.obj = declared.function(**params)
 
-    group.callback, group.session = begin, declared.function
+    group.callback, group.session = create_session, declared.function
     return group
 
 
-def _sentence(error: click.UsageError, args: list[str]) -> str:
+def _format_usage_error(error: click.UsageError, args: list[str]) -> str:
     if not isinstance(error, click.NoSuchOption) or error.ctx is None:
         return error.format_message()
     name, command = error.option_name, error.ctx.command
-    if isinstance(command, Group) and (place := guess.later(name, args)):
+    if isinstance(command, LazyGroup) and (place := guess.command_for_misplaced_option(name, args)):
         return f"{name} is an option of `shoal {place}`: write it behind that"
     known = [one for parameter in command.get_params(error.ctx) for one in parameter.opts]
-    near = guess.option(name, known)
+    near = guess.closest_option(name, known)
     return f"{error.ctx.command_path} has no option {name}" + (f". Did you mean {near}?" if near else "")
 
 
@@ -198,7 +200,9 @@ def run(group: click.Group, args: list[str]) -> int:
         click.echo(help.message)
     except click.UsageError as error:
         path = error.ctx.command_path if error.ctx else "shoal"
-        click.echo(f"{masked(_sentence(error, args))}\nRun '{path} --help' for more information", err=True)
+        click.echo(
+            f"{mask_credentials(_format_usage_error(error, args))}\nRun '{path} --help' for more information", err=True
+        )
         bad_option = isinstance(error, (click.NoSuchOption, click.BadOptionUsage)) or (
             isinstance(error, click.BadParameter) and isinstance(error.param, click.Option)
         )

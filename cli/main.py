@@ -7,11 +7,11 @@ import sys
 
 from cli import catalog
 from cli.api.errors import EXIT_INTERRUPTED, CliError
-from cli.endpoint import Choice
+from cli.endpoint import ConnectionOptions
 from cli.flags import quick
-from cli.flags.grammar import Context, UsageError, command, current, option
+from cli.flags.grammar import Context, UsageError, command, current_invocation, option
 from cli.session import Session
-from cli.visible import visible_lines
+from cli.visible import escape_multiline
 from common.version import VERSION
 
 TYPE_CHECKING = False
@@ -45,44 +45,44 @@ def options(
     """Containers, and clusters of them."""
     if config:
         os.environ["SHOAL_CONFIG"] = config
-    return Session(Choice(host, context, tls, tlsverify, tlscacert, tlscert, tlskey), debug)
+    return Session(ConnectionOptions(host, context, tls, tlsverify, tlscacert, tlscert, tlskey), debug)
 
 
 def main() -> int:
     """Run the command line of this process; returns its exit code."""
     if "_SHOAL_COMPLETE" in os.environ:
-        from cli.commands.completion import complete
+        from cli.commands.completion import run_completion
 
-        return complete(options)
+        return run_completion(options)
     args = sys.argv[1:]
     if not {"-D", "--debug"} & set(args):
-        sys.excepthook = _internal_error
+        sys.excepthook = _report_internal_error
     return run(args)
 
 
 def run(args: list[str]) -> int:
     """Run one command line and say what went wrong; returns the exit code."""
     try:
-        code = _run(args)
+        code = _dispatch(args)
         sys.stdout.flush()
     except UsageError as error:
-        return _fail(f"{error.message}\nRun '{current().path} --help' for more information", 1)
+        return _report_error(f"{error.message}\nRun '{current_invocation().path} --help' for more information", 1)
     except CliError as error:
-        return _fail(error.message, error.exit_code)
+        return _report_error(error.message, error.exit_code)
     except KeyboardInterrupt:
         return EXIT_INTERRUPTED
     except BrokenPipeError:
-        return _quiet()
+        return _handle_broken_pipe()
     return code
 
 
-def _run(args: list[str]) -> int:
+def _dispatch(args: list[str]) -> int:
     try:
-        context = _read(args)
-    except quick.Unsure:
+        context = _parse_args(args)
+    except quick.FallbackToClick:
         from cli import full
 
-        return full.run(full.root(options), args)
+        return full.run(full.create_root_group(options), args)
     if context is None:
         print(f"Shoal version {VERSION}")
     else:
@@ -90,11 +90,11 @@ def _run(args: list[str]) -> int:
     return 0
 
 
-def _read(args: list[str]) -> Context | None:
+def _parse_args(args: list[str]) -> Context | None:
     """The command with all that was given; None where only the version is asked for. Raises quick.Unsure."""
-    given, rest = quick.split(options, args)
+    given, rest = quick.split_options(options, args)
     found = Context(options, {}, None, "shoal")
-    quick.fill(options, given, found)
+    quick.fill_params(options, given, found)
     if found.params["version"]:
         return None
     table, path = catalog.ROOT, "shoal"
@@ -105,27 +105,27 @@ def _read(args: list[str]) -> Context | None:
             break
         path = f"{path} {name}"
         if isinstance(entry.target, str):
-            return quick.read(catalog.load(entry), rest, options.function(**found.params), path)
+            return quick.parse_command(catalog.load_command(entry), rest, options.function(**found.params), path)
         table = entry.target
-    raise quick.Unsure
+    raise quick.FallbackToClick
 
 
-def _fail(message: str, code: int) -> int:
+def _report_error(message: str, code: int) -> int:
     if "@" in message:
-        from common.masking import masked  # costs a start its time
+        from common.masking import mask_credentials  # costs a start its time
 
-        message = masked(message)
+        message = mask_credentials(message)
     if message:
         sys.stdout.flush()
-        print(visible_lines(message), file=sys.stderr)
+        print(escape_multiline(message), file=sys.stderr)
     return code
 
 
-def _quiet() -> int:
+def _handle_broken_pipe() -> int:
     """The reader of our output is gone: leave without a word, and keep the interpreter's last flush silent too."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
     return 1
 
 
-def _internal_error(kind: type[BaseException], error: BaseException, _: TracebackType | None) -> None:
+def _report_internal_error(kind: type[BaseException], error: BaseException, _: TracebackType | None) -> None:
     sys.stderr.write(f"shoal: internal error: {kind.__name__}: {error}. Run again with --debug to see where\n")

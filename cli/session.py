@@ -5,21 +5,21 @@ from __future__ import annotations
 import os
 
 from cli.api.client import Client
-from cli.endpoint import Choice, Endpoint, choose
+from cli.endpoint import ConnectionOptions, Endpoint, resolve_endpoint
 
 
 class Session:
     """One run of the command line. Commands that are declared with `@grammar.pass_session` get it."""
 
-    def __init__(self, choice: Choice, debug: bool = False) -> None:
-        self.choice = choice
+    def __init__(self, choice: ConnectionOptions, debug: bool = False) -> None:
+        self.connection_options = choice
         self.debug = debug
         self._endpoint: Endpoint | None = None
         self._client: Client | None = None
 
     @property
     def endpoint(self) -> Endpoint:
-        self._endpoint = self._endpoint or choose(self.choice)
+        self._endpoint = self._endpoint or resolve_endpoint(self.connection_options)
         return self._endpoint
 
     @property

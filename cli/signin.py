@@ -16,53 +16,53 @@ from cli import contexts
 from cli.api.client import Client
 from cli.api.errors import ApiError, CliError
 from cli.browser import open_browser
-from cli.endpoint import Choice, Endpoint, Tls, parse
+from cli.endpoint import ConnectionOptions, Endpoint, TlsConfig, parse_daemon_address
 from cli.flags.grammar import echo
-from cli.visible import visible
-from common.identity.csr import make_key
+from cli.visible import escape_controls
+from common.identity.csr import generate_key_and_csr
 from common.textfiles import read_text
 
-PATH = "/shoal/v1/sign-in"
-PATIENCE = 300.0  # seconds that somebody may take to sign in
-_DONE = "You are signed in to the cluster. Close this window, and go on at the command line."
-_FAILED = "The sign-in did not work. The command line says why."
+SIGN_IN_PATH = "/shoal/v1/sign-in"
+SIGN_IN_TIMEOUT = 300.0  # seconds that somebody may take to sign in
+_SUCCESS_PAGE = "You are signed in to the cluster. Close this window, and go on at the command line."
+_FAILURE_PAGE = "The sign-in did not work. The command line says why."
 
 
-def sign_in(server: str, choice: Choice) -> None:
+def sign_in(server: str, choice: ConnectionOptions) -> None:
     """Raises CliError."""
-    name = choice.context or parse(server).host
-    authority = choice.cacert or _known_authority(name, server)
-    endpoint = parse(server, Tls(ca=authority))
+    name = choice.context or parse_daemon_address(server).host
+    authority = choice.cacert or _existing_ca_file(name, server)
+    endpoint = parse_daemon_address(server, TlsConfig(ca=authority))
     client = Client(endpoint)
-    with _Listener() as listener:
+    with _CallbackServer() as listener:
         verifier, nonce = secrets.token_urlsafe(48), secrets.token_urlsafe()
-        echo(f"Sign in at\n\n    {(address := _address(client, listener, verifier, nonce))}\n", err=True)
+        echo(f"Sign in at\n\n    {(address := _authorization_url(client, listener, verifier, nonce))}\n", err=True)
         open_browser(address)
-        code = listener.wait()
-        key, csr = make_key()
-        asked = {"code": code, "verifier": verifier, "nonce": nonce, "redirect": listener.address, "csr": csr}
-        answer = client.post(PATH, asked)
-    _keep(name, endpoint, authority, key, answer)
-    print(f"Signed in as {visible(answer['name'])}. Use the cluster by `shoal --context {name}`")
+        code = listener.wait_for_code()
+        key, csr = generate_key_and_csr()
+        asked = {"code": code, "verifier": verifier, "nonce": nonce, "redirect": listener.redirect_uri, "csr": csr}
+        answer = client.post(SIGN_IN_PATH, asked)
+    _save_context(name, endpoint, authority, key, answer)
+    print(f"Signed in as {escape_controls(answer['name'])}. Use the cluster by `shoal --context {name}`")
 
 
-def _known_authority(name: str, server: str) -> str:
+def _existing_ca_file(name: str, server: str) -> str:
     """Of the context that an earlier sign-in made, which this one renews. Raises CliError."""
     contexts.check_name(name)
-    if name not in contexts.names():
+    if name not in contexts.list_contexts():
         return ""
     known = contexts.load(name)["Endpoints"]["docker"]
-    if known["Host"] != parse(server).url:
+    if known["Host"] != parse_daemon_address(server).url:
         raise CliError(
             f'context "{name}" is for {known["Host"]}: choose another name by `shoal --context NAME login {server}`'
         )
     return str((known.get("TLS") or {}).get("ca", ""))
 
 
-def _address(client: Client, listener: _Listener, verifier: str, nonce: str) -> str:
+def _authorization_url(client: Client, listener: _CallbackServer, verifier: str, nonce: str) -> str:
     """Of the provider's page for this sign-in. Raises CliError."""
     try:
-        where = client.get(PATH)["address"]
+        where = client.get(SIGN_IN_PATH)["address"]
     except ApiError as error:
         if error.status not in (401, 404):
             raise
@@ -72,46 +72,46 @@ def _address(client: Client, listener: _Listener, verifier: str, nonce: str) -> 
             "this cluster has no provider to sign in by (shoald --oidc-issuer): ask for a context or a token"
         )
     challenge = urlsafe_b64encode(hashlib.sha256(verifier.encode()).digest()).decode().rstrip("=")
-    about = {"redirect_uri": listener.address, "state": listener.state, "nonce": nonce}
+    about = {"redirect_uri": listener.redirect_uri, "state": listener.state, "nonce": nonce}
     return f"{where}&{urlencode({**about, 'code_challenge': challenge, 'code_challenge_method': 'S256'})}"
 
 
-def _keep(name: str, endpoint: Endpoint, authority: str, key: str, answer: dict[str, Any]) -> None:
+def _save_context(name: str, endpoint: Endpoint, authority: str, key: str, answer: dict[str, Any]) -> None:
     files = {"cert": answer["certificate"].encode(), "key": key.encode()}
     if authority:
         files["ca"] = read_text(authority).encode()
-    kept = {"Host": endpoint.url, "SkipTLSVerify": False, "TLS": contexts.keep_files(name, files)}
+    kept = {"Host": endpoint.url, "SkipTLSVerify": False, "TLS": contexts.save_tls_files(name, files)}
     about = {"Description": f"Signed in as {answer['name']}"}
     contexts.save({"Name": name, "Metadata": about, "Endpoints": {"docker": kept}})
 
 
-class _Listener(HTTPServer):
+class _CallbackServer(HTTPServer):
     """Hears the provider's answer, by a browser of this machine. Others that come are told nothing, and waited out."""
 
     def __init__(self) -> None:
-        super().__init__(("127.0.0.1", 0), _Answer)
+        super().__init__(("127.0.0.1", 0), _CallbackHandler)
         self.state = secrets.token_urlsafe()
         self.code = self.failure = ""
 
     @property
-    def address(self) -> str:
+    def redirect_uri(self) -> str:
         return f"http://127.0.0.1:{self.server_port}/"
 
-    def wait(self) -> str:
+    def wait_for_code(self) -> str:
         """The code. Raises CliError."""
-        end = time.monotonic() + PATIENCE
+        end = time.monotonic() + SIGN_IN_TIMEOUT
         while not (self.code or self.failure):
             self.timeout = end - time.monotonic()
             if self.timeout <= 0:
                 raise CliError("nobody signed in within five minutes: try again")
             self.handle_request()
         if self.failure:
-            raise CliError(f"the provider refuses: {visible(self.failure)}")
+            raise CliError(f"the provider refuses: {escape_controls(self.failure)}")
         return self.code
 
 
-class _Answer(BaseHTTPRequestHandler):
-    server: _Listener
+class _CallbackHandler(BaseHTTPRequestHandler):
+    server: _CallbackServer
     timeout = 5.0  # seconds for a browser that connects and says nothing
 
     def do_GET(self) -> None:
@@ -122,7 +122,7 @@ class _Answer(BaseHTTPRequestHandler):
         self.server.code = given.get("code", "")
         if not self.server.code:
             self.server.failure = given.get("error_description") or given.get("error") or "it gives no reason"
-        text = (_DONE if self.server.code else _FAILED).encode()
+        text = (_SUCCESS_PAGE if self.server.code else _FAILURE_PAGE).encode()
         self.send_response(200)
         for name, value in (
             ("Content-Type", "text/plain"),

@@ -9,29 +9,29 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-_KEPT = "\t\u00ad\u200c\u200d"  # the tab, the soft hyphen, and the joiners that emoji and many scripts need
-_HIDDEN = ("Cc", "Cf", "Cs", "Zl", "Zp")  # Unicode's categories of what has no shape
+_ALLOWED_CHARS = "\t\u00ad\u200c\u200d"  # the tab, the soft hyphen, and the joiners that emoji and many scripts need
+_INVISIBLE_CATEGORIES = ("Cc", "Cf", "Cs", "Zl", "Zp")  # Unicode's categories of what has no shape
 
 
-def visible(text: str) -> str:
+def escape_controls(text: str) -> str:
     """Control characters, line breaks among them, and marks that turn the direction of writing, as \\x1b, \\n, \\u202e."""
-    return text if text.isprintable() else "".join(map(_shown, text))
+    return text if text.isprintable() else "".join(map(_escape_char, text))
 
 
-def visible_lines(text: str) -> str:
+def escape_multiline(text: str) -> str:
     """The same for a text of several lines."""
-    return text if text.isprintable() else "\n".join(map(visible, text.split("\n")))
+    return text if text.isprintable() else "\n".join(map(escape_controls, text.split("\n")))
 
 
-def show(lines: Iterable[str]) -> None:
+def print_escaped(lines: Iterable[str]) -> None:
     """Print texts, each as a line."""
     for line in lines:
-        print(visible(line))
+        print(escape_controls(line))
 
 
-def _shown(char: str) -> str:
-    if char.isprintable() or char in _KEPT:
+def _escape_char(char: str) -> str:
+    if char.isprintable() or char in _ALLOWED_CHARS:
         return char
     import unicodedata
 
-    return char.encode("unicode_escape").decode() if unicodedata.category(char) in _HIDDEN else char
+    return char.encode("unicode_escape").decode() if unicodedata.category(char) in _INVISIBLE_CATEGORIES else char

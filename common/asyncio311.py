@@ -10,7 +10,7 @@ from types import TracebackType
 from typing import Any
 
 
-def mend() -> None:
+def patch_asyncio() -> None:
     if sys.version_info < (3, 11, 4):
         asyncio.timeouts.Timeout = Timeout  # type: ignore[misc]
         asyncio.sslproto._SSLProtocolTransport.abort = _abort  # type: ignore[assignment, method-assign]
@@ -22,18 +22,22 @@ class Timeout(asyncio.Timeout):  # type: ignore[misc] # final only for type chec
 
     async def __aenter__(self) -> Timeout:
         await super().__aenter__()
-        self._before = _cancelled()
+        self._cancellations_at_entry = _pending_cancellations()
         return self
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         await super().__aexit__(kind, error, trace)
-        if self.expired() and kind is asyncio.CancelledError and _cancelled() <= self._before:
+        if (
+            self.expired()
+            and kind is asyncio.CancelledError
+            and _pending_cancellations() <= self._cancellations_at_entry
+        ):
             raise TimeoutError from error
 
 
-def _cancelled() -> int:
+def _pending_cancellations() -> int:
     task = asyncio.current_task()
     assert task is not None
     return task.cancelling()
@@ -42,7 +46,7 @@ def _cancelled() -> int:
 def _abort(transport: Any) -> None:
     """One that was closed twice knows its protocol no more."""
     if transport._ssl_protocol is not None:
-        _abort_open(transport)
+        _original_abort(transport)
 
 
-_abort_open = asyncio.sslproto._SSLProtocolTransport.abort
+_original_abort = asyncio.sslproto._SSLProtocolTransport.abort

@@ -12,19 +12,19 @@ class Backoff:
     """In seconds. `pause` is the one that is due next."""
 
     def __init__(self, first: float, longest: float, factor: float = 2.0) -> None:
-        self._first = self.pause = first
-        self._longest = longest
+        self._initial_delay = self.delay = first
+        self._max_delay = longest
         self._factor = factor
 
-    def grow(self) -> float:
+    def next_delay(self) -> float:
         """The pause that was due: the next one is longer."""
-        due, self.pause = self.pause, min(self.pause * self._factor, self._longest)
+        due, self.delay = self.delay, min(self.delay * self._factor, self._max_delay)
         return due
 
     def reset(self) -> None:
-        self.pause = self._first
+        self.delay = self._initial_delay
 
 
-def doubled(times: int, first: T, longest: T) -> T:
+def backoff_delay(times: int, first: T, longest: T) -> T:
     """The pause after so many others, for who only counts them. One that begins as `longest`, or longer, stays as it is."""
     return min(first * 2 ** min(times, 16), max(first, longest))

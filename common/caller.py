@@ -8,8 +8,8 @@ from contextvars import ContextVar
 
 import msgspec
 
-HEADER = "X-Shoal-Caller"  # between a node's daemon and its manager alone: clients cannot send it on
-FORWARDED = "X-Api-Version"  # of requests that a client made, and its node hands on to the manager
+CALLER_HEADER = "X-Shoal-Caller"  # between a node's daemon and its manager alone: clients cannot send it on
+FORWARDED_HEADER = "X-Api-Version"  # of requests that a client made, and its node hands on to the manager
 ADMIN, DEPLOY, VIEW, METRICS = ROLES = ("admin", "deploy", "view", "metrics")
 
 
@@ -26,26 +26,26 @@ class Caller(msgspec.Struct, frozen=True, gc=False):
 
 
 DAEMON = Caller()
-_present: ContextVar[Caller] = ContextVar("caller", default=DAEMON)
+_current: ContextVar[Caller] = ContextVar("caller", default=DAEMON)
 
 
-def present() -> Caller:
+def current() -> Caller:
     """Whose request is being served."""
-    return _present.get()
+    return _current.get()
 
 
-def enter(caller: Caller) -> None:
+def set_caller(caller: Caller) -> None:
     """For the rest of this request, and of what it starts."""
-    _present.set(caller)
+    _current.set(caller)
 
 
-def headers() -> dict[str, str]:
+def caller_headers() -> dict[str, str]:
     """What tells a manager who makes this daemon ask."""
-    caller = present()
-    return {} if caller == DAEMON else {HEADER: urlsafe_b64encode(msgspec.json.encode(caller)).decode()}
+    caller = current()
+    return {} if caller == DAEMON else {CALLER_HEADER: urlsafe_b64encode(msgspec.json.encode(caller)).decode()}
 
 
-def told(headers: Mapping[str, str]) -> Caller:
+def caller_from_headers(headers: Mapping[str, str]) -> Caller:
     """Who makes a daemon ask its manager."""
-    text = headers.get(HEADER)
+    text = headers.get(CALLER_HEADER)
     return msgspec.json.decode(urlsafe_b64decode(text), type=Caller) if text else DAEMON

@@ -5,7 +5,7 @@ from __future__ import annotations
 from common.errors import InvalidArgument, Unsupported
 
 
-def check_line(what: str, text: str) -> None:
+def check_single_line(what: str, text: str) -> None:
     """Of a text in a file of lines, as resolv.conf and hosts are. Raises InvalidArgument for a line break or another character without a
     shape of its own."""
     if not text.isprintable():

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 _PREFIXES = ("/shoal/v1/cluster", "/shoal/v1", "/dashboard")
-_METHODS = {"GET": "see", "HEAD": "see", "DELETE": "remove", "POST": "change", "PUT": "change"}
-_WHOLE = {  # by what a path begins with, where its words say nothing
+_VERBS_BY_METHOD = {"GET": "see", "HEAD": "see", "DELETE": "remove", "POST": "change", "PUT": "change"}
+_LABELS_BY_PREFIX = {  # by what a path begins with, where its words say nothing
     "/{cluster_path}": "use the cluster",
     "/address": "see the address",
     "/audit": "see who did what",
@@ -34,7 +34,7 @@ _WHOLE = {  # by what a path begins with, where its words say nothing
     "/volumes/targets": "see and change places for backups",
     "/watch": "follow the cluster",
 }
-_LAST = {  # by the last word of a path, where that is no verb of what it is about
+_LABELS_BY_SEGMENT = {  # by the last word of a path, where that is no verb of what it is about
     "absence": "see whether nodes may stop",
     "archive": "copy files of containers",
     "attach": "attach to containers",
@@ -56,21 +56,21 @@ _LAST = {  # by the last word of a path, where that is no verb of what it is abo
 }
 
 
-def deed(method: str, path: str) -> str:
+def describe_endpoint(method: str, path: str) -> str:
     """`path` is a route's, "/services/{id}/update"."""
     for prefix in _PREFIXES:
         path = path.removeprefix(prefix)
-    for start, words in _WHOLE.items():
+    for start, words in _LABELS_BY_PREFIX.items():
         if path.startswith(start):
             return words
     kind, *rest = [word for word in path.split("/") if word and not word.startswith("{")]
     last = rest[-1] if rest else ""
-    if whole := _LAST.get(last) or _LAST.get(kind):
+    if whole := _LABELS_BY_SEGMENT.get(last) or _LABELS_BY_SEGMENT.get(kind):
         return whole
     if last in ("", "json"):
-        return f"{_METHODS.get(method, 'use')} {_named(kind)}"
-    return f"see {last} of {_named(kind)}" if method == "GET" else f"{last} {_named(kind)}"
+        return f"{_VERBS_BY_METHOD.get(method, 'use')} {_with_article(kind)}"
+    return f"see {last} of {_with_article(kind)}" if method == "GET" else f"{last} {_with_article(kind)}"
 
 
-def _named(kind: str) -> str:
+def _with_article(kind: str) -> str:
     return f"the {kind}" if kind in ("swarm", "registry") else kind

@@ -10,24 +10,24 @@ import re
 from collections.abc import Callable, Collection, Iterable, Sequence
 
 from common.errors import InvalidArgument
-from common.textfiles import decode
+from common.textfiles import decode_text
 
-_MEMORY = 64 << 20  # thousands of patterns
+_MAX_REGEX_MEMORY = 64 << 20  # thousands of patterns
 
 
-def decoded(data: bytes) -> str:
+def decode_dockerignore(data: bytes) -> str:
     """The file's text; a byte that is no UTF-8 does no harm in a comment, and read_lines() refuses the others. Raises InvalidArgument."""
     try:
-        return decode(data, "surrogateescape")
+        return decode_text(data, "surrogateescape")
     except ValueError as error:
         raise InvalidArgument(f"the .dockerignore cannot be read: {error}") from None
 
 
-def read_lines(text: str) -> tuple[str, ...]:
+def parse_dockerignore(text: str) -> tuple[str, ...]:
     """The patterns of a file, cleaned: without comments, empty lines and leading slashes. Raises InvalidArgument for a lone "!"."""
     found = [_clean(line) for line in text.split("\n") if not line.startswith("#")]
     for pattern in found:
-        if not pattern.isascii() and not _is_text(pattern):
+        if not pattern.isascii() and not _is_valid_utf8(pattern):
             raise InvalidArgument(
                 f"the .dockerignore is not saved as UTF-8 but as another encoding, as Windows-1252 (cp1252): {pattern!a} fits no name. "
                 "Save it as UTF-8, or write ? for the letter"
@@ -35,7 +35,7 @@ def read_lines(text: str) -> tuple[str, ...]:
     return tuple(pattern for pattern in found if pattern)
 
 
-def _is_text(pattern: str) -> bool:
+def _is_valid_utf8(pattern: str) -> bool:
     try:
         pattern.encode()
     except UnicodeEncodeError:
@@ -56,51 +56,51 @@ def _clean(line: str) -> str:
     return f"!{pattern}" if inverted else pattern
 
 
-class Ignore:
+class IgnoreMatcher:
     """Raises InvalidArgument for a pattern that is none."""
 
     def __init__(self, patterns: Iterable[str]) -> None:
         self._rules = tuple(patterns)
-        self._fitting = fitting([rule.removeprefix("!") for rule in self._rules])
-        self._above = ("", -1)  # the folder that was judged last: most paths come folder by folder
-        self.takes_back = any(rule.startswith("!") for rule in self._rules)
+        self._matching_rules = compile_patterns([rule.removeprefix("!") for rule in self._rules])
+        self._last_directory = ("", -1)  # the folder that was judged last: most paths come folder by folder
+        self.has_negations = any(rule.startswith("!") for rule in self._rules)
 
     def excludes(self, path: str) -> bool:
         """`path` relative to the context, with "/" between its parts."""
-        last = self._last(path)
+        last = self._last_matching_rule(path)
         return last >= 0 and not self._rules[last].startswith("!")
 
-    def _last(self, path: str) -> int:
+    def _last_matching_rule(self, path: str) -> int:
         """The last rule for the path itself or a folder above it, -1 for none."""
         folder = path.rpartition("/")[0]
-        if folder and folder != self._above[0]:
-            self._above = (folder, self._last(folder))
-        return max([self._above[1] if folder else -1, *self._fitting(path)])
+        if folder and folder != self._last_directory[0]:
+            self._last_directory = (folder, self._last_matching_rule(folder))
+        return max([self._last_directory[1] if folder else -1, *self._matching_rules(path)])
 
-    def may_take_back_below(self, folder: str) -> bool:
+    def may_include_below(self, folder: str) -> bool:
         """False where an excluded folder need not be looked into: no "!" can mean something in it."""
-        return any(_reaches_below(rule[1:], folder) for rule in self._rules if rule.startswith("!"))
+        return any(_may_match_below(rule[1:], folder) for rule in self._rules if rule.startswith("!"))
 
 
-def _reaches_below(pattern: str, folder: str) -> bool:
+def _may_match_below(pattern: str, folder: str) -> bool:
     for own, part in zip(pattern.split("/"), folder.split("/"), strict=False):
         if own != part:
             return bool(set("*?[\\") & set(own))
     return True
 
 
-def fitting(patterns: Collection[str]) -> Callable[[str], Sequence[int]]:
+def compile_patterns(patterns: Collection[str]) -> Callable[[str], Sequence[int]]:
     """Tells which of them a whole path fits, by number. Raises InvalidArgument for one that is none."""
     if not patterns:
         return lambda _: ()
     import re2  # only here: most commands and daemons never need it
 
     options = re2.Options()
-    options.max_mem, options.log_errors = _MEMORY, False
+    options.max_mem, options.log_errors = _MAX_REGEX_MEMORY, False
     together = re2.Set.FullMatchSet(options)
     for pattern in patterns:
         try:
-            together.Add(f"(?s){_expression(pattern)}")
+            together.Add(f"(?s){_glob_to_regex(pattern)}")
         except re2.error:
             raise InvalidArgument(f"invalid pattern {pattern!r}") from None
     try:
@@ -110,7 +110,7 @@ def fitting(patterns: Collection[str]) -> Callable[[str], Sequence[int]]:
     return lambda path: together.Match(path.encode(errors="surrogatepass")) or ()
 
 
-def _expression(pattern: str) -> str:
+def _glob_to_regex(pattern: str) -> str:
     """Go's filepath.Match with "**" for any number of folders, as a regular expression. Raises InvalidArgument."""
     found, position = "", 0
     while position < len(pattern):
@@ -128,7 +128,7 @@ def _expression(pattern: str) -> str:
         elif char == "[":
             if (end := pattern.find("]", position + 1)) < 0:
                 raise InvalidArgument(f"invalid pattern {pattern!r}: its [ is never closed")
-            found += f"[{_set(pattern[position:end])}]"
+            found += f"[{_character_class(pattern[position:end])}]"
             position = end + 1
         elif char == "\\" and position < len(pattern):
             found += re.escape(pattern[position])
@@ -138,6 +138,6 @@ def _expression(pattern: str) -> str:
     return found
 
 
-def _set(text: str) -> str:
+def _character_class(text: str) -> str:
     inverted, text = text.startswith("^"), text.removeprefix("^")
     return "^" * inverted + text.replace("[", "\\[").replace("^", "\\^")

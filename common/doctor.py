@@ -9,9 +9,9 @@ import msgspec
 
 from common.model.base import EngineSpec
 
-DOCTOR = "/shoal/v1/doctor"  # on the daemon's socket
-NODES = "/shoal/v1/nodes-doctor"  # on a manager's
-BLOCK = "the block of forwarded packets"  # how the thing begins that another program's firewall is
+DOCTOR_PATH = "/shoal/v1/doctor"  # on the daemon's socket
+CLUSTER_DOCTOR_PATH = "/shoal/v1/nodes-doctor"  # on a manager's
+FORWARDING_BLOCKED = "the block of forwarded packets"  # how the thing begins that another program's firewall is
 
 
 class Difference(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
@@ -24,14 +24,14 @@ class Difference(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     repaired: bool = False
 
 
-class Wish(EngineSpec, frozen=True, kw_only=True):
+class DiagnosisRequest(EngineSpec, frozen=True, kw_only=True):
     """`networks`: names or ids, none for all. `repair`: put right what differs."""
 
     networks: list[str] = []
     repair: bool = False
 
 
-class Unreachable(msgspec.Struct, frozen=True, kw_only=True):
+class UnreachableNode(msgspec.Struct, frozen=True, kw_only=True):
     """A node that could not be asked, and why."""
 
     node: str
@@ -43,4 +43,4 @@ class Diagnosis(msgspec.Struct, frozen=True, kw_only=True):
 
     nodes: list[str] = []
     differences: list[Difference] = []
-    unreachable: list[Unreachable] = []
+    unreachable: list[UnreachableNode] = []

@@ -26,7 +26,7 @@ def write_file(path: Path, data: bytes, *, mode: int = 0o600, durable: bool = Tr
         os.close(fd)
     os.rename(temporary, path)
     if durable:
-        sync_folder(path.parent)
+        sync_directory(path.parent)
 
 
 def write_in_place(path: Path, data: bytes, mode: int) -> None:
@@ -49,13 +49,13 @@ def append_file(path: Path, data: bytes) -> None:
         os.close(fd)
 
 
-def private_folder(path: Path) -> None:
+def ensure_private_dir(path: Path) -> None:
     """Have the folder, for root alone, also where it was open to others before."""
     path.mkdir(parents=True, exist_ok=True, mode=0o700)
     path.chmod(0o700)
 
 
-def sync_folder(path: Path) -> None:
+def sync_directory(path: Path) -> None:
     """Make renames and new names in a folder durable."""
     fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
@@ -71,7 +71,7 @@ def write_all(fd: int, data: bytes) -> None:
 
 
 @contextmanager
-def no_space(folder: Path) -> Iterator[None]:
+def translate_disk_full(folder: Path) -> Iterator[None]:
     """Turn a full disk into NoSpace."""
     try:
         yield

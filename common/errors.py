@@ -32,9 +32,9 @@ class ShoalError(Exception):
 
     def __init__(self, message: str, *objects: tuple[str, str]) -> None:
         if "://" in message:
-            from common.masking import masked  # as well
+            from common.masking import mask_credentials  # as well
 
-            message = masked(message)
+            message = mask_credentials(message)
         self.message = message
         super().__init__(self.message)
         self.objects = objects
@@ -89,15 +89,15 @@ _BY_STATUS = {kind.status: kind for kind in (
 )}  # fmt: skip
 
 
-def error_of(status: int, message: str) -> ShoalError:
+def error_from_status(status: int, message: str) -> ShoalError:
     """The error that another part of Shoal answered with this HTTP status."""
     return _BY_STATUS.get(status, ShoalError)(message)
 
 
-def leaves(error: BaseException) -> Iterator[BaseException]:
+def leaf_exceptions(error: BaseException) -> Iterator[BaseException]:
     """The errors themselves that a group of them, or of groups, is about."""
     if isinstance(error, BaseExceptionGroup):
         for inner in error.exceptions:
-            yield from leaves(inner)
+            yield from leaf_exceptions(inner)
     else:
         yield error

@@ -12,41 +12,41 @@ from typing import Any
 
 from common.errors import InvalidArgument
 
-_SPECIAL = frozenset(r"\.+*?()|[]{}^$")
-_LENGTH = 4096  # characters of all expressions together, and of a text: more are not looked at
-_MEMORY = 1 << 20
-_SECONDS = 0.5
+_METACHARACTERS = frozenset(r"\.+*?()|[]{}^$")
+_MAX_LENGTH = 4096  # characters of all expressions together, and of a text: more are not looked at
+_MAX_MEMORY = 1 << 20
+_MAX_CPU_SECONDS = 0.5
 
 
-class Expressions:
+class RegexSet:
     """Several, to find texts that fit any of them. What is no expression fits nothing."""
 
     def __init__(self, given: Iterable[str]) -> None:
         given = set(given)
-        special = {text for text in given if _SPECIAL.intersection(text)}
-        self._plain = given - special
-        self._special = _together(special) if special else None
-        self._left = _SECONDS
+        special = {text for text in given if _METACHARACTERS.intersection(text)}
+        self._literals = given - special
+        self._regexes = _compile_set(special) if special else None
+        self._cpu_seconds_left = _MAX_CPU_SECONDS
 
-    def fit(self, text: str) -> bool:
+    def matches(self, text: str) -> bool:
         """Raises InvalidArgument once they have taken too long."""
         began = time.thread_time()
-        found = any(plain in text for plain in self._plain)
-        if not found and self._special:
-            found = bool(self._special.Match(_bytes(text[:_LENGTH])))
-        self._left -= time.thread_time() - began
-        if self._left < 0:
+        found = any(plain in text for plain in self._literals)
+        if not found and self._regexes:
+            found = bool(self._regexes.Match(_bytes(text[:_MAX_LENGTH])))
+        self._cpu_seconds_left -= time.thread_time() - began
+        if self._cpu_seconds_left < 0:
             raise InvalidArgument("the regular expressions take too long: use simpler ones")
         return found
 
 
-def check_expression(text: str) -> None:
+def check_regex(text: str) -> None:
     """Raises InvalidArgument with the reason if `text` is none, or too large."""
-    Expressions([text])
-    compiled(text)
+    RegexSet([text])
+    compile_regex(text)
 
 
-def compiled(expression: str) -> Any:
+def compile_regex(expression: str) -> Any:
     """As of re.compile(). Raises InvalidArgument."""
     import re2
 
@@ -58,11 +58,11 @@ def compiled(expression: str) -> Any:
     return found
 
 
-def _together(expressions: Collection[str]) -> Any:
+def _compile_set(expressions: Collection[str]) -> Any:
     import re2  # only here: it takes 3 MB, and most daemons never need it
 
-    if sum(map(len, expressions)) > _LENGTH:
-        raise InvalidArgument(f"regular expressions of more than {_LENGTH} characters: use fewer or shorter ones")
+    if sum(map(len, expressions)) > _MAX_LENGTH:
+        raise InvalidArgument(f"regular expressions of more than {_MAX_LENGTH} characters: use fewer or shorter ones")
     together = re2.Set.SearchSet(_options())
     for text in expressions:
         with suppress(re2.error):
@@ -78,7 +78,7 @@ def _options() -> Any:
     import re2
 
     options = re2.Options()
-    options.max_mem = _MEMORY
+    options.max_mem = _MAX_MEMORY
     options.log_errors = False  # it would write users' text into the daemon's log
     return options
 

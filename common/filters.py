@@ -11,9 +11,9 @@ from collections.abc import Collection, Mapping
 import msgspec
 
 from common.errors import InvalidArgument
-from common.expressions import Expressions
+from common.expressions import RegexSet
 
-_FLAGS = {"1": True, "t": True, "true": True, "0": False, "f": False, "false": False}
+_BOOLEANS = {"1": True, "t": True, "true": True, "0": False, "f": False, "false": False}
 
 
 class Filters:
@@ -21,7 +21,7 @@ class Filters:
 
     def __init__(self, values: Mapping[str, Collection[str]] | None = None) -> None:
         self._values = {name: tuple(given) for name, given in (values or {}).items()}
-        self._expressions: dict[str, Expressions] = {}
+        self._expressions: dict[str, RegexSet] = {}
 
     @classmethod
     def parse(cls, text: str | None, known: Collection[str]) -> Filters:
@@ -50,31 +50,31 @@ class Filters:
         given = self.values(name)
         if not given:
             return default
-        meant = {_FLAGS.get(text.lower()) for text in given}
+        meant = {_BOOLEANS.get(text.lower()) for text in given}
         if len(meant) != 1 or None in meant:
             raise InvalidArgument(f"invalid filter '{name}={','.join(given)}': use true or false")
         return meant.pop()
 
-    def exact(self, name: str, value: str) -> bool:
+    def matches_exact(self, name: str, value: str) -> bool:
         """True where the filter is absent or one of its values equals `value`."""
         given = self.values(name)
         return not given or value in given
 
-    def prefix(self, name: str, value: str) -> bool:
+    def matches_prefix(self, name: str, value: str) -> bool:
         """True where the filter is absent or `value` starts with one of its values."""
         given = self.values(name)
         return not given or any(value.startswith(text) for text in given)
 
-    def match(self, name: str, *candidates: str) -> bool:
+    def matches_regex(self, name: str, *candidates: str) -> bool:
         """True where the filter is absent or one of its values, as a regular expression, is found in a candidate (names)."""
         given = self.values(name)
         if not given or any(text in given for text in candidates):
             return True
         if name not in self._expressions:
-            self._expressions[name] = Expressions(given)
-        return any(map(self._expressions[name].fit, candidates))
+            self._expressions[name] = RegexSet(given)
+        return any(map(self._expressions[name].matches, candidates))
 
-    def labels(self, labels: Mapping[str, str], name: str = "label") -> bool:
+    def matches_labels(self, labels: Mapping[str, str], name: str = "label") -> bool:
         """True where `labels` has every "key" or "key=value" of the filter; `label!` asks for the opposite."""
         return all(has_label(labels, text) for text in self.values(name)) and not any(
             has_label(labels, text) for text in self.values(name + "!")

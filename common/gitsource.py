@@ -17,12 +17,12 @@ from urllib.parse import parse_qsl
 from common.errors import InvalidArgument
 
 _PREFIXES = ("git://", "ssh://", "git@", "github.com/")
-_WEB = ("http://", "https://")
-_SHA256 = 64  # digits
+_HTTP_SCHEMES = ("http://", "https://")
+_SHA256_LENGTH = 64  # digits
 _COMMIT = re.compile("[0-9a-f]{7,64}")
 _BOOLEANS = {"": True, "true": True, "1": True, "false": False, "0": False}
-_SWITCHES = {"submodules": "submodules", "keep-git-dir": "keep_git"}
-_NAMES = {  # the field, and what a value of it begins with
+_BOOLEAN_PARAMS = {"submodules": "submodules", "keep-git-dir": "keep_git"}
+_STRING_PARAMS = {  # the field, and what a value of it begins with
     "ref": ("reference", ""),
     "branch": ("reference", "refs/heads/"),
     "tag": ("reference", "refs/tags/"),
@@ -30,7 +30,7 @@ _NAMES = {  # the field, and what a value of it begins with
     "checksum": ("checksum", ""),
     "commit": ("checksum", ""),
 }
-_HARMLESS = {
+_INHERITED_VARIABLES = {
     "PATH",
     "HTTP_PROXY",
     "HTTPS_PROXY",
@@ -63,16 +63,16 @@ class GitSource(NamedTuple):
         return self._replace(checksum=checksum, reference=self.reference or checksum)
 
 
-def is_web(address: str) -> bool:
+def is_download_url(address: str) -> bool:
     """Whether it is an address to download from (an archive, or a Dockerfile)."""
-    return address.startswith(_WEB) and parse_git(address) is None
+    return address.startswith(_HTTP_SCHEMES) and parse_git(address) is None
 
 
 def parse_git(address: str) -> GitSource | None:
     """None where the address means no repository. Raises InvalidArgument for a reference that git would take for an option."""
     url, _, fragment = address.partition("#")
     url, _, query = (url, "", "") if url.startswith("git@") else url.partition("?")
-    if not (url.startswith(_PREFIXES) or (url.startswith(_WEB) and url.endswith(".git"))):
+    if not (url.startswith(_PREFIXES) or (url.startswith(_HTTP_SCHEMES) and url.endswith(".git"))):
         return None
     if url.startswith("github.com/"):
         url = f"https://{url}"
@@ -83,26 +83,26 @@ def parse_git(address: str) -> GitSource | None:
     return source
 
 
-def repository(address: str) -> str:
+def normalize_git_url(address: str) -> str:
     """An address that can only mean a repository, as git takes it. Raises InvalidArgument, also where there is an account in it."""
     url = f"https://{address}" if address.startswith("github.com/") else address
-    if not url.startswith((*_PREFIXES, *_WEB)) or not url.isprintable() or " " in url:
+    if not url.startswith((*_PREFIXES, *_HTTP_SCHEMES)) or not url.isprintable() or " " in url:
         raise InvalidArgument(
             f"{address!r} is no address of a git repository: write https://…, http://…, git://…, ssh://… or git@HOST:PATH"
         )
     account, at, _ = url.partition("://")[2].partition("/")[0].rpartition("@")
-    if at and (url.startswith(_WEB) or ":" in account):
+    if at and (url.startswith(_HTTP_SCHEMES) or ":" in account):
         raise InvalidArgument(f"there is an account in the address {url}: keep its token in a secret, and name that")
     return url
 
 
 def _with_query(source: GitSource, query: str, address: str) -> GitSource:
     for name, value in parse_qsl(query, keep_blank_values=True):
-        if name in _SWITCHES and value.lower() in _BOOLEANS:
-            switch: dict[str, Any] = {_SWITCHES[name]: _BOOLEANS[value.lower()]}
+        if name in _BOOLEAN_PARAMS and value.lower() in _BOOLEANS:
+            switch: dict[str, Any] = {_BOOLEAN_PARAMS[name]: _BOOLEANS[value.lower()]}
             source = source._replace(**switch)
             continue
-        field, prefix = _NAMES.get(name, ("", ""))
+        field, prefix = _STRING_PARAMS.get(name, ("", ""))
         if not (field and value):
             raise InvalidArgument(
                 f"{name}={value} in {address!r} means nothing for a repository: write ?ref=…&subdir=…"
@@ -115,7 +115,7 @@ def _with_query(source: GitSource, query: str, address: str) -> GitSource:
     return source.with_checksum(source.checksum) if source.checksum else source
 
 
-def list_command(source: GitSource, folder: Path) -> list[str]:
+def ls_remote_command(source: GitSource, folder: Path) -> list[str]:
     """Says which commits the repository has at the source's reference and at its HEAD. `folder`: an empty one, whose settings count."""
     return ["git", "-C", str(folder), "ls-remote", source.url, source.reference or "HEAD", "HEAD"]
 
@@ -125,7 +125,7 @@ def fetch_commands(source: GitSource, into: Path, listed: str, *, whole: bool) -
     repository knows one kind. `whole`: with all history, for servers that give no single commit."""
     git = ["git", "-C", str(into), "-c", "advice.detachedHead=false"]
     reference = source.reference or "HEAD"
-    kind = ["--object-format=sha256"] if len(listed.partition("\t")[0]) == _SHA256 else []
+    kind = ["--object-format=sha256"] if len(listed.partition("\t")[0]) == _SHA256_LENGTH else []
     begin = [[*git, "init", "-q", *kind], [*git, "remote", "add", "origin", source.url]]
     if not whole:
         begin.append([*git, "fetch", "-q", "--depth", "1", "origin", reference])
@@ -147,24 +147,24 @@ def check_commit(source: GitSource, into: Path) -> None:
         raise InvalidArgument(f"{source.url} has the commit {found} at {source.reference!r}, not {source.checksum}")
 
 
-def fetch_environment(environment: Mapping[str, str] = os.environ) -> dict[str, str]:
+def user_git_environment(environment: Mapping[str, str] = os.environ) -> dict[str, str]:
     """For who fetches by the own keys and settings. Nobody is asked for a password."""
     return {**environment, "GIT_TERMINAL_PROMPT": "0"}
 
 
-def bare_environment(environment: Mapping[str, str] = os.environ) -> dict[str, str]:
+def isolated_git_environment(environment: Mapping[str, str] = os.environ) -> dict[str, str]:
     """For a daemon, which fetches what others name, submodules too: without any keys, accounts or settings of the machine's."""
-    kept = {name: value for name, value in environment.items() if name.upper() in _HARMLESS}
+    kept = {name: value for name, value in environment.items() if name.upper() in _INHERITED_VARIABLES}
     nothing = {"HOME": "/nonexistent", "GIT_CONFIG_GLOBAL": "/dev/null", "GIT_CONFIG_NOSYSTEM": "1"}
     return {**kept, **nothing, "GIT_TERMINAL_PROMPT": "0", "GIT_ALLOW_PROTOCOL": "git:http:https"}
 
 
-def needs_key(source: GitSource) -> bool:
+def uses_ssh(source: GitSource) -> bool:
     """Whether the repository is at an address of SSH."""
     return source.url.startswith(("ssh://", "git@"))
 
 
-def folder_of(source: GitSource, into: Path) -> Path:
+def context_directory(source: GitSource, into: Path) -> Path:
     """The context's folder in what was fetched. Raises InvalidArgument where it is none, or leads out of the repository."""
     top = into.resolve()
     found = (top / source.folder).resolve()

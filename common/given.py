@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from common import limits
-from common.compose.names import AS_PROJECT, IMAGE, NAMESPACE, RENEWED
-from common.model.shared import EXTERNAL, Mount
+from common.compose.names import COMPOSE_MODE_LABEL, IMAGE_LABEL, STACK_LABEL, VOLUMES_RENEWED_LABEL
+from common.model.shared import EXTERNAL_LABEL, Mount
 
-_OWN = (AS_PROJECT, EXTERNAL, IMAGE, NAMESPACE, RENEWED)
-
-
-def check_labels(labels: Mapping[str, str]) -> None:
-    limits.check_labels({name: value for name, value in labels.items() if name not in _OWN})
+_INTERNAL_LABELS = (COMPOSE_MODE_LABEL, EXTERNAL_LABEL, IMAGE_LABEL, STACK_LABEL, VOLUMES_RENEWED_LABEL)
 
 
-def check_container(environment: Iterable[str], labels: Mapping[str, str], mounts: Iterable[Mount]) -> None:
+def check_user_labels(labels: Mapping[str, str]) -> None:
+    limits.check_labels({name: value for name, value in labels.items() if name not in _INTERNAL_LABELS})
+
+
+def check_container_input(environment: Iterable[str], labels: Mapping[str, str], mounts: Iterable[Mount]) -> None:
     limits.check_environment(environment)
     for given in (labels, *(mount.volume_options.labels for mount in mounts if mount.volume_options)):
-        check_labels(given)
+        check_user_labels(given)

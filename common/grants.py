@@ -10,44 +10,44 @@ from __future__ import annotations
 import hashlib
 import hmac
 
-LIFE = 600.0  # seconds that a grant is good for, and that nodes' clocks may differ
-_PURPOSE = b"shoal: blobs between nodes: "
-_CONTAINERS = b"shoal: containers of tasks"
+GRANT_LIFETIME = 600.0  # seconds that a grant is good for, and that nodes' clocks may differ
+_BLOB_CONTEXT = b"shoal: blobs between nodes: "
+_CONTAINER_CONTEXT = b"shoal: containers of tasks"
 
 
-def key_of(cluster_key: bytes, node_id: str, salt: bytes = b"") -> bytes:
+def derive_grant_key(cluster_key: bytes, node_id: str, salt: bytes = b"") -> bytes:
     """The key by which the node knows grants to fetch from it."""
-    return hmac.digest(cluster_key + salt, _PURPOSE + node_id.encode(), "sha256")
+    return hmac.digest(cluster_key + salt, _BLOB_CONTEXT + node_id.encode(), "sha256")
 
 
-def for_containers(key: bytes, asker: str, *, now: float) -> str:
+def issue_container_grant(key: bytes, asker: str, *, now: float) -> str:
     """What a manager's node shows to reach the containers of the node whose key it is. No grant for a blob can pass for it."""
-    return grant(_of_containers(key), asker, b"", proved=True, now=now)
+    return issue_grant(_container_key(key), asker, b"", proved=True, now=now)
 
 
-def reaches_containers(key: bytes, text: str, asker: str, *, now: float) -> bool:
-    return bool(key) and check(_of_containers(key), text, asker, b"", now=now) is True
+def is_valid_container_grant(key: bytes, text: str, asker: str, *, now: float) -> bool:
+    return bool(key) and verify_grant(_container_key(key), text, asker, b"", now=now) is True
 
 
-def _of_containers(key: bytes) -> bytes:
-    return hmac.digest(key, _CONTAINERS, "sha256")
+def _container_key(key: bytes) -> bytes:
+    return hmac.digest(key, _CONTAINER_CONTEXT, "sha256")
 
 
-def grant(key: bytes, asker: str, digest: bytes, *, proved: bool, now: float) -> str:
+def issue_grant(key: bytes, asker: str, digest: bytes, *, proved: bool, now: float) -> str:
     """What `asker` shows to the holder whose key it is. `now` in Unix seconds."""
     stated = f"{int(now)}.{int(proved)}"
-    return f"{stated}.{_seal(key, stated, asker, digest)}"
+    return f"{stated}.{_signature(key, stated, asker, digest)}"
 
 
-def check(key: bytes, text: str, asker: str, digest: bytes, *, now: float) -> bool | None:
+def verify_grant(key: bytes, text: str, asker: str, digest: bytes, *, now: float) -> bool | None:
     """None where the grant is not good for this; else whether it is good for private content too."""
     stated, _, seal = text.rpartition(".")
-    if not key or not hmac.compare_digest(seal.encode(), _seal(key, stated, asker, digest).encode()):
+    if not key or not hmac.compare_digest(seal.encode(), _signature(key, stated, asker, digest).encode()):
         return None
     given, _, proved = stated.partition(".")
-    return proved == "1" if abs(now - int(given)) <= LIFE else None
+    return proved == "1" if abs(now - int(given)) <= GRANT_LIFETIME else None
 
 
-def _seal(key: bytes, stated: str, asker: str, digest: bytes) -> str:
+def _signature(key: bytes, stated: str, asker: str, digest: bytes) -> str:
     said = f"{stated} {asker} {hashlib.sha256(digest).hexdigest()}"
     return hmac.digest(key, said.encode(), "sha256").hex()

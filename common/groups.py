@@ -6,19 +6,19 @@ from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
 from common.caller import DEPLOY, ROLES
-from common.compose.names import check_stack
+from common.compose.names import check_stack_name
 from common.errors import InvalidArgument
 
-EVERYBODY = "*"
+ANY_GROUP = "*"
 
 
-class Grant(NamedTuple):
+class GroupMapping(NamedTuple):
     group: str
     role: str
     stacks: tuple[str, ...] = ()
 
 
-def parse(text: str) -> Grant:
+def parse_group_mapping(text: str) -> GroupMapping:
     """Raises InvalidArgument."""
     group, _, rights = text.rpartition("=")
     role, *stacks = rights.split(":")
@@ -27,12 +27,12 @@ def parse(text: str) -> Grant:
             f"invalid oidc-groups {text!r}: it looks like admins=admin or team=deploy:shop:blog, with the role admin, deploy and "
             "its stacks, view or metrics"
         )
-    return Grant(group, role, tuple(sorted({check_stack(name) for name in stacks})))
+    return GroupMapping(group, role, tuple(sorted({check_stack_name(name) for name in stacks})))
 
 
-def granted(grants: Iterable[Grant], groups: Collection[str]) -> tuple[str, list[str]] | None:
+def role_for_groups(grants: Iterable[GroupMapping], groups: Collection[str]) -> tuple[str, list[str]] | None:
     """Role and stacks of who is in these groups: the first role that one of them gives, in the order of ROLES. None without any."""
-    found = [grant for grant in grants if grant.group in groups or grant.group == EVERYBODY]
+    found = [grant for grant in grants if grant.group in groups or grant.group == ANY_GROUP]
     if not found:
         return None
     role = min((grant.role for grant in found), key=ROLES.index)

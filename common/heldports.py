@@ -4,24 +4,28 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-HEADER = "X-Shoal-Held-Ports"
-REGISTRY = "Shoal's own registry"
-_LONGEST = 6000  # characters of a header, with some room: what is more is noticed when the service runs
-_CONTAINER = "container "
+USED_PORTS_HEADER = "X-Shoal-Held-Ports"
+REGISTRY_OWNER = "Shoal's own registry"
+_MAX_HEADER_LENGTH = 6000  # characters of a header, with some room: what is more is noticed when the service runs
+_CONTAINER_PREFIX = "container "
 
 
-def header(containers: Mapping[str, str], registry: list[int]) -> dict[str, str]:
+def used_ports_header(containers: Mapping[str, str], registry: list[int]) -> dict[str, str]:
     """`containers`: names by port, "8080/tcp"."""
     words = [f"{port}/tcp=" for port in registry] + [f"{port}={name}" for port, name in containers.items()]
     text = ",".join(words)
-    return {HEADER: text if len(text) <= _LONGEST else text[:_LONGEST].rpartition(",")[0]} if words else {}
+    return (
+        {USED_PORTS_HEADER: text if len(text) <= _MAX_HEADER_LENGTH else text[:_MAX_HEADER_LENGTH].rpartition(",")[0]}
+        if words
+        else {}
+    )
 
 
-def told(headers: Mapping[str, str]) -> dict[str, str]:
+def parse_used_ports(headers: Mapping[str, str]) -> dict[str, str]:
     """Who has it, by port."""
-    pairs = (word.partition("=") for word in headers.get(HEADER, "").split(",") if word)
-    return {port: f"{_CONTAINER}{name}" if name else REGISTRY for port, _, name in pairs}
+    pairs = (word.partition("=") for word in headers.get(USED_PORTS_HEADER, "").split(",") if word)
+    return {port: f"{_CONTAINER_PREFIX}{name}" if name else REGISTRY_OWNER for port, _, name in pairs}
 
 
-def is_container(who: str) -> bool:
-    return who.startswith(_CONTAINER)
+def is_container_owner(who: str) -> bool:
+    return who.startswith(_CONTAINER_PREFIX)

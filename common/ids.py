@@ -34,7 +34,7 @@ def base36(number: int, length: int) -> str:
     return "".join(reversed(digits))
 
 
-def mark(options: Mapping[str, str]) -> str:
+def options_fingerprint(options: Mapping[str, str]) -> str:
     """Eight hex digits by which the same options are known again, "" for none: too few to guess a password among them."""
     return hashlib.sha256(json.dumps(options, sort_keys=True).encode()).hexdigest()[:8] if options else ""
 

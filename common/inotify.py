@@ -8,9 +8,9 @@ import struct
 from collections.abc import Iterator
 
 MODIFY, ATTRIBUTES, CLOSE_WRITE, MOVED_FROM, MOVED_TO, CREATE, DELETE = 0x2, 0x4, 0x8, 0x40, 0x80, 0x100, 0x200
-ONLY_FOLDERS, MASK_ADD = 0x1000000, 0x20000000
+ONLY_DIR, MASK_ADD = 0x1000000, 0x20000000
 IGNORED = 0x8000  # the event after which a watch is gone
-OVERFLOWN = -1  # the watch of the event which says that others were lost
+OVERFLOW_WATCH = -1  # the watch of the event which says that others were lost
 _EVENT = struct.Struct("iIII")
 _libc = ctypes.CDLL(None, use_errno=True)
 
@@ -19,12 +19,12 @@ def open_instance() -> int:
     """A descriptor, from which events are read. Raises OSError."""
     if not hasattr(_libc, "inotify_init1"):
         raise OSError("this system has no inotify")
-    return _checked(_libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC))
+    return _check_errno(_libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC))
 
 
 def add_watch(descriptor: int, path: str | os.PathLike[str], mask: int) -> int:
     """The watch's number, the same for each watch of one folder. Raises OSError."""
-    return _checked(_libc.inotify_add_watch(descriptor, os.fsencode(path), mask))
+    return _check_errno(_libc.inotify_add_watch(descriptor, os.fsencode(path), mask))
 
 
 def remove_watch(descriptor: int, number: int) -> None:
@@ -41,7 +41,7 @@ def read_events(descriptor: int) -> Iterator[tuple[int, int]]:
         yield number, mask
 
 
-def _checked(result: int) -> int:
+def _check_errno(result: int) -> int:
     if result < 0:
         code = ctypes.get_errno()
         raise OSError(code, os.strerror(code))

@@ -9,10 +9,10 @@ from __future__ import annotations
 from pathlib import Path
 from typing import NamedTuple
 
-SETTINGS = Path("/proc/sys")
+SYSCTL_DIR = Path("/proc/sys")
 
 
-class Limit(NamedTuple):
+class KernelLimit(NamedTuple):
     """`name` as sysctl(8) has it; `least`: what Shoal wants of the machine."""
 
     name: str
@@ -20,32 +20,32 @@ class Limit(NamedTuple):
 
     @property
     def path(self) -> Path:
-        return SETTINGS / self.name.replace(".", "/")
+        return SYSCTL_DIR / self.name.replace(".", "/")
 
     @property
-    def present(self) -> int:
+    def current_value(self) -> int:
         return int(self.path.read_text())
 
     def is_low(self) -> bool:
         """Not where this kernel, or a container around the daemon, does not have it."""
-        return self.path.exists() and self.present < self.least
+        return self.path.exists() and self.current_value < self.least
 
     def remedy(self) -> str:
         if self.is_low():
             return f"`shoald setup --yes` raises {self.name}; without systemd `sysctl {self.name}={self.least}` does"
-        return f"`sysctl {self.name}={2 * self.present}`; to keep it, {self.name}={2 * self.present} in a file in /etc/sysctl.d"
+        return f"`sysctl {self.name}={2 * self.current_value}`; to keep it, {self.name}={2 * self.current_value} in a file in /etc/sysctl.d"
 
 
 # Each program that watches files takes an instance: all of root's together, those in containers included, may have 128.
-WATCHERS = Limit("fs.inotify.max_user_instances", 8192)
+INOTIFY_INSTANCES = KernelLimit("fs.inotify.max_user_instances", 8192)
 # One table for all network namespaces together: 32 containers that all talk to one another fill the usual 1,024 entries.
-NEIGHBOURS = {
-    "IPv4": Limit("net.ipv4.neigh.default.gc_thresh3", 65536),
-    "IPv6": Limit("net.ipv6.neigh.default.gc_thresh3", 65536),
+NEIGHBOR_LIMITS = {
+    "IPv4": KernelLimit("net.ipv4.neigh.default.gc_thresh3", 65536),
+    "IPv6": KernelLimit("net.ipv6.neigh.default.gc_thresh3", 65536),
 }
 # From here on the kernel drops what was not used for five seconds.
-_KEPT_NEIGHBOURS = (
-    Limit("net.ipv4.neigh.default.gc_thresh2", 32768),
-    Limit("net.ipv6.neigh.default.gc_thresh2", 32768),
+_NEIGHBOR_SOFT_LIMITS = (
+    KernelLimit("net.ipv4.neigh.default.gc_thresh2", 32768),
+    KernelLimit("net.ipv6.neigh.default.gc_thresh2", 32768),
 )
-LIMITS = (WATCHERS, *NEIGHBOURS.values(), *_KEPT_NEIGHBOURS)
+KERNEL_LIMITS = (INOTIFY_INSTANCES, *NEIGHBOR_LIMITS.values(), *_NEIGHBOR_SOFT_LIMITS)

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-CHANGE, USE, SEE, SHARED, NOTHING = WORDS = ("change", "use", "see", "shared", "-")
+CHANGE, USE, SEE, SHARED, NO_ACCESS = ACCESS_LEVELS = ("change", "use", "see", "shared", "-")
 _TABLE = """
 services                      change  -       see  -    /services /shoal/v1/cluster/services /shoal/v1/cluster/usage
 tasks                         see     -       see  -    /tasks
@@ -48,7 +48,7 @@ receivers of messages         -       -       -    -    /shoal/v1/cluster/receiv
 """
 
 
-class Kind(NamedTuple):
+class KindPermissions(NamedTuple):
     name: str
     own: str
     others: str
@@ -57,16 +57,16 @@ class Kind(NamedTuple):
     paths: tuple[str, ...]
 
 
-def _kind(line: str) -> Kind:
+def _parse_row(line: str) -> KindPermissions:
     words, _, paths = line.partition(" /")
     *name, own, others, view, metrics = words.split()
-    return Kind(" ".join(name), own, others, view, metrics, tuple(f"/{paths}".split()))
+    return KindPermissions(" ".join(name), own, others, view, metrics, tuple(f"/{paths}".split()))
 
 
-KINDS = tuple(_kind(line) for line in _TABLE.splitlines() if line)
+KIND_PERMISSIONS = tuple(_parse_row(line) for line in _TABLE.splitlines() if line)
 
 
-def kind_of(path: str) -> Kind | None:
+def permissions_for_path(path: str) -> KindPermissions | None:
     """What a path of common/rights.py leads to; None where nobody has decided."""
-    found = [(len(way), kind) for kind in KINDS for way in kind.paths if f"{path}/".startswith(f"{way}/")]
+    found = [(len(way), kind) for kind in KIND_PERMISSIONS for way in kind.paths if f"{path}/".startswith(f"{way}/")]
     return max(found, default=(0, None), key=lambda one: one[0])[1]

@@ -8,25 +8,25 @@ from collections.abc import Awaitable, Callable
 import structlog
 
 from common.backoff import Backoff
-from common.errors import ShoalError, leaves
+from common.errors import ShoalError, leaf_exceptions
 
 log = structlog.get_logger()
-_RETRY = (1.0, 60.0)  # seconds until it begins anew: at first, at most
-_STEADY = 60.0  # seconds after which a failure is a new one
+_RETRY_DELAYS = (1.0, 60.0)  # seconds until it begins anew: at first, at most
+_BACKOFF_RESET_AFTER = 60.0  # seconds after which a failure is a new one
 
 
-async def lasting(name: str, work: Callable[[], Awaitable[None]]) -> None:
+async def supervise(name: str, work: Callable[[], Awaitable[None]]) -> None:
     """Do `work`, which goes on for ever. Where it fails (a full disk, a helper that was killed) it begins anew, later each time: no
     such fault may end the daemon."""
-    clock, backoff = asyncio.get_running_loop().time, Backoff(*_RETRY)
+    clock, backoff = asyncio.get_running_loop().time, Backoff(*_RETRY_DELAYS)
     while True:
         began, why = clock(), ""
         try:
             await work()
             return
         except* (ShoalError, OSError) as errors:
-            why = "; ".join(str(error) or type(error).__name__ for error in leaves(errors))
-        if clock() - began > _STEADY:
+            why = "; ".join(str(error) or type(error).__name__ for error in leaf_exceptions(errors))
+        if clock() - began > _BACKOFF_RESET_AFTER:
             backoff.reset()
-        log.warning("background work failed, trying again", work=name, error=why, seconds=backoff.pause)
-        await asyncio.sleep(backoff.grow())
+        log.warning("background work failed, trying again", work=name, error=why, seconds=backoff.delay)
+        await asyncio.sleep(backoff.next_delay())

@@ -9,27 +9,27 @@ from asyncio import InvalidStateError
 import structlog
 from structlog.typing import EventDict, WrappedLogger
 
-from common.masking import all_masked
+from common.masking import mask_nested
 
-_about: dict[str, str] = {}  # what every line of this process says
+_default_fields: dict[str, str] = {}  # what every line of this process says
 
 
-def of_node(id: str) -> None:
+def set_log_node(id: str) -> None:
     """From now on lines are this node's, unless they say which other one they are about."""
-    _about["node"] = id
+    _default_fields["node"] = id
 
 
-def _say_node(_logger: WrappedLogger, _name: str, event: EventDict) -> EventDict:
-    for key, value in _about.items():
+def _add_default_fields(_logger: WrappedLogger, _name: str, event: EventDict) -> EventDict:
+    for key, value in _default_fields.items():
         event.setdefault(key, value)
     return event
 
 
-def _mask(_logger: WrappedLogger, _name: str, event: EventDict) -> EventDict:
-    return {key: all_masked(value) for key, value in event.items()}
+def _mask_event(_logger: WrappedLogger, _name: str, event: EventDict) -> EventDict:
+    return {key: mask_nested(value) for key, value in event.items()}
 
 
-def _is_news(record: logging.LogRecord) -> bool:
+def _should_log(record: logging.LogRecord) -> bool:
     """aiohttp complains of itself where a request ends in the very moment in which a stop gives up waiting for it, and of each request that
     is no HTTP, which anybody can send."""
     from aiohttp.http_exceptions import HttpProcessingError
@@ -46,11 +46,11 @@ def configure(level: str, component: str) -> None:
     structlog.configure(
         processors=[
             structlog.contextvars.merge_contextvars,
-            _say_node,
+            _add_default_fields,
             structlog.processors.add_log_level,
             structlog.processors.TimeStamper(fmt="iso", utc=True),
             structlog.processors.format_exc_info,
-            _mask,
+            _mask_event,
             structlog.dev.ConsoleRenderer() if terminal else structlog.processors.JSONRenderer(sort_keys=False),
         ],
         wrapper_class=structlog.make_filtering_bound_logger(number),
@@ -59,4 +59,4 @@ def configure(level: str, component: str) -> None:
     )
     structlog.contextvars.bind_contextvars(component=component)
     logging.basicConfig(stream=sys.stderr, level=logging.WARNING, format="%(levelname)s %(name)s %(message)s")
-    logging.getLogger("aiohttp.server").addFilter(_is_news)
+    logging.getLogger("aiohttp.server").addFilter(_should_log)

@@ -1,3 +1,3 @@
 """Where a manager tells its own node the cluster's accounts for registries: {registry: X-Registry-Auth}."""
 
-HEADERS = "/shoal/v1/registry-accounts"  # on the manager's UNIX socket
+REGISTRY_CREDENTIALS_PATH = "/shoal/v1/registry-accounts"  # on the manager's UNIX socket

@@ -4,24 +4,24 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-_LONGEST = 40  # characters: comparing takes long for longer ones
+_MAX_WORD_LENGTH = 40  # characters: comparing takes long for longer ones
 
 
-def meant(word: str, known: Collection[str]) -> str:
+def closest_match(word: str, known: Collection[str]) -> str:
     """The nearest of `known`; "" where none is near. Capitals, and _ for -, are no difference."""
     from difflib import get_close_matches  # only for errors: daemons do without
 
-    folded = {_folded(one): one for one in known}
-    word = _folded(word[:_LONGEST])
+    folded = {_normalize(one): one for one in known}
+    word = _normalize(word[:_MAX_WORD_LENGTH])
     near = get_close_matches(word, folded, 1) or [one for one in folded if sorted(one) == sorted(word)]
     return folded[near[0]] if near else ""
 
 
-def hint(word: str, known: Collection[str]) -> str:
+def did_you_mean(word: str, known: Collection[str]) -> str:
     """What an error message about `word` ends with: the name that was meant, where one is near."""
-    near = meant(word, known)
+    near = closest_match(word, known)
     return f": did you mean {near!r}?" if near else ""
 
 
-def _folded(word: str) -> str:
+def _normalize(word: str) -> str:
     return word.lower().replace("_", "-")

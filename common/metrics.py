@@ -17,14 +17,31 @@ if TYPE_CHECKING:
     from prometheus_client.core import Metric
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
-LATENCIES = (0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
-_STARTED = time.time()
+LATENCY_BUCKETS = (
+    0.0001,
+    0.00025,
+    0.0005,
+    0.001,
+    0.0025,
+    0.005,
+    0.01,
+    0.025,
+    0.05,
+    0.1,
+    0.25,
+    0.5,
+    1.0,
+    2.5,
+    5.0,
+    10.0,
+)
+_START_TIME = time.time()
 
 
 class Histogram:
     """How often a duration fell between `bounds` (seconds, upper ones included), and their sum."""
 
-    def __init__(self, bounds: Sequence[float] = LATENCIES) -> None:
+    def __init__(self, bounds: Sequence[float] = LATENCY_BUCKETS) -> None:
         self._bounds = bounds
         self._counts = [0] * (len(bounds) + 1)
         self.sum = 0.0
@@ -46,17 +63,17 @@ class Histogram:
         return found
 
 
-class Page:
+class MetricsPage:
     """One scrape's answer in the making. Names are without the prefix, labelled values are by their label's value."""
 
     def __init__(self, prefix: str) -> None:
         self._prefix = prefix
-        self._found: list[Metric] = []
+        self._families: list[Metric] = []
 
     def gauge(self, name: str, help: str, value: float) -> None:
         from prometheus_client.core import GaugeMetricFamily
 
-        self._found.append(GaugeMetricFamily(self._prefix + name, help, value=value))
+        self._families.append(GaugeMetricFamily(self._prefix + name, help, value=value))
 
     def gauges(self, name: str, help: str, label: str, values: Mapping[str, float]) -> None:
         from prometheus_client.core import GaugeMetricFamily
@@ -64,7 +81,7 @@ class Page:
         family = GaugeMetricFamily(self._prefix + name, help, labels=[label])
         for key, value in values.items():
             family.add_metric([key], value)
-        self._found.append(family)
+        self._families.append(family)
 
     def series(self, name: str, help: str, labels: Sequence[str], values: Mapping[tuple[str, ...], float]) -> None:
         """A gauge with several labels."""
@@ -73,7 +90,7 @@ class Page:
         family = GaugeMetricFamily(self._prefix + name, help, labels=labels)
         for key, value in values.items():
             family.add_metric(key, value)
-        self._found.append(family)
+        self._families.append(family)
 
     def counters(
         self, name: str, help: str, label: Sequence[str], values: Iterable[tuple[Sequence[str], float]]
@@ -84,7 +101,7 @@ class Page:
         family = CounterMetricFamily(self._prefix + name, help, labels=label)
         for key, value in values:
             family.add_metric(key, value)
-        self._found.append(family)
+        self._families.append(family)
 
     def histograms(self, name: str, help: str, label: str, values: Mapping[str, Histogram]) -> None:
         """With an empty `label` there is one, under "" ."""
@@ -93,16 +110,16 @@ class Page:
         family = HistogramMetricFamily(self._prefix + name, help, labels=[label] if label else [])
         for key, histogram in values.items():
             family.add_metric([key] if label else [], histogram.buckets(), histogram.sum)
-        self._found.append(family)
+        self._families.append(family)
 
-    def process(self) -> None:
+    def add_process_metrics(self) -> None:
         """Memory, processor time and age of this process."""
         pages = int(Path("/proc/self/statm").read_text().split()[1])
         self.gauge("resident_memory_bytes", "Memory of this process", pages * os.sysconf("SC_PAGE_SIZE"))
         self.counters("cpu_seconds", "Processor time of this process", (), [((), time.process_time())])
-        self.gauge("start_time_seconds", "When this process began, in Unix seconds", _STARTED)
+        self.gauge("start_time_seconds", "When this process began, in Unix seconds", _START_TIME)
 
-    def text(self) -> bytes:
+    def render(self) -> bytes:
         from prometheus_client import CollectorRegistry, generate_latest
 
         registry = CollectorRegistry(auto_describe=False)
@@ -111,4 +128,4 @@ class Page:
 
     def collect(self) -> Iterable[Metric]:
         """For the registry."""
-        return self._found
+        return self._families

@@ -11,16 +11,16 @@ from common.errors import InvalidArgument
 from common.notation.units import parse_duration
 
 _SECOND = 10**9
-_UNIX = re.compile(r"(\d{1,18})(?:\.(\d{1,9})\d*)?", re.ASCII)
-_LAST = 253_402_300_799  # the last second that Python's dates have
+_UNIX_TIME = re.compile(r"(\d{1,18})(?:\.(\d{1,9})\d*)?", re.ASCII)
+_MAX_UNIX_SECONDS = 253_402_300_799  # the last second that Python's dates have
 
 
-def moment(text: str) -> int:
+def parse_timestamp_ns(text: str) -> int:
     """A Unix time ("1700000000.5"), an RFC 3339 date, or a duration back from now ("1h30m"): nanoseconds since the epoch.
 
     Raises InvalidArgument.
     """
-    if unix := _UNIX.fullmatch(text):
+    if unix := _UNIX_TIME.fullmatch(text):
         return int(unix[1]) * _SECOND + int((unix[2] or "").ljust(9, "0"))
     with suppress(ValueError):
         return max(0, time.time_ns() - parse_duration(text))
@@ -33,6 +33,6 @@ def moment(text: str) -> int:
     return int((date if date.tzinfo else date.replace(tzinfo=UTC)).timestamp() * _SECOND)
 
 
-def date(text: str) -> datetime:
+def parse_datetime(text: str) -> datetime:
     """The same as a date. Raises InvalidArgument."""
-    return datetime.fromtimestamp(min(moment(text) / _SECOND, _LAST), UTC)
+    return datetime.fromtimestamp(min(parse_timestamp_ns(text) / _SECOND, _MAX_UNIX_SECONDS), UTC)

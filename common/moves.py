@@ -6,16 +6,16 @@ import asyncio
 from collections.abc import Callable
 
 
-class Moves:
+class ChangeSignal:
     """Whoever changes it says `moved`."""
 
     def __init__(self) -> None:
-        self._next = asyncio.Event()
+        self._next_change = asyncio.Event()
 
-    def moved(self) -> None:
-        self._next.set()
-        self._next = asyncio.Event()
+    def notify(self) -> None:
+        self._next_change.set()
+        self._next_change = asyncio.Event()
 
-    async def until(self, holds: Callable[[], bool]) -> None:
+    async def wait_until(self, holds: Callable[[], bool]) -> None:
         while not holds():
-            await self._next.wait()
+            await self._next_change.wait()

@@ -6,14 +6,14 @@ from collections.abc import Mapping
 
 from common.errors import InvalidArgument
 
-MTU = "com.docker.network.driver.mtu"
-SHORT = "mtu"  # the same option
+MTU_OPTION = "com.docker.network.driver.mtu"
+MTU_OPTION_ALIAS = "mtu"  # the same option
 MIN_IPV6_MTU = 1280  # the kernel disables IPv6 on an interface with a smaller MTU
 
 
-def chosen_mtu(options: Mapping[str, str]) -> int | None:
+def configured_mtu(options: Mapping[str, str]) -> int | None:
     """None where none was chosen. Raises InvalidArgument."""
-    name = MTU if options.get(MTU) else SHORT
+    name = MTU_OPTION if options.get(MTU_OPTION) else MTU_OPTION_ALIAS
     text = options.get(name, "")
     if not text:
         return None

@@ -18,11 +18,11 @@ from typing import Annotated, Any, TypeVar, Union, get_args, get_origin, get_typ
 import msgspec
 
 from common.errors import InvalidArgument
-from common.limits import INT64, JSON_DEPTH, UINT64, misfit
+from common.limits import INT64, MAX_JSON_DEPTH, UINT64, range_violation
 
 T = TypeVar("T")
-_ANY = range(INT64.start, UINT64.stop)  # what can be stored
-_LOOKING = {
+_STORABLE_INTS = range(INT64.start, UINT64.stop)  # what can be stored
+_GO_SYNTAX_ERRORS = {
     "Expecting property name enclosed in double quotes": "looking for beginning of object key string",
     "Expecting value": "looking for beginning of value",
     "Expecting ':' delimiter": "after object key",
@@ -37,34 +37,34 @@ def parse_json(data: bytes | str, kind: type[T], unknown: list[str] | None = Non
     """
     try:
         raw = msgspec.json.decode(data)
-        deep = _is_deep(raw)
+        deep = _is_too_deep(raw)
     except msgspec.DecodeError as error:
-        raise InvalidArgument(_malformed(data, str(error))) from None
+        raise InvalidArgument(_syntax_error_message(data, str(error))) from None
     except RecursionError:
         deep = True
     if deep:
-        raise InvalidArgument(f"invalid JSON: it is more than {JSON_DEPTH} objects and arrays deep")
+        raise InvalidArgument(f"invalid JSON: it is more than {MAX_JSON_DEPTH} objects and arrays deep")
     return parse_object(raw, kind, unknown)
 
 
-def _malformed(data: bytes | str, reason: str) -> str:
+def _syntax_error_message(data: bytes | str, reason: str) -> str:
     """What is wrong with JSON, and at which character: in the words of Docker's answer, which clients and their tests look for."""
     try:
         json.loads(data)
     except json.JSONDecodeError as error:
         if error.msg == "Extra data":
             return f"unexpected content after JSON, at character {error.pos + 1}"
-        if error.pos < len(error.doc) and (looking := _LOOKING.get(error.msg)):
+        if error.pos < len(error.doc) and (looking := _GO_SYNTAX_ERRORS.get(error.msg)):
             return f"invalid JSON: invalid character {error.doc[error.pos]!r} {looking}"
     except (ValueError, RecursionError):
         pass
     return f"invalid JSON: {reason}"
 
 
-def _is_deep(raw: Any) -> bool:
+def _is_too_deep(raw: Any) -> bool:
     """Looked at level by level: whatever comes after may go into the value by recursion."""
     level = [raw]
-    for _ in range(JSON_DEPTH):
+    for _ in range(MAX_JSON_DEPTH):
         inner = (
             value.values() if isinstance(value, dict) else value for value in level if isinstance(value, dict | list)
         )
@@ -83,21 +83,21 @@ def parse_header(text: str, kind: type[T]) -> T:
         return parse_object({}, kind)
 
 
-def packed_header(value: object) -> str:
+def encode_header(value: object) -> str:
     """What parse_header reads."""
     return urlsafe_b64encode(msgspec.json.encode(value)).decode()
 
 
 def parse_object(raw: Any, kind: type[T], unknown: list[str] | None = None) -> T:
     """The same for a value that is already decoded."""
-    shaped = _Shaper([] if unknown is None else unknown).shape(raw, kind, "")
+    shaped = _Normalizer([] if unknown is None else unknown).normalize(raw, kind, "")
     try:
         return msgspec.convert(shaped, kind)
     except msgspec.ValidationError as error:
-        raise InvalidArgument(f"invalid request: {_worded(str(error), shaped)}") from None
+        raise InvalidArgument(f"invalid request: {_reword_error(str(error), shaped)}") from None
 
 
-def _worded(reason: str, raw: Any) -> str:
+def _reword_error(reason: str, raw: Any) -> str:
     """Text that is no base64 in Docker's words, with the place in it."""
     found = re.fullmatch(r"Invalid base64 encoded string - at `\$\.(\w+)`", reason)
     if found is None:
@@ -115,60 +115,60 @@ def _fields(kind: type) -> dict[str, tuple[str, Any]]:
 
 
 @dataclass(frozen=True)
-class _Shaper:
+class _Normalizer:
     """Renames keys to their exact spelling, drops nulls, puts unknown fields aside; all else is msgspec's to judge."""
 
     unknown: list[str]
 
-    def shape(self, raw: Any, kind: Any, path: str) -> Any:
+    def normalize(self, raw: Any, kind: Any, path: str) -> Any:
         if isinstance(raw, dict):
-            return self._dict(raw, kind, path)
+            return self._normalize_dict(raw, kind, path)
         if isinstance(raw, list):
-            item = next((get_args(k)[0] for k in _options(kind) if get_origin(k) is list), Any)
-            return [self.shape(value, item, f"{path}[{number}]") for number, value in enumerate(raw)]
-        if type(raw) is int and (wrong := misfit(raw, _range(kind))):
+            item = next((get_args(k)[0] for k in _union_members(kind) if get_origin(k) is list), Any)
+            return [self.normalize(value, item, f"{path}[{number}]") for number, value in enumerate(raw)]
+        if type(raw) is int and (wrong := range_violation(raw, _int_range(kind))):
             raise InvalidArgument(f"invalid request: {path}: {wrong}")
         return raw
 
-    def _dict(self, raw: dict[str, Any], kind: Any, path: str) -> dict[str, Any]:
-        for option in _options(kind):
+    def _normalize_dict(self, raw: dict[str, Any], kind: Any, path: str) -> dict[str, Any]:
+        for option in _union_members(kind):
             if isinstance(option, type) and issubclass(option, msgspec.Struct):
-                return self._struct(raw, option, path)
+                return self._normalize_struct(raw, option, path)
             if get_origin(option) is dict:
                 value_type = get_args(option)[1]
-                nullable = NoneType in _options(value_type)
+                nullable = NoneType in _union_members(value_type)
                 return {
-                    key: self.shape(value, value_type, f"{path}[{key!r}]")
+                    key: self.normalize(value, value_type, f"{path}[{key!r}]")
                     for key, value in (
                         (k, {} if v is None and not nullable and _is_map(value_type) else v) for k, v in raw.items()
                     )
                 }
-        return {key: self.shape(value, Any, _join(path, key)) for key, value in raw.items()}
+        return {key: self.normalize(value, Any, _join(path, key)) for key, value in raw.items()}
 
-    def _struct(self, raw: dict[str, Any], kind: type, path: str) -> dict[str, Any]:
+    def _normalize_struct(self, raw: dict[str, Any], kind: type, path: str) -> dict[str, Any]:
         fields = _fields(kind)
         shaped = {}
         for key, value in raw.items():
             if value is None:
                 continue  # says nothing, whatever its name: docker-py names a container's network so
             if known := fields.get(key.lower()):
-                shaped[known[0]] = self.shape(value, known[1], _join(path, key))
+                shaped[known[0]] = self.normalize(value, known[1], _join(path, key))
             else:
                 self.unknown.append(_join(path, key))
         return shaped
 
 
-def _range(kind: Any) -> range:
-    options = _options(kind)
+def _int_range(kind: Any) -> range:
+    options = _union_members(kind)
     told = (get_args(option)[1] for option in options if get_origin(option) is Annotated)
-    return next(told, INT64 if int in options else _ANY)
+    return next(told, INT64 if int in options else _STORABLE_INTS)
 
 
 def _is_map(kind: Any) -> bool:
-    return any(get_origin(option) is dict for option in _options(kind))
+    return any(get_origin(option) is dict for option in _union_members(kind))
 
 
-def _options(kind: Any) -> tuple[Any, ...]:
+def _union_members(kind: Any) -> tuple[Any, ...]:
     return get_args(kind) if get_origin(kind) in (Union, UnionType) else (kind,)
 
 

@@ -8,13 +8,13 @@ from __future__ import annotations
 import msgspec
 
 from common.errors import Forbidden
-from common.model import Guest, Network
+from common.model import AttachedContainer, Network
 
-PATH = "/shoal/v1/guests"
-LOOK = "/shoal/v1/guests/network"  # which network of the cluster is meant
+ATTACHMENTS_PATH = "/shoal/v1/guests"
+NETWORK_LOOKUP_PATH = "/shoal/v1/guests/network"  # which network of the cluster is meant
 
 
-def not_attachable(reference: str, name: str) -> Forbidden:
+def not_attachable_error(reference: str, name: str) -> Forbidden:
     """In the words that Docker's users know."""
     return Forbidden(
         f"Could not attach to network {reference}: rpc error: code = PermissionDenied desc = "
@@ -23,7 +23,7 @@ def not_attachable(reference: str, name: str) -> Forbidden:
     )
 
 
-class PlaceRequest(msgspec.Struct, frozen=True, kw_only=True):
+class AttachRequest(msgspec.Struct, frozen=True, kw_only=True):
     """`network` by name or id; `addresses` are wishes, without prefix length; `names` are the container's there."""
 
     node_id: str
@@ -33,25 +33,25 @@ class PlaceRequest(msgspec.Struct, frozen=True, kw_only=True):
     names: list[str] = []
 
 
-class LookRequest(msgspec.Struct, frozen=True, kw_only=True):
+class NetworkLookupRequest(msgspec.Struct, frozen=True, kw_only=True):
     """`network` by name or id."""
 
     network: str
 
 
-class Found(msgspec.Struct, frozen=True, kw_only=True):
+class NetworkLookupResponse(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     attachable: bool
 
 
-class GuestPlace(msgspec.Struct, frozen=True, kw_only=True):
+class AttachResponse(msgspec.Struct, frozen=True, kw_only=True):
     """The answer: the network as the node has to make it known, and the addresses that were given."""
 
     network: Network
-    guest: Guest
+    guest: AttachedContainer
 
 
-class Departure(msgspec.Struct, frozen=True, kw_only=True):
+class DetachRequest(msgspec.Struct, frozen=True, kw_only=True):
     """The container left the network with this id."""
 
     node_id: str

@@ -8,7 +8,7 @@ from typing import Any
 VARINT, _FIXED64, BYTES, _FIXED32 = 0, 1, 2, 5
 
 
-def varint(value: int) -> bytes:
+def encode_varint(value: int) -> bytes:
     value &= (1 << 64) - 1  # negative numbers are written in two's complement
     out = bytearray()
     while value > 0x7F:
@@ -18,7 +18,7 @@ def varint(value: int) -> bytes:
     return bytes(out)
 
 
-def split(data: bytes) -> Iterator[tuple[int, int, Any]]:
+def iter_fields(data: bytes) -> Iterator[tuple[int, int, Any]]:
     """(number, wire type, value) of each field: an int, or bytes. Raises ValueError, IndexError."""
     at = 0
     while at < len(data):
@@ -53,5 +53,5 @@ def _read_varint(data: bytes, at: int) -> tuple[int, int]:
     raise ValueError("a number is longer than ten bytes")
 
 
-def signed(value: int) -> int:
+def to_signed64(value: int) -> int:
     return value - (1 << 64) if value >> 63 else value

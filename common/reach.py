@@ -9,11 +9,11 @@ from __future__ import annotations
 
 import msgspec
 
-WHERE = "/shoal/v1/containers"  # on the manager's UNIX socket: all nodes; with what a user calls a container behind it, that one's
-PATH = "/shoal/v1/containers"  # on nodes' peer ports
+LOCATE_PATH = "/shoal/v1/containers"  # on the manager's UNIX socket: all nodes; with what a user calls a container behind it, that one's
+TUNNEL_PATH = "/shoal/v1/containers"  # on nodes' peer ports
 
 
-class NodePlace(msgspec.Struct, frozen=True, kw_only=True):
+class NodeLocation(msgspec.Struct, frozen=True, kw_only=True):
     """`address` is host:port of the node's peer port, empty where it has none; `host` is what people call the node."""
 
     node_id: str
@@ -22,7 +22,7 @@ class NodePlace(msgspec.Struct, frozen=True, kw_only=True):
     grant: str = ""
 
 
-class ContainerPlace(NodePlace, frozen=True, kw_only=True):
+class ContainerLocation(NodeLocation, frozen=True, kw_only=True):
     """`task_id` is empty for a container of no task, whose own name is then `task_name`.
 
     `closed`: why the asker may not enter the container, though it is of a stack of his; "" where he may.

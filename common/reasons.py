@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 
-def reason(error: BaseException) -> str:
+def describe_request_error(error: BaseException) -> str:
     """aiohttp's own sentence about a connection that failed shows its TLS context, too."""
     host, port, told = (getattr(error, name, None) for name in ("host", "port", "strerror"))
     if host and port and told:

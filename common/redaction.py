@@ -13,17 +13,17 @@ import msgspec
 from aiohttp import web
 
 from common.caller import VIEW, Caller
-from common.masking import masked
+from common.masking import mask_credentials
 
 MASK = "***"
-_LARGE = 1 << 18  # bytes of an answer that others must not wait for
-_VARIABLES = frozenset({"env", "environment"})
-_HIDDEN = re.compile(r"data|.*(passw|token|credential).*", re.IGNORECASE)  # a config's content, accounts
-_OPTIONS = frozenset({"options", "driveropts", "driver_opts", "storageopt", "storage_opt"})
-_OPTION = re.compile(
+_MAX_INLINE_SIZE = 1 << 18  # bytes of an answer that others must not wait for
+_ENV_KEYS = frozenset({"env", "environment"})
+_SECRET_KEYS = re.compile(r"data|.*(passw|token|credential).*", re.IGNORECASE)  # a config's content, accounts
+_OPTION_MAP_KEYS = frozenset({"options", "driveropts", "driver_opts", "storageopt", "storage_opt"})
+_SAFE_OPTIONS = re.compile(
     r"(cache-)?(max-size|max-file|compress|disabled)|max-buffer-size|mode|size|type|encrypted|com\.docker\.network\..+"
 )
-_NAMES = """
+_SAFE_COMPOSE_KEY_LIST = """
 attach attachable blkio_config cap_add cap_drop cgroup cgroup_parent command configs container_name cpu_count cpu_percent cpu_period
 cpu_quota cpu_rt_period cpu_rt_runtime cpu_shares cpus cpuset depends_on deploy device_cgroup_rules devices dns dns_opt dns_search
 domainname driver driver_opts enable_ipv4 enable_ipv6 entrypoint environment expose external external_links extra_hosts file gpus
@@ -33,72 +33,74 @@ pre_start pre_stop privileged profiles pull_policy read_only restart runtime sca
 stop_grace_period stop_signal storage_opt sysctls template_driver tmpfs tty ulimits user userns_mode uts volumes volumes_from
 working_dir
 """
-_KEYS = frozenset(_NAMES.split())  # of the parts of a compose project
+_SAFE_COMPOSE_KEYS = frozenset(_SAFE_COMPOSE_KEY_LIST.split())  # of the parts of a compose project
 # A step of an image's history with variables.
-_STEP = re.compile(r"(\b(?:ENV|ARG)\s+[^\s=]+|\|\d+ [^\s=]+)[\s=].*", re.DOTALL)
+_HISTORY_VARIABLES = re.compile(r"(\b(?:ENV|ARG)\s+[^\s=]+|\|\d+ [^\s=]+)[\s=].*", re.DOTALL)
 _decode, _encode = msgspec.json.decode, msgspec.json.encode
 
 
-async def redacted(response: web.StreamResponse, asker: Caller) -> web.StreamResponse:
+async def redact_response(response: web.StreamResponse, asker: Caller) -> web.StreamResponse:
     """The answer as the asker may read it."""
     if asker.role != VIEW or not isinstance(response, web.Response) or response.content_type != "application/json":
         return response
     if body := response.body:
         assert isinstance(body, bytes)
-        response.body = await asyncio.to_thread(_redacted, body) if len(body) > _LARGE else _redacted(body)
+        response.body = (
+            await asyncio.to_thread(_redact_json, body) if len(body) > _MAX_INLINE_SIZE else _redact_json(body)
+        )
     return response
 
 
-def _redacted(body: bytes) -> bytes:
+def _redact_json(body: bytes) -> bytes:
     return _encode(without_secrets(_decode(body)))
 
 
 def without_secrets(value: Any) -> Any:
     match value:
         case str():
-            return masked(value)
+            return mask_credentials(value)
         case dict():
-            return {name: _part(name, part) for name, part in value.items()}
+            return {name: _redact_field(name, part) for name, part in value.items()}
         case list():
             return [without_secrets(part) for part in value]
     return value
 
 
-def _part(name: str, part: Any) -> Any:
+def _redact_field(name: str, part: Any) -> Any:
     match name, part:
         case "Project", dict():
-            return {section: _objects(objects) for section, objects in part.items()}
+            return {section: _redact_compose_section(objects) for section, objects in part.items()}
         case "LogConfig", {"Config": dict(options)}:
-            return {**part, "Config": _options(options)}
+            return {**part, "Config": _redact_options(options)}
         case "CreatedBy" | "Description", str():
-            return _step(part)
+            return _redact_history_step(part)
         case "OnBuild", list():
-            return [_step(one) for one in part]
-    if name.lower() in _VARIABLES:
-        return _variables(part)
-    if name.lower() in _OPTIONS and isinstance(part, dict):
-        return _options(part)
-    if isinstance(part, str) and part and _HIDDEN.fullmatch(name):
+            return [_redact_history_step(one) for one in part]
+    if name.lower() in _ENV_KEYS:
+        return _redact_variables(part)
+    if name.lower() in _OPTION_MAP_KEYS and isinstance(part, dict):
+        return _redact_options(part)
+    if isinstance(part, str) and part and _SECRET_KEYS.fullmatch(name):
         return MASK
     return without_secrets(part)
 
 
-def _step(text: str) -> str:
-    return _STEP.sub(rf"\1={MASK}", masked(text))
+def _redact_history_step(text: str) -> str:
+    return _HISTORY_VARIABLES.sub(rf"\1={MASK}", mask_credentials(text))
 
 
-def _options(given: dict[str, Any]) -> dict[str, Any]:
-    return {name: value if _OPTION.fullmatch(name) else MASK for name, value in given.items()}
+def _redact_options(given: dict[str, Any]) -> dict[str, Any]:
+    return {name: value if _SAFE_OPTIONS.fullmatch(name) else MASK for name, value in given.items()}
 
 
-def _objects(given: dict[str, dict[str, Any]]) -> dict[str, Any]:
+def _redact_compose_section(given: dict[str, dict[str, Any]]) -> dict[str, Any]:
     return {
-        name: {key: _part(key, value) if key in _KEYS else MASK for key, value in object.items()}
+        name: {key: _redact_field(key, value) if key in _SAFE_COMPOSE_KEYS else MASK for key, value in object.items()}
         for name, object in given.items()
     }
 
 
-def _variables(part: Any) -> Any:
+def _redact_variables(part: Any) -> Any:
     """["NAME=value"], or {"NAME": "value"} as compose files have them."""
     match part:
         case dict():

@@ -18,8 +18,8 @@ _PATH = re.compile(r"[a-z0-9]+(?:(?:\.|_|__|-+)[a-z0-9]+)*(?:/[a-z0-9]+(?:(?:\.|
 _TAG = re.compile(r"\w[\w.-]{0,127}", re.ASCII)
 _DIGEST = re.compile(r"sha256:[a-f0-9]{64}|sha512:[a-f0-9]{128}")
 _MAX_NAME = 255
-HUB = "registry-1.docker.io"
-_HUB_NAMES = ("", DEFAULT_DOMAIN, "index.docker.io", HUB)
+DOCKER_HUB_HOST = "registry-1.docker.io"
+_HUB_NAMES = ("", DEFAULT_DOMAIN, "index.docker.io", DOCKER_HUB_HOST)
 
 
 class Reference(NamedTuple):
@@ -54,7 +54,7 @@ class Reference(NamedTuple):
     def _suffix(self) -> str:
         return (f":{self.tag}" if self.tag else "") + (f"@{self.digest}" if self.digest else "")
 
-    def tagged(self) -> Reference:
+    def with_default_tag(self) -> Reference:
         """With the tag "latest" where neither a tag nor a digest was given."""
         return self if self.tag or self.digest else self._replace(tag="latest")
 
@@ -74,7 +74,7 @@ def parse_reference(text: str) -> Reference:
     return Reference(domain, path, tag or "", digest)
 
 
-def registry_of(address: str) -> str:
+def registry_domain(address: str) -> str:
     """The registry that people write as `address`, maybe as a URL, in the way images name it; the Hub has several names."""
     host = re.sub(r"^https?://", "", address).split("/")[0]
     return DEFAULT_DOMAIN if host in _HUB_NAMES else host

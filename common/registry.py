@@ -19,10 +19,10 @@ FIND_MANIFEST, FIND_BLOB, PUT_MANIFEST, PUT_BLOB, MOUNT = (
 DELETE, TAGS, REPOSITORIES, REFERRERS, USAGE = (
     PREFIX + name for name in ("delete", "tags", "repositories", "referrers", "usage")
 )
-HELD, COPIES, SOURCES, COLLECT, CONFIGURE = (
+REPORT_HELD, CHECK_REPLICATION, FIND_SOURCES, COLLECT, CONFIGURE = (
     PREFIX + name for name in ("held", "copies", "sources", "collect", "configure")
 )
-PATHS = frozenset(
+NODE_PATHS = frozenset(
     {
         FIND_MANIFEST,
         FIND_BLOB,
@@ -33,9 +33,9 @@ PATHS = frozenset(
         REPOSITORIES,
         REFERRERS,
         USAGE,
-        HELD,
-        COPIES,
-        SOURCES,
+        REPORT_HELD,
+        CHECK_REPLICATION,
+        FIND_SOURCES,
     }
 )  # of every node; what takes away from others, or is for all, is for managers
 
@@ -52,7 +52,7 @@ class Blob(Message, frozen=True, kw_only=True):
     content: str = ""
 
     @property
-    def stored(self) -> str:
+    def content_digest(self) -> str:
         """What the bytes are kept as."""
         return self.content or self.digest
 
@@ -73,7 +73,7 @@ class Manifest(Message, frozen=True, kw_only=True):
     at: datetime | None = None  # when the tag, or the manifest asked for by digest, was last put
 
     @property
-    def stored(self) -> str:
+    def content_digest(self) -> str:
         return self.content or self.digest
 
 
@@ -102,7 +102,7 @@ class PutBlob(Message, frozen=True, kw_only=True):
     blob: Blob
 
 
-class Mount(Message, frozen=True, kw_only=True):
+class MountBlob(Message, frozen=True, kw_only=True):
     """A blob that repository `source` (empty: any) has is to be in `repository` too."""
 
     repository: str
@@ -123,13 +123,13 @@ class PutManifest(Message, frozen=True, kw_only=True):
     lacking: bool = False
 
 
-class Missing(Message, frozen=True, kw_only=True):
+class MissingDigests(Message, frozen=True, kw_only=True):
     """Digests that a manifest names and its repository lacks: with any of them nothing was changed."""
 
     digests: list[str] = []
 
 
-class Delete(Message, frozen=True, kw_only=True):
+class DeleteRequest(Message, frozen=True, kw_only=True):
     """`reference`: a tag, or the digest of a manifest or (`blob`) of a blob."""
 
     repository: str
@@ -137,7 +137,7 @@ class Delete(Message, frozen=True, kw_only=True):
     blob: bool = False
 
 
-class Deleted(Message, frozen=True, kw_only=True):
+class DeleteResult(Message, frozen=True, kw_only=True):
     """`users`: manifests that name the blob, which therefore stays."""
 
     done: bool = False
@@ -145,7 +145,7 @@ class Deleted(Message, frozen=True, kw_only=True):
     users: list[str] = []
 
 
-class Page(Message, frozen=True, kw_only=True):
+class ListRequest(Message, frozen=True, kw_only=True):
     """Of the tags of a repository, or of all repositories where it is empty: at most `limit` (none: all) after `last`."""
 
     repository: str = ""
@@ -153,7 +153,7 @@ class Page(Message, frozen=True, kw_only=True):
     limit: int | None = None
 
 
-class Names(Message, frozen=True, kw_only=True):
+class NameList(Message, frozen=True, kw_only=True):
     names: list[str] = []
     more: bool = False
     known: bool = True
@@ -173,20 +173,20 @@ class Referrers(Message, frozen=True, kw_only=True):
     more: bool = False
 
 
-class Held(Message, frozen=True, kw_only=True):
+class HeldContent(Message, frozen=True, kw_only=True):
     """The node has these bytes durably."""
 
     node_id: str
     digests: list[str]
 
 
-class Copies(Message, frozen=True, kw_only=True):
+class CheckReplication(Message, frozen=True, kw_only=True):
     """Ask whether these bytes are on as many nodes as can be had."""
 
     digests: list[str]
 
 
-class Spread(Message, frozen=True, kw_only=True):
+class ReplicationStatus(Message, frozen=True, kw_only=True):
     """Of those asked for: the ones that are not on enough nodes yet."""
 
     waiting: list[str] = []
@@ -203,7 +203,7 @@ class Sources(Message, frozen=True, kw_only=True):
     sources: list[BlobSourceReply] = []
 
 
-class Collect(Message, frozen=True, kw_only=True):
+class CollectGarbage(Message, frozen=True, kw_only=True):
     """Remove from all repositories blobs that nothing names since `grace` seconds; with `untagged`, also manifests that no tag,
     index or subject leads to."""
 
@@ -211,7 +211,7 @@ class Collect(Message, frozen=True, kw_only=True):
     untagged: bool = False
 
 
-class Collected(Message, frozen=True, kw_only=True):
+class CollectionResult(Message, frozen=True, kw_only=True):
     manifests: int = 0
     blobs: int = 0
     size: int = 0  # bytes that no repository has any more
@@ -237,7 +237,7 @@ class NodeUsage(Message, frozen=True, kw_only=True):
     waiting: int
 
 
-class Usage(Message, frozen=True, kw_only=True):
+class RegistryUsage(Message, frozen=True, kw_only=True):
     """`size`: bytes, each blob once. `idle`: those that nothing names. `thin`: blobs on fewer nodes than wanted."""
 
     config: RegistryConfig
@@ -249,7 +249,7 @@ class Usage(Message, frozen=True, kw_only=True):
     thin: int = 0
 
 
-class Configure(Message, frozen=True, kw_only=True):
+class ConfigureRequest(Message, frozen=True, kw_only=True):
     """What is None stays as it is."""
 
     copies: int | None = None

@@ -12,7 +12,7 @@ from common.reference import DEFAULT_DOMAIN
 OFF = "off"
 
 
-class Address(NamedTuple):
+class ListenAddress(NamedTuple):
     """`hosts`: the addresses to listen on."""
 
     hosts: tuple[str, ...]
@@ -23,36 +23,36 @@ class Address(NamedTuple):
         return all(ipaddress.ip_address(host).is_loopback for host in self.hosts)
 
 
-def parse_address(text: str) -> Address:
+def parse_listen_address(text: str) -> ListenAddress:
     """Raises InvalidArgument."""
     host, _, port = text.rpartition(":")
     if not (host and port.isdecimal() and 0 <= int(port) < 1 << 16):
         raise InvalidArgument(f"invalid registry address {text!r}: it looks like localhost:5000, or is {OFF}")
     if host == "localhost":
-        return Address(("127.0.0.1", "::1"), int(port))
+        return ListenAddress(("127.0.0.1", "::1"), int(port))
     try:
-        return Address((str(ipaddress.ip_address(host.strip("[]"))),), int(port))
+        return ListenAddress((str(ipaddress.ip_address(host.strip("[]"))),), int(port))
     except ValueError:
         raise InvalidArgument(
             f"invalid registry address {text!r}: {host!r} is neither localhost nor an IP address"
         ) from None
 
 
-def addresses(settings: list[str]) -> list[Address]:
-    return [parse_address(text) for text in settings if text != OFF]
+def listen_addresses(settings: list[str]) -> list[ListenAddress]:
+    return [parse_listen_address(text) for text in settings if text != OFF]
 
 
-def mirrors(settings: Iterable[str]) -> Iterator[tuple[str, str]]:
+def parse_mirrors(settings: Iterable[str]) -> Iterator[tuple[str, str]]:
     """Registries and the addresses of their mirrors, as the setting `registry-mirrors` names them."""
     for text in settings:
         of, _, url = text.rpartition("=")
         yield of or DEFAULT_DOMAIN, url.rstrip("/")
 
 
-def is_own(host: str, settings: list[str]) -> bool:
+def is_local_registry(host: str, settings: list[str]) -> bool:
     """Whether `host` (as in a reference: localhost:5000) is this node's own registry, on loopback."""
     name, _, port = host.rpartition(":")
     return any(
         address.is_loopback and port == str(address.port) and (name == "localhost" or name.strip("[]") in address.hosts)
-        for address in addresses(settings)
+        for address in listen_addresses(settings)
     )

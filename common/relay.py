@@ -8,26 +8,30 @@ import aiohttp
 from aiohttp import web
 
 from common import http
-from common.caller import HEADER
+from common.caller import CALLER_HEADER
 
-_HOP = frozenset(
+_HOP_HEADERS = frozenset(
     {
         *("connection", "keep-alive", "transfer-encoding", "upgrade", "host", "content-length", "server", "date"),
-        HEADER.lower(),  # each side says itself who asks
+        CALLER_HEADER.lower(),  # each side says itself who asks
     }
 )
 
 
-def passed_on(headers: Mapping[str, str]) -> dict[str, str]:
+def forwardable_headers(headers: Mapping[str, str]) -> dict[str, str]:
     """Without those that are about one connection, or one server."""
-    return {name: text for name, text in headers.items() if name.lower() not in _HOP}
+    return {name: text for name, text in headers.items() if name.lower() not in _HOP_HEADERS}
 
 
-async def relay(request: web.Request, answer: aiohttp.ClientResponse) -> web.StreamResponse:
+async def relay_response(request: web.Request, answer: aiohttp.ClientResponse) -> web.StreamResponse:
     """Stream the answer to who asked. Raises aiohttp.ClientError where it breaks off."""
     plain = answer.status != 200 or answer.content_length is not None
-    response = web.StreamResponse(status=answer.status, reason=answer.reason) if plain else http.in_pieces(request)
-    response.headers.update(passed_on(answer.headers))
+    response = (
+        web.StreamResponse(status=answer.status, reason=answer.reason)
+        if plain
+        else http.create_stream_response(request)
+    )
+    response.headers.update(forwardable_headers(answer.headers))
     response.content_length = answer.content_length
     try:
         await response.prepare(request)

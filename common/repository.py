@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-from common.model import Deployment, Follow
+from common.model import Deployment, GitOpsSource
 from common.model.base import Spec
 
-PATH = "/shoal/v1/repository"
+REPOSITORY_PATH = "/shoal/v1/repository"
 
 
-class Wanted(Spec, frozen=True, kw_only=True):
+class FetchProjectRequest(Spec, frozen=True, kw_only=True):
     """`key`: what opens the repository, a token or an SSH key. `known`: the commit of which nothing has to be told; `hosts`: the keys
     by which the repository's host is known, as SSH's known_hosts has them. `accounts`: for registries of the project's images, as
     builds bring them (X-Registry-Config); `cluster`: those of the cluster, by registry (X-Registry-Auth)."""
 
     stack: str
-    follow: Follow
+    follow: GitOpsSource
     key: bytes = b""
     known: str = ""
     hosts: str = ""
@@ -22,7 +22,7 @@ class Wanted(Spec, frozen=True, kw_only=True):
     cluster: dict[str, str] = {}
 
 
-class Found(Spec, frozen=True, kw_only=True):
+class FetchProjectResponse(Spec, frozen=True, kw_only=True):
     """`deployment` is None where the branch is still at the commit that was known."""
 
     commit: str

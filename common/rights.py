@@ -16,11 +16,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from common.caller import ADMIN, DEPLOY, METRICS, VIEW, Caller
-from common.deeds import deed
+from common.deeds import describe_endpoint
 from common.errors import Forbidden
 
-TUNNEL, ENTERS, DUPLEX, LISTS, MANAGERS = MARKS = ("tunnel", "enters", "duplex", "lists", "managers")
-ROLES = (DEPLOY, VIEW, METRICS)
+TUNNEL, ENTERS, DUPLEX, LISTS, MANAGERS = ROUTE_FLAGS = ("tunnel", "enters", "duplex", "lists", "managers")
+RESTRICTED_ROLES = (DEPLOY, VIEW, METRICS)
 _TABLE = """
 GET    /_ping                                        deploy view metrics
 HEAD   /_ping                                        deploy view metrics
@@ -233,29 +233,29 @@ GET    /dashboard/exec/{id}                          deploy              tunnel 
 POST   /dashboard/project                            deploy
 GET    /dashboard/session                            deploy view
 """
-ROUTES: Mapping[str, frozenset[str]] = {
+ROUTE_POLICY: Mapping[str, frozenset[str]] = {
     f"{method} {path}": frozenset(words)
     for method, path, *words in (line.split() for line in _TABLE.splitlines() if line)
 }
 
 
-def allowed(role: str) -> list[str]:
+def allowed_routes(role: str) -> list[str]:
     """The routes that a role may use, "*" for all of them: pages offer nothing else."""
-    return ["*"] if role == ADMIN else [route for route, words in ROUTES.items() if role in words]
+    return ["*"] if role == ADMIN else [route for route, words in ROUTE_POLICY.items() if role in words]
 
 
-def is_marked(route: str, mark: str) -> bool:
-    return mark in ROUTES.get(route, ())
+def has_route_flag(route: str, mark: str) -> bool:
+    return mark in ROUTE_POLICY.get(route, ())
 
 
-def check(asker: Caller, method: str, path: str) -> None:
+def check_route_access(asker: Caller, method: str, path: str) -> None:
     """Raises Forbidden. `path` is the route's, without the API's version."""
     if asker.role == ADMIN:
         return
     known = (f"{one} {path}" for one in (method, "GET" if method == "HEAD" else method, "*"))
-    words = next((ROUTES[route] for route in known if route in ROUTES), frozenset())
+    words = next((ROUTE_POLICY[route] for route in known if route in ROUTE_POLICY), frozenset())
     if asker.role not in words:
-        roles = [role for role in ROLES if role in words]
+        roles = [role for role in RESTRICTED_ROLES if role in words]
         raise Forbidden(
-            f"user {asker.name} has the role {asker.role}, which may not {deed(method, path)}: {' and '.join([*roles, ADMIN])} may"
+            f"user {asker.name} has the role {asker.role}, which may not {describe_endpoint(method, path)}: {' and '.join([*roles, ADMIN])} may"
         )

@@ -5,14 +5,14 @@ from __future__ import annotations
 import msgspec
 
 from common.model import Target
-from common.reach import NodePlace
+from common.reach import NodeLocation
 
-TARGETS = "/shoal/v1/targets"  # on the manager's UNIX socket
-WORK = f"{TARGETS}/work"
-HOME = f"{TARGETS}/home"
+TARGETS_PATH = "/shoal/v1/targets"  # on the manager's UNIX socket
+BACKUP_SITE_PATH = f"{TARGETS_PATH}/work"
+RESTORED_VOLUME_PATH = f"{TARGETS_PATH}/home"
 
 
-class Work(msgspec.Struct, frozen=True, kw_only=True):
+class BackupSiteRequest(msgspec.Struct, frozen=True, kw_only=True):
     """`volume`: the one to save, or whose backups it is about. `node`: by what a user calls it; empty for the one with the volume.
     `target`: its name, empty for that of the volume's plan. `strict`: it must be there. `restored`: the volume that is to be made."""
 
@@ -23,15 +23,15 @@ class Work(msgspec.Struct, frozen=True, kw_only=True):
     restored: str = ""
 
 
-class Restored(msgspec.Struct, frozen=True, kw_only=True):
+class RestoredVolume(msgspec.Struct, frozen=True, kw_only=True):
     """The volume is on the node now."""
 
     volume: str
     node_id: str
 
 
-class Site(msgspec.Struct, frozen=True, kw_only=True):
+class BackupSite(msgspec.Struct, frozen=True, kw_only=True):
     """`place`: None where any node will do. `target`: None where the managers know none of that name."""
 
-    place: NodePlace | None = None
+    place: NodeLocation | None = None
     target: Target | None = None

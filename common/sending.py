@@ -5,7 +5,7 @@ from __future__ import annotations
 import aiohttp
 
 
-async def once(request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType) -> aiohttp.ClientResponse:
+async def no_delete_retry(request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType) -> aiohttp.ClientResponse:
     """A middleware for aiohttp.ClientSession: a DELETE that may have been heard fails with a ClientConnectionError."""
     try:
         return await send(request)

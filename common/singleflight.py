@@ -11,15 +11,15 @@ class Singleflight:
 
     def __init__(self, work: Callable[[], Awaitable[None]]) -> None:
         self._work = work
-        self._turn = asyncio.Lock()
-        self._begun = self._ended = 0
+        self._lock = asyncio.Lock()
+        self._last_started = self._last_finished = 0
 
     async def join(self) -> None:
         """Return once a round that began after this call has ended."""
-        number = self._begun + 1
-        async with self._turn:
-            if self._ended < number:
-                self._begun += 1
-                begun = self._begun
+        number = self._last_started + 1
+        async with self._lock:
+            if self._last_finished < number:
+                self._last_started += 1
+                begun = self._last_started
                 await self._work()
-                self._ended = begun
+                self._last_finished = begun

@@ -6,17 +6,17 @@ _DECIMAL = ("B", "kB", "MB", "GB", "TB", "PB")
 _BINARY = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
 
 
-def size(count: float, digits: int = 4) -> str:
+def format_size(count: float, digits: int = 4) -> str:
     """Powers of 1000, as disk space is shown: 1234567 → "1.235MB"."""
-    return _scaled(count, 1000, _DECIMAL, digits)
+    return _format_scaled(count, 1000, _DECIMAL, digits)
 
 
-def binary_size(count: float, digits: int = 4) -> str:
+def format_binary_size(count: float, digits: int = 4) -> str:
     """Powers of 1024, as memory is shown: 1073741824 → "1GiB"."""
-    return _scaled(count, 1024, _BINARY, digits)
+    return _format_scaled(count, 1024, _BINARY, digits)
 
 
-def _scaled(count: float, base: int, names: tuple[str, ...], digits: int) -> str:
+def _format_scaled(count: float, base: int, names: tuple[str, ...], digits: int) -> str:
     step = 0
     while count >= base and step < len(names) - 1:
         count /= base

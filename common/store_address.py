@@ -6,18 +6,18 @@ import re
 
 from common.errors import InvalidArgument
 
-ETCD = "etcd://"
-_PREFIX = re.compile(r"/[A-Za-z0-9._-]+(/[A-Za-z0-9._-]+)*")
+ETCD_SCHEME = "etcd://"
+_KEY_PREFIX = re.compile(r"/[A-Za-z0-9._-]+(/[A-Za-z0-9._-]+)*")
 
 
 def check_store(store: str, prefix: str) -> None:
     """Raises InvalidArgument with what is wrong and what it should look like."""
     if store in ("raft", "memory"):
         return
-    if not store.startswith(ETCD):
+    if not store.startswith(ETCD_SCHEME):
         raise InvalidArgument(f"invalid store {store!r}: use raft, or etcd://HOST:PORT with more members behind commas")
     etcd_urls(store)
-    if not _PREFIX.fullmatch(prefix):
+    if not _KEY_PREFIX.fullmatch(prefix):
         raise InvalidArgument(
             f"invalid store prefix {prefix!r}: it looks like /shoal/NAME, of letters, digits, dots, dashes and underscores"
         )
@@ -30,14 +30,14 @@ def etcd_urls(store: str, *, tls: bool = False) -> list[str]:
             "etcd's address must have no account: etcd's users do not work through its gateway. Give this node a certificate "
             "by --store-cert"
         )
-    members = store.removeprefix(ETCD).split(",")
+    members = store.removeprefix(ETCD_SCHEME).split(",")
     for member in members:
         host, colon, port = member.rpartition(":")
-        if not colon or not _host(host) or not port.isdecimal() or not 0 < int(port) < 65536:
+        if not colon or not _is_valid_host(host) or not port.isdecimal() or not 0 < int(port) < 65536:
             raise InvalidArgument(f"invalid etcd member {member!r} in store {store!r}: it looks like HOST:2379")
     return [f"{'https' if tls else 'http'}://{member}" for member in members]
 
 
-def _host(text: str) -> bool:
+def _is_valid_host(text: str) -> bool:
     name = re.fullmatch(r"[A-Za-z0-9.-]+|\[[0-9A-Fa-f:.]+\]", text)
     return name is not None

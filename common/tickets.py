@@ -12,38 +12,38 @@ import secrets
 
 from aiohttp import web
 
-PATH = "/shoal/v1/tickets/{key}"  # from a node's daemon to its manager, and from there to the leader
-LIFE = 30.0  # seconds
+TICKETS_PATH = "/shoal/v1/tickets/{key}"  # from a node's daemon to its manager, and from there to the leader
+TICKET_LIFETIME = 30.0  # seconds
 
 
-class Tickets:
+class TicketStore:
     """Whose they are, by their keys."""
 
     def __init__(self) -> None:
         self._holders: dict[str, bytes] = {}
 
-    def keep(self, key: str, holder: bytes) -> None:
+    def add(self, key: str, holder: bytes) -> None:
         self._holders[key] = holder
-        asyncio.get_running_loop().call_later(LIFE, self._holders.pop, key, None)
+        asyncio.get_running_loop().call_later(TICKET_LIFETIME, self._holders.pop, key, None)
 
-    def take(self, key: str) -> bytes:
+    def redeem(self, key: str) -> bytes:
         """The holder, once; b"" where there is none (any more)."""
         return self._holders.pop(key, b"")
 
 
-def new(address: str) -> tuple[str, str]:
+def new_ticket(address: str) -> tuple[str, str]:
     """A ticket for the address (path and query), and its key."""
     ticket = secrets.token_urlsafe(32)
     return ticket, _key(ticket, address)
 
 
-def shown(request: web.Request) -> str:
+def request_ticket_key(request: web.Request) -> str:
     """The key of the ticket that the request comes with, "" without one."""
     address, found, ticket = request.raw_path.rpartition("ticket=")
     return _key(ticket, address[:-1]) if found and request.method == "GET" else ""
 
 
-def bearer(request: web.Request) -> str:
+def bearer_token(request: web.Request) -> str:
     """The token that the request comes with, "" without one."""
     kind, _, token = request.headers.get("Authorization", "").partition(" ")
     return token.strip() if kind.lower() == "bearer" and token.isascii() else ""

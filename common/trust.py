@@ -11,7 +11,7 @@ from functools import cache
 from pathlib import Path
 
 
-def context(authorities: Path | str | None = None) -> ssl.SSLContext:
+def create_client_context(authorities: Path | str | None = None) -> ssl.SSLContext:
     """For a client. It trusts the CAs in the file `authorities`, or those of the system. Raises OSError, ssl.SSLError."""
     made = ssl.create_default_context(cafile=authorities or None)
     made.verify_flags = made.verify_flags & ~ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
@@ -19,6 +19,6 @@ def context(authorities: Path | str | None = None) -> ssl.SSLContext:
 
 
 @cache
-def system() -> ssl.SSLContext:
+def system_client_context() -> ssl.SSLContext:
     """The one that trusts the system's CAs, read once."""
-    return context()
+    return create_client_context()

@@ -18,59 +18,59 @@ from common.model.home import VolumeHomeSpec
 from common.notation.backups import parse_backup
 from common.notation.units import parse_duration
 
-PREFIX = "shoal."
-SLOT = re.compile(r"\{\{\s*\.Task\.Slot\s*\}\}")  # in a volume's name
-MOST = 7  # copies: more cost time and bring nothing
-SHORTEST = 15 * 10**9  # ns: within less, nodes cannot agree on who writes
+LABEL_PREFIX = "shoal."
+SLOT_TEMPLATE = re.compile(r"\{\{\s*\.Task\.Slot\s*\}\}")  # in a volume's name
+MAX_VOLUME_REPLICAS = 7  # copies: more cost time and bring nothing
+MIN_FAILOVER_AFTER = 15 * 10**9  # ns: within less, nodes cannot agree on who writes
 
 
-def wishes(labels: Mapping[str, str]) -> dict[str, str]:
+def placement_labels(labels: Mapping[str, str]) -> dict[str, str]:
     """Those of the labels that are meant here."""
-    return {name: value for name, value in labels.items() if name in LABELS}
+    return {name: value for name, value in labels.items() if name in PLACEMENT_LABELS}
 
 
-def home_spec(name: str, labels: Mapping[str, str]) -> VolumeHomeSpec:
+def parse_placement_spec(name: str, labels: Mapping[str, str]) -> VolumeHomeSpec:
     """What the labels say of the volume. Raises ValueError."""
-    found = {key: _read(key, labels[label]) for key in _READERS if (label := f"{PREFIX}{key}") in labels}
+    found = {key: _parse_label(key, labels[label]) for key in _PARSERS if (label := f"{LABEL_PREFIX}{key}") in labels}
     return VolumeHomeSpec(name=name, **found)
 
 
-def _read(key: str, text: str) -> Any:
+def _parse_label(key: str, text: str) -> Any:
     try:
-        return _READERS[key](text)
+        return _PARSERS[key](text)
     except ValueError as error:
-        raise ValueError(f"{PREFIX}{key}: {error}") from None
+        raise ValueError(f"{LABEL_PREFIX}{key}: {error}") from None
 
 
-def _copies(text: str) -> int:
-    if not text.isascii() or not text.isdigit() or int(text) > MOST:
-        raise ValueError(f"a number from 0 to {MOST} is needed, not {text!r}")
+def _parse_replica_count(text: str) -> int:
+    if not text.isascii() or not text.isdigit() or int(text) > MAX_VOLUME_REPLICAS:
+        raise ValueError(f"a number from 0 to {MAX_VOLUME_REPLICAS} is needed, not {text!r}")
     return int(text)
 
 
-def _after(text: str) -> int:
+def _parse_failover_after(text: str) -> int:
     try:
         found = parse_duration(text)
     except ValueError as error:
         raise ValueError(f"{error}. This is a time; a command that runs after each copy is called `behind`") from None
-    if found < SHORTEST:
+    if found < MIN_FAILOVER_AFTER:
         raise ValueError(f"{text} is too short: write 15s or more. A node that restarts takes about a minute")
     return found
 
 
-def _switch(text: str) -> bool:
+def _parse_on_off(text: str) -> bool:
     if text not in ("on", "off"):
         raise ValueError(f"on or off is needed, not {text!r}")
     return text == "on"
 
 
-_READERS: dict[str, Callable[[str], Any]] = {
-    "copies": _copies,
-    "after": _after,
-    "pause": _switch,
+_PARSERS: dict[str, Callable[[str], Any]] = {
+    "copies": _parse_replica_count,
+    "after": _parse_failover_after,
+    "pause": _parse_on_off,
     "before": shlex.split,
     "behind": shlex.split,
-    "anew": _switch,
+    "anew": _parse_on_off,
     "backup": parse_backup,
 }
-LABELS = tuple(f"{PREFIX}{key}" for key in _READERS)
+PLACEMENT_LABELS = tuple(f"{LABEL_PREFIX}{key}" for key in _PARSERS)

@@ -7,25 +7,31 @@ import struct
 from contextlib import suppress
 from typing import Any
 
-WATCHED = 2, 1, 3  # seconds until a silent host is asked whether it is there, between questions, and how many
+KEEPALIVE_SETTINGS = (
+    2,
+    1,
+    3,
+)  # seconds until a silent host is asked whether it is there, between questions, and how many
 
-UNANSWERED = 5  # packets, each sent after twice the time: some seconds
+MAX_RETRANSMITS = 5  # packets, each sent after twice the time: some seconds
 
 
-def watch(connection: socket.socket) -> None:
+def enable_keepalive(connection: socket.socket) -> None:
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    for option, value in zip((socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL, socket.TCP_KEEPCNT), WATCHED, strict=True):
+    for option, value in zip(
+        (socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL, socket.TCP_KEEPCNT), KEEPALIVE_SETTINGS, strict=True
+    ):
         connection.setsockopt(socket.IPPROTO_TCP, option, value)
 
 
-def watched(info: tuple[Any, ...]) -> socket.socket:
+def keepalive_socket(info: tuple[Any, ...]) -> socket.socket:
     """For aiohttp's connectors."""
     made = socket.socket(*info[:3])
-    watch(made)
+    enable_keepalive(made)
     return made
 
 
-def is_lost(connection: socket.socket) -> bool:
+def is_peer_unresponsive(connection: socket.socket) -> bool:
     """Whether the other host has left several packets in a row without an answer: the kernel would go on for a quarter of an hour.
 
     While something is to be sent, nobody asks a silent host whether it is there.
@@ -35,10 +41,10 @@ def is_lost(connection: socket.socket) -> bool:
     except OSError:  # it is closed, or on this machine
         return False
     _, _, retransmits, probes = info
-    return max(retransmits, probes) >= UNANSWERED
+    return max(retransmits, probes) >= MAX_RETRANSMITS
 
 
-def reset_at_close(connection: socket.socket | None) -> None:
+def reset_on_close(connection: socket.socket | None) -> None:
     """For one of which all that counts was read: the other side hears of its end at once, even where it takes nothing more."""
     if connection is not None:
         with suppress(OSError):  # it is closed already

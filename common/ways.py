@@ -8,14 +8,14 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 Graph = Mapping[str, Collection[str]]
 
 
-def way(starts: Iterable[str], end: str, after: Callable[[str], Iterable[str]], most: int) -> list[str]:
+def shortest_path(starts: Iterable[str], end: str, after: Callable[[str], Iterable[str]], most: int) -> list[str]:
     """The shortest way from one of `starts` to `end`, both included; empty where there is none, or where `most` names do not show it."""
     reached: dict[str, str | None] = dict.fromkeys(starts)  # from where
     waiting = deque(reached)
     while waiting and len(reached) <= most:
         name = waiting.popleft()
         if name == end:
-            return _back(name, reached)
+            return _trace_path(name, reached)
         for other in after(name):
             if other not in reached:
                 reached[other] = name
@@ -23,7 +23,7 @@ def way(starts: Iterable[str], end: str, after: Callable[[str], Iterable[str]], 
     return []
 
 
-def _back(end: str, reached: Mapping[str, str | None]) -> list[str]:
+def _trace_path(end: str, reached: Mapping[str, str | None]) -> list[str]:
     found, name = [end], reached[end]
     while name is not None:
         found.append(name)
@@ -31,19 +31,21 @@ def _back(end: str, reached: Mapping[str, str | None]) -> list[str]:
     return found[::-1]
 
 
-def circles(graph: Graph) -> dict[str, str]:
+def strong_components(graph: Graph) -> dict[str, str]:
     """Each name → one that stands for all that it leads to and that lead to it (Kosaraju's algorithm)."""
     seen: set[str] = set()
-    order = [name for start in graph if start not in seen for name in _walk(start, graph, seen)]
+    order = [name for start in graph if start not in seen for name in _postorder(start, graph, seen)]
     backwards: dict[str, list[str]] = {name: [] for name in order}
     for name, others in graph.items():
         for other in others:
             backwards[other].append(name)
     seen = set()
-    return {name: start for start in reversed(order) if start not in seen for name in _walk(start, backwards, seen)}
+    return {
+        name: start for start in reversed(order) if start not in seen for name in _postorder(start, backwards, seen)
+    }
 
 
-def _walk(start: str, graph: Graph, seen: set[str]) -> list[str]:
+def _postorder(start: str, graph: Graph, seen: set[str]) -> list[str]:
     """What `start` leads to past nothing that was `seen`, each behind what it leads to itself."""
     seen.add(start)
     found, way = [], [(start, iter(graph.get(start, ())))]

@@ -7,8 +7,8 @@ from ipaddress import ip_address, ip_network
 from urllib.parse import urlsplit
 
 from common.errors import InvalidArgument
-from common.model.web import PLAIN, WebAddress
-from common.notation.web import normalize_hostname, parse_address
+from common.model.web import TLS_OFF, WebRoute
+from common.notation.web import normalize_hostname, parse_route
 
 MAX_PORT = 65535
 _CHOICES = {
@@ -18,14 +18,30 @@ _CHOICES = {
 }
 _HEADER = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")  # RFC 9110, 5.6.2
 _RATE = re.compile(r"[1-9][0-9]{0,8}/(s|m|h)")
-_ERRORS = ("400", "401", "403", "404", "405", "408", "410", "413", "425", "429", "500", "501", "502", "503", "504")
+_ERROR_PAGE_STATUSES = (
+    "400",
+    "401",
+    "403",
+    "404",
+    "405",
+    "408",
+    "410",
+    "413",
+    "425",
+    "429",
+    "500",
+    "501",
+    "502",
+    "503",
+    "504",
+)
 
 
-def check_address(address: WebAddress) -> None:
+def check_route(address: WebRoute) -> None:
     """Raises InvalidArgument."""
-    what = f"invalid web address {address.at!r}"
+    what = f"invalid web address {address.host_path!r}"
     try:
-        if parse_address(address.at).get("Host") != address.host:
+        if parse_route(address.host_path).get("Host") != address.host:
             raise ValueError(f"{what}: write the name in lower case")
         for name in address.also:
             if not normalize_hostname(name):
@@ -33,7 +49,7 @@ def check_address(address: WebAddress) -> None:
                     f"{name!r} in also is not a hostname: write a name such as www.example.com, without a scheme, port or path"
                 )
         for name in (address.host, *map(normalize_hostname, address.also)):
-            _check_number(name, address)
+            _check_ip_host(name, address)
         for network in address.allow:
             ip_network(network)
     except ValueError as error:
@@ -49,20 +65,20 @@ def check_address(address: WebAddress) -> None:
         raise InvalidArgument(
             f"{what}: invalid rate {address.rate!r}: write requests of one client in a time, as 20/s or 100/m"
         )
-    _check_texts(address, what)
+    _check_strings(address, what)
 
 
-def _check_number(name: str, address: WebAddress) -> None:
+def _check_ip_host(name: str, address: WebRoute) -> None:
     """What ends in a number is an IP address to browsers. They do not say it when they ask for a certificate. Raises ValueError."""
     if name.rpartition(".")[2].isdigit():
         ip_address(name)
-        if address.tls != PLAIN:
+        if address.tls != TLS_OFF:
             raise ValueError(
                 f"{name} is an IP address, and HTTPS needs a name: write http://{name}, or a name that leads there"
             )
 
 
-def _check_texts(address: WebAddress, what: str) -> None:
+def _check_strings(address: WebRoute, what: str) -> None:
     for headers in (address.headers, address.request_headers):
         for name, value in headers.items():
             if not _HEADER.fullmatch(name) or not value.isprintable():
@@ -75,7 +91,9 @@ def _check_texts(address: WebAddress, what: str) -> None:
     if any(":" not in user or not user.isprintable() for user in address.users):
         raise InvalidArgument(f"{what}: users are lines NAME:HASH, as `htpasswd -nB NAME` writes them")
     for status in address.errors:
-        if status not in _ERRORS:
-            raise InvalidArgument(f"{what}: there is no own page for status {status!r}: use {', '.join(_ERRORS)}")
+        if status not in _ERROR_PAGE_STATUSES:
+            raise InvalidArgument(
+                f"{what}: there is no own page for status {status!r}: use {', '.join(_ERROR_PAGE_STATUSES)}"
+            )
     if any(not line.isprintable() for line in address.raw):
         raise InvalidArgument(f"{what}: a raw line holds control characters")

@@ -11,14 +11,14 @@ from aiohttp import web
 from common import http
 from common.errors import Forbidden
 
-_ELSEWHERE = frozenset({"cross-site", "same-site"})  # browsers' word on what made them ask
+_CROSS_ORIGIN_SITES = frozenset({"cross-site", "same-site"})  # browsers' word on what made them ask
 
 
 def check_origin(headers: Mapping[str, str]) -> None:
     """Raises Forbidden where a page of another site asks. Programs that are no browsers name no origin."""
     origin, host = headers.get("Origin"), headers.get("Host", "")
     foreign = origin is not None and urlsplit(origin).netloc.lower() != host.lower()
-    if foreign or headers.get("Sec-Fetch-Site") in _ELSEWHERE:
+    if foreign or headers.get("Sec-Fetch-Site") in _CROSS_ORIGIN_SITES:
         raise Forbidden(f"requests from web pages of other sites are refused (Origin: {origin or 'not given'})")
 
 
@@ -38,7 +38,7 @@ async def loopback_only(request: web.Request, handler: http.Handler) -> web.Stre
 
 
 @web.middleware
-async def no_foreign_pages(request: web.Request, handler: http.Handler) -> web.StreamResponse:
+async def reject_cross_origin(request: web.Request, handler: http.Handler) -> web.StreamResponse:
     """For a port whose clients have certificates: a browser shows its user's to any page that asks."""
     if request.secure:
         check_origin(request.headers)

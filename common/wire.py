@@ -37,7 +37,7 @@ from common.model import (
     Volume,
     VolumeHome,
     VolumeState,
-    WebAddress,
+    WebRoute,
     WireGuard,
 )
 
@@ -78,7 +78,7 @@ class ServiceEndpoint(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=T
     aliases: list[str] = []
     ports: list[PortConfig] = []
     exposed: list[PortConfig] = []
-    web: list[WebAddress] = []
+    web: list[WebRoute] = []
     wakes: bool = False
     backends: list[Backend] = []
 
@@ -104,7 +104,7 @@ class Peer(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     wireguard: WireGuard | None = None
 
 
-class Hold(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
+class BlobAssignment(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     """Bytes of the registry that the node is to keep; `held`: the managers know that it has them."""
 
     digest: str
@@ -112,7 +112,7 @@ class Hold(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     held: bool = False
 
 
-class Account(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
+class ServiceCredentials(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     """Accounts for the registries of a service's images, each as clients send it (X-Registry-Auth). `header`: the one that came with the
     service, else the cluster's for the container's image, which nodes of earlier releases use. `registries`: all of the cluster's."""
 
@@ -150,8 +150,8 @@ class Assignments(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True)
     configs: dict[str, Config] = {}
     endpoints: dict[str, ServiceEndpoint] = {}
     peers: dict[str, Peer] = {}
-    holds: dict[str, Hold] = {}
-    accounts: dict[str, Account] = {}
+    holds: dict[str, BlobAssignment] = {}
+    accounts: dict[str, ServiceCredentials] = {}
     volumes: dict[str, Volume] = {}
     certificates: dict[str, Certificate] = {}
     web: dict[str, WebSettings] = {}
@@ -279,7 +279,7 @@ class Drained(Message, frozen=True, kw_only=True):
     id: int
 
 
-Used = tuple[float, int, int]
+UsageSample = tuple[float, int, int]
 
 
 class Usage(Message, frozen=True, kw_only=True):
@@ -287,11 +287,11 @@ class Usage(Message, frozen=True, kw_only=True):
     by this node's tasks of each service, by its id; bytes on the disk of `--root` by the node as a whole."""
 
     at: int
-    node: Used
-    services: dict[str, Used] = {}
+    node: UsageSample
+    services: dict[str, UsageSample] = {}
 
 
-class NumberRequest(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
+class MetricRequest(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     """Ask for a number at an HTTP address, out of the network of this task: the answer's text, or a metric for Prometheus in it. The
     address's name is that of somebody on one of `networks`, by their ids, or localhost where there are none."""
 
@@ -307,7 +307,7 @@ class LoadRequest(Message, frozen=True, kw_only=True):
 
     id: str = ""
     tasks: list[str] = []
-    numbers: dict[str, NumberRequest] = {}
+    numbers: dict[str, MetricRequest] = {}
     visits: list[str] = []
 
 
@@ -362,7 +362,7 @@ class Incremental(Message, frozen=True, kw_only=True):
     removed: dict[str, list[str]] = {}
 
 
-class Arriving(msgspec.Struct, frozen=True, array_like=True):
+class IncomingBlob(msgspec.Struct, frozen=True, array_like=True):
     """A blob on its way to the worker: from its `upstream`, or from another node. `public`: anybody may have it."""
 
     digest: bytes
@@ -377,7 +377,7 @@ class Holds(Message, frozen=True, kw_only=True):
     public: list[bytes] = []
     private: list[bytes] = []
     lost: list[bytes] = []
-    receiving: list[Arriving] = []
+    receiving: list[IncomingBlob] = []
 
 
 class BlobSourceRequest(Message, frozen=True, kw_only=True, tag="Ask"):
@@ -448,36 +448,36 @@ encode = msgspec.msgpack.Encoder().encode
 _from_worker: msgspec.msgpack.Decoder[FromWorker] = msgspec.msgpack.Decoder(FromWorker)
 _from_manager: msgspec.msgpack.Decoder[FromManager] = msgspec.msgpack.Decoder(FromManager)
 
-_canonical = msgspec.msgpack.Encoder(order="deterministic").encode
+_encode_canonical = msgspec.msgpack.Encoder(order="deterministic").encode
 
 
-class _Kind(msgspec.Struct, frozen=True):
+class _MessageTag(msgspec.Struct, frozen=True):
     type: str
 
 
-_kind = msgspec.msgpack.Decoder(_Kind).decode
+_decode_tag = msgspec.msgpack.Decoder(_MessageTag).decode
 
 
 def decode_from_worker(data: bytes) -> FromWorker:
     """Raises msgspec.DecodeError on what is no message."""
-    return _known(data, _from_worker)
+    return _decode_or_unknown(data, _from_worker)
 
 
 def decode_from_manager(data: bytes) -> FromManager:
     """Raises msgspec.DecodeError on what is no message."""
-    return _known(data, _from_manager)
+    return _decode_or_unknown(data, _from_manager)
 
 
-def _known(data: bytes, decoder: msgspec.msgpack.Decoder[M]) -> M | Unknown:
+def _decode_or_unknown(data: bytes, decoder: msgspec.msgpack.Decoder[M]) -> M | Unknown:
     try:
         return decoder.decode(data)
     except msgspec.ValidationError:
-        if _kind(data).type in {kind.__struct_config__.tag for kind in get_args(decoder.type)}:
+        if _decode_tag(data).type in {kind.__struct_config__.tag for kind in get_args(decoder.type)}:
             raise
         return Unknown()
 
 
-def digest(assignments: Assignments) -> str:
+def assignments_digest(assignments: Assignments) -> str:
     """What `Hello.digest` carries: equal on both sides where the worker needs nothing new.
 
     The worker's own reports (a task's status, and the version and time that come from storing it) are left out: they
@@ -487,4 +487,4 @@ def digest(assignments: Assignments) -> str:
         id: msgspec.structs.replace(task, status=TaskStatus(), version=Version(), updated_at=EPOCH)
         for id, task in assignments.tasks.items()
     }
-    return hashlib.sha256(_canonical(msgspec.structs.replace(assignments, tasks=tasks))).hexdigest()
+    return hashlib.sha256(_encode_canonical(msgspec.structs.replace(assignments, tasks=tasks))).hexdigest()

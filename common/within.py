@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import asyncio
 
-LOOK = 30.0  # seconds between looks at the clock of who waits for a time of day
+CLOCK_POLL_INTERVAL = 30.0  # seconds between looks at the clock of who waits for a time of day
 
 
-async def within(seconds: float | None, event: asyncio.Event) -> bool:
+async def wait_event(seconds: float | None, event: asyncio.Event) -> bool:
     """True once the event is set, False when it was not in that time. None: as long as it takes.
 
     It always gives way to the event loop's other work, for those that ask again and again.
@@ -20,9 +20,9 @@ async def within(seconds: float | None, event: asyncio.Event) -> bool:
         return event.is_set()  # it may have come as the time ended
 
 
-async def until_due(seconds: float | None, event: asyncio.Event) -> None:
+async def wait_wall_clock(seconds: float | None, event: asyncio.Event) -> None:
     """For who waits for a time of day, which is so many seconds away now, and then looks at the clock again: it may be too early.
 
     Clocks are set, and timers stand still while a machine sleeps.
     """
-    await within(None if seconds is None else min(seconds, LOOK), event)
+    await wait_event(None if seconds is None else min(seconds, CLOCK_POLL_INTERVAL), event)

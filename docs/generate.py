@@ -12,15 +12,15 @@ sys.path.insert(0, str(REFERENCE.parents[1]))
 import click  # noqa: E402  # the project's folder has to be on the path first
 import msgspec  # noqa: E402
 
-from cli.catalog import ROOT, Entry, load  # noqa: E402
+from cli.catalog import ROOT, CommandEntry, load_command  # noqa: E402
 from cli.flags.grammar import Command  # noqa: E402
-from cli.full import Full  # noqa: E402
+from cli.full import ClickCommand  # noqa: E402
 from cli.main import options  # noqa: E402
 from common import rights  # noqa: E402
 from common.caller import DEPLOY, METRICS, VIEW  # noqa: E402
-from common.kinds import KINDS, NOTHING  # noqa: E402
+from common.kinds import KIND_PERMISSIONS, NO_ACCESS  # noqa: E402
 from common.settings import Settings  # noqa: E402
-from shoal.settings import HELP  # noqa: E402
+from shoal.settings import SETTING_HELP  # noqa: E402
 
 SETTINGS = """# Settings of `shoald`
 
@@ -81,20 +81,20 @@ def pages() -> dict[str, str]:
     return {
         "roles.md": "".join((ROLES, *_kinds(), ROUTES, *_routes())),
         "settings.md": SETTINGS + "".join(_settings()),
-        "commands.md": "".join((COMMANDS, *_index(), FLAGS, _flags(Full("shoal", options)), "\n"))
+        "commands.md": "".join((COMMANDS, *_index(), FLAGS, _flags(ClickCommand("shoal", options)), "\n"))
         + "\n".join(_commands(ROOT, ("shoal",))),
     }
 
 
 def _kinds() -> Iterator[str]:
-    for kind in KINDS:
+    for kind in KIND_PERMISSIONS:
         cells = (kind.own, kind.others, kind.view, kind.metrics)
-        marks = " | ".join("" if cell == NOTHING else cell for cell in cells)
+        marks = " | ".join("" if cell == NO_ACCESS else cell for cell in cells)
         yield f"| {kind.name} | {marks} | {', '.join(f'`{path}`' for path in kind.paths)} |\n"
 
 
 def _routes() -> Iterator[str]:
-    for route, roles in sorted(rights.ROUTES.items(), key=lambda item: item[0].split()[::-1]):
+    for route, roles in sorted(rights.ROUTE_POLICY.items(), key=lambda item: item[0].split()[::-1]):
         marks = " | ".join("✓" if role in roles else "" for role in (DEPLOY, VIEW, METRICS))
         if not route.startswith("*"):  # its routes are here themselves
             yield f"| `{route}` | {marks} |\n"
@@ -104,7 +104,7 @@ def _settings() -> Iterator[str]:
     for field in msgspec.structs.fields(Settings):
         default = field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()
         shown = ", ".join(map(str, default)) if isinstance(default, list | dict) else str(default)
-        yield f"| `--{field.encode_name}` | {f'`{shown}`' if shown else ''} | {_cell(HELP[field.name])} |\n"
+        yield f"| `--{field.encode_name}` | {f'`{shown}`' if shown else ''} | {_cell(SETTING_HELP[field.name])} |\n"
 
 
 def _index() -> Iterator[str]:
@@ -116,31 +116,31 @@ def _index() -> Iterator[str]:
     yield from (_group(f"shoal {name}", one.target) for name, one in ROOT.items() if not isinstance(one.target, str))
 
 
-def _group(title: str, commands: Mapping[str, Entry]) -> str:
+def _group(title: str, commands: Mapping[str, CommandEntry]) -> str:
     anchor = f"#{title.replace(' ', '-')}"
     links = " · ".join(f"[{name}]({anchor}-{name})" for name, command in commands.items() if command.section)
     return f"| [`{title}`]({anchor}) | {links} |\n"
 
 
-def _commands(table: Mapping[str, Entry], path: tuple[str, ...]) -> Iterator[str]:
+def _commands(table: Mapping[str, CommandEntry], path: tuple[str, ...]) -> Iterator[str]:
     for name, entry in table.items():
         if not entry.section:
             continue
         if isinstance(entry.target, str):
             if len(path) > 1 or not _in_a_group(entry):
-                yield _command(load(entry), (*path, name), _short(entry) if len(path) > 1 else "")
+                yield _command(load_command(entry), (*path, name), _short(entry) if len(path) > 1 else "")
         else:
             yield f"## {' '.join((*path, name))}\n\n{entry.summary}.\n"
             yield from _commands(entry.target, (*path, name))
 
 
-def _in_a_group(entry: Entry) -> bool:
+def _in_a_group(entry: CommandEntry) -> bool:
     """Whether a command of the top level is a group's command as well."""
     groups = [other.target for other in ROOT.values() if not isinstance(other.target, str)]
     return any(entry.target == other.target for group in groups for other in group.values())
 
 
-def _short(entry: Entry) -> str:
+def _short(entry: CommandEntry) -> str:
     """The top level's name for a group's command."""
     return next((name for name, other in ROOT.items() if other.target == entry.target), "")
 
@@ -150,14 +150,14 @@ def _command(command: Command, path: tuple[str, ...], short: str) -> str:
     usage = f"{' '.join(path)} [OPTIONS] {command.usage}".rstrip()
     more = " ".join((command.function.__doc__ or "").split())
     parts = [f"### {' '.join(path)}\n", f"{command.summary}.{also}{f' {more}' if more else ''}\n", f"    {usage}\n"]
-    if flags := _flags(Full(path[-1], command)):
+    if flags := _flags(ClickCommand(path[-1], command)):
         parts.append(flags)
     if command.examples:
         parts.append("".join(f"    {example}\n" for example in command.examples))
     return "\n".join(parts)
 
 
-def _flags(command: Full) -> str:
+def _flags(command: ClickCommand) -> str:
     context = click.Context(command)
     options = [option for option in command.params if isinstance(option, click.Option)]
     rows = [record for option in options if (record := option.get_help_record(context))]

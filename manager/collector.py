@@ -10,24 +10,24 @@ import asyncio
 import gc
 import time
 
-YOUNG = (
+GC_THRESHOLDS = (
     10_000,
     20,
     1 << 30,
 )  # objects until the youngest are looked at, then looks until the next generation is; never all
-SELDOM = 60.0  # seconds between full looks, at least
-SHARE = 1000  # times as long as a full look took
+MIN_FULL_GC_INTERVAL = 60.0  # seconds between full looks, at least
+FULL_GC_INTERVAL_FACTOR = 1000  # times as long as a full look took
 
 
-async def collect() -> None:
+async def run_periodic_gc() -> None:
     """Take care of it for ever. What lives already counts as living for ever, too."""
     before = gc.get_threshold()
     gc.freeze()
-    gc.set_threshold(*YOUNG)
+    gc.set_threshold(*GC_THRESHOLDS)
     took = 0.0
     try:
         while True:
-            await asyncio.sleep(max(SELDOM, SHARE * took))
+            await asyncio.sleep(max(MIN_FULL_GC_INTERVAL, FULL_GC_INTERVAL_FACTOR * took))
             began = time.process_time()
             gc.collect()
             took = time.process_time() - began

@@ -17,57 +17,57 @@ from common.errors import Conflict
 from common.identity import Identity
 from common.identity.start import ManagerStart
 from common.identity.tls import Tls
-from common.log import of_node
+from common.log import set_log_node
 from common.model import Cluster
 from common.model.node import RaftConfig
 from common.settings import Settings
 from manager.api.context import Context
 from manager.api.routes import peer_routes, routes
-from manager.api.server import application, peers_application, serve, serve_peers
-from manager.api.signin import SignIn
-from manager.api.tickets import Tickets
+from manager.api.server import create_local_app, create_peer_app, serve, serve_peers
+from manager.api.signin import OidcApi
+from manager.api.tickets import TicketsApi
 from manager.autoscale.autoscaler import Autoscaler
-from manager.backup.endpoints import Backup
-from manager.certificates.certifier import Certifier
-from manager.certificates.endpoints import WebSettings
-from manager.collector import collect
+from manager.backup.endpoints import ClusterBackupEndpoints
+from manager.certificates.certifier import CertificateController
+from manager.certificates.endpoints import WebSettingsApi
+from manager.collector import run_periodic_gc
 from manager.dispatcher.dispatcher import Dispatcher
-from manager.following import Follower
-from manager.logins.endpoints import Logins
-from manager.logins.keeper import Keeper
+from manager.following import GitOpsController
+from manager.logins.endpoints import RegistryCredentialsApi
+from manager.logins.keeper import CredentialRefresher
 from manager.loops.all import all_loops
-from manager.loops.driver import Driver
-from manager.members import Group, Members
-from manager.metrics import Measures, Metrics
-from manager.migration.endpoints import Migration
-from manager.migration.following import Elsewhere, ask_others, live
-from manager.migration.places import StorePlace
-from manager.notices.endpoints import Receivers
-from manager.notices.messenger import Messenger
-from manager.opening import Opened, Pace, log_keys, open_log
-from manager.ownnode import OwnNode
+from manager.loops.driver import LoopDriver
+from manager.members import ConsensusGroup, MembershipController
+from manager.metrics import LatencyHistograms, MetricsEndpoint
+from manager.migration.endpoints import MigrationEndpoints
+from manager.migration.following import StoreRedirect, poll_store_location, serve_across_migrations
+from manager.migration.places import StoreLocation
+from manager.notices.endpoints import ReceiversApi
+from manager.notices.messenger import Notifier
+from manager.opening import LogBackend, SetSnapshotPolicy, log_keys, open_log
+from manager.ownnode import LocalDaemonClient
 from manager.remote.managers import ConnectedManagers, NoManagers
-from manager.state.bootstrap import check_ours, seed, this_machine
+from manager.state.bootstrap import bootstrap_changes, check_cluster_membership, describe_local_node
 from manager.state.vault import Vault
 from manager.store.store import StateStore, open_store
-from manager.usage.recorder import Recorder
-from manager.validation.releases import left_nothing
+from manager.usage.recorder import UsageRecorder
+from manager.validation.releases import has_emptied_gated_kind
 
 log = structlog.get_logger()
 
-Updates = Callable[[], AsyncIterator[Identity]]
+IdentityUpdates = Callable[[], AsyncIterator[Identity]]
 
 
-async def run(settings: Settings, start: ManagerStart, updates: Updates) -> None:
+async def run(settings: Settings, start: ManagerStart, updates: IdentityUpdates) -> None:
     """Serve until cancelled. Raises ShoalError where the store cannot be opened, LoopError where a loop fails."""
     identity = start.identity
-    of_node(identity.node_id)
+    set_log_node(identity.node_id)
     tls = Tls(identity) if identity.cluster_id else None
     assert identity.keys is not None, "a locked node runs no manager"
     keys = Vault(identity.keys.cluster, identity.keys.others)
     async with asyncio.TaskGroup() as group:
-        following = group.create_task(_follow(tls, keys, updates), name="identity")
-        await live(
+        following = group.create_task(_apply_identity_updates(tls, keys, updates), name="identity")
+        await serve_across_migrations(
             settings,
             identity.node_id,
             lambda placed: _serve(placed, settings, start, tls, keys),
@@ -79,50 +79,56 @@ async def run(settings: Settings, start: ManagerStart, updates: Updates) -> None
 async def _serve(placed: Settings, settings: Settings, start: ManagerStart, tls: Tls | None, keys: Vault) -> None:
     """Serve from the store that holds at present. Raises Moved where the cluster's state went on elsewhere."""
     identity = start.identity
-    opened, measures = open_log(placed, start, tls), Measures()
+    opened, measures = open_log(placed, start, tls), LatencyHistograms()
     async with AsyncExitStack() as stack:
         store = await stack.enter_async_context(open_store(opened.log, observe=measures.commits.observe))
         if tls is None:
-            _check_place(store, identity.node_id)
-        vault = keys.beside(lambda: next((cluster.key for cluster in store.view().all(Cluster)), ""))
+            _check_store_ownership(store, identity.node_id)
+        vault = keys.with_key_selector(lambda: next((cluster.key for cluster in store.view().all(Cluster)), ""))
         others = (
-            await stack.enter_async_context(_others(opened.group, identity.node_id, tls)) if tls else NoManagers(store)
+            await stack.enter_async_context(_connect_to_managers(opened.group, identity.node_id, tls))
+            if tls
+            else NoManagers(store)
         )
-        tickets = Tickets(others)
+        tickets = TicketsApi(others)
         dispatcher = Dispatcher(
             store,
-            vault.open,
+            vault.unseal_secret,
             vault.unlock_key,
             others,
             lambda: vault.key,
-            usage=Recorder(settings.root / "usage"),
+            usage=UsageRecorder(settings.root / "usage"),
             unseal=vault.unseal,
         )
         context = Context(store, dispatcher, vault, opened.group, identity.node_id, settings.cluster_pools)
-        migration = Migration(store, settings, identity.node_id)
-        driver = Driver(store, measures.timed(all_loops(vault=vault, silence=dispatcher.silence)))
-        metrics = Metrics(store, opened.group, dispatcher, driver, measures, opened.numbers, opened.counts)
-        backup = Backup(store, vault, settings, identity.node_id)
+        migration = MigrationEndpoints(store, settings, identity.node_id)
+        driver = LoopDriver(store, measures.instrument_loops(all_loops(vault=vault, silence=dispatcher.heartbeat_age)))
+        metrics = MetricsEndpoint(store, opened.group, dispatcher, driver, measures, opened.numbers, opened.counts)
+        backup = ClusterBackupEndpoints(store, vault, settings, identity.node_id)
         group = await stack.enter_async_context(asyncio.TaskGroup())
-        group.create_task(collect(), name="garbage")
-        group.create_task(store.until_moved(), name="moved")
-        group.create_task(_pace(store, opened.pace), name="pace of snapshots")
-        group.create_task(_forget(store, opened.forget), name="kinds that are gone")
+        group.create_task(run_periodic_gc(), name="garbage")
+        group.create_task(store.wait_for_migration(), name="moved")
+        group.create_task(_sync_snapshot_policy(store, opened.pace), name="pace of snapshots")
+        group.create_task(_compact_removed_kinds(store, opened.forget), name="kinds that are gone")
         group.create_task(dispatcher.run(), name="dispatcher")
         group.create_task(driver.run(), name="driver")
-        group.create_task(Members(store, opened.group, settings.replace_managers_after).run(), name="members")
-        own = OwnNode(settings.socket)
-        group.create_task(Follower(context, own.find).run(), name="repositories")
-        group.create_task(Keeper(context, own.log_in).run(), name="accounts for registries")
-        group.create_task(Messenger(context).run(), name="messages")
-        group.create_task(Certifier(context).run(), name="certificates")
-        group.create_task(Autoscaler(store, dispatcher.loads).run(), name="autoscaling")
+        group.create_task(
+            MembershipController(store, opened.group, settings.replace_managers_after).run(), name="members"
+        )
+        own = LocalDaemonClient(settings.socket)
+        group.create_task(GitOpsController(context, own.fetch_project).run(), name="repositories")
+        group.create_task(CredentialRefresher(context, own.log_in).run(), name="accounts for registries")
+        group.create_task(Notifier(context).run(), name="messages")
+        group.create_task(CertificateController(context).run(), name="certificates")
+        group.create_task(Autoscaler(store, dispatcher.query_loads).run(), name="autoscaling")
         if tls is None:
             group.create_task(_bootstrap(store, identity.node_id, settings.cluster_pools), name="bootstrap")
         else:
-            group.create_task(_look_elsewhere(settings, store, opened.group, identity, tls), name="store's place")
-            ours = port_routes(opened, context, migration, metrics, tickets)
-            peers = peers_application(ours, context, identity.cluster_id)
+            group.create_task(
+                _detect_missed_migration(settings, store, opened.group, identity, tls), name="store's place"
+            )
+            ours = tls_port_routes(opened, context, migration, metrics, tickets)
+            peers = create_peer_app(ours, context, identity.cluster_id)
             peers.on_shutdown.append(dispatcher.stop)
             await stack.enter_async_context(serve_peers(peers, identity.listen, tls))
             await opened.enter()
@@ -132,12 +138,12 @@ async def _serve(placed: Settings, settings: Settings, start: ManagerStart, tls:
             backup,
             metrics,
             tickets,
-            Receivers(context),
-            Logins(context, own.log_in),
-            SignIn(context, settings),
-            WebSettings(context),
+            ReceiversApi(context),
+            RegistryCredentialsApi(context, own.log_in),
+            OidcApi(context, settings),
+            WebSettingsApi(context),
         )
-        app = application([*routes(context), *chain.from_iterable(part.routes() for part in parts)], store)
+        app = create_local_app([*routes(context), *chain.from_iterable(part.routes() for part in parts)], store)
         app.on_shutdown.append(dispatcher.stop)
         settings.manager_socket.parent.mkdir(parents=True, exist_ok=True, mode=0o711)
         await stack.enter_async_context(serve(app, settings.manager_socket))
@@ -145,15 +151,15 @@ async def _serve(placed: Settings, settings: Settings, start: ManagerStart, tls:
         await asyncio.get_running_loop().create_future()
 
 
-def port_routes(
-    opened: Opened, context: Context, migration: Migration, metrics: Metrics, tickets: Tickets
+def tls_port_routes(
+    opened: LogBackend, context: Context, migration: MigrationEndpoints, metrics: MetricsEndpoint, tickets: TicketsApi
 ) -> list[web.RouteDef]:
     """What the TLS port serves beside certificates; who may use what is the guard's to say."""
     parts = chain.from_iterable(part.routes() for part in (context.dispatcher, metrics, tickets))
     return [*opened.routes, *peer_routes(context), *migration.peer_routes(), *parts]
 
 
-async def _pace(store: StateStore, pace: Pace) -> None:
+async def _sync_snapshot_policy(store: StateStore, pace: SetSnapshotPolicy) -> None:
     """Snapshots come as often, and stay as long, as the cluster's spec says."""
     events = store.watch()
     known: RaftConfig | None = None
@@ -165,29 +171,29 @@ async def _pace(store: StateStore, pace: Pace) -> None:
         await anext(events)
 
 
-async def _forget(store: StateStore, forget: Callable[[], None]) -> None:
+async def _compact_removed_kinds(store: StateStore, forget: Callable[[], None]) -> None:
     """An earlier release that comes back may not know a kind of which the log still has entries, though the last object is gone."""
     async for event in store.watch():
-        if left_nothing(store.view(), event):
+        if has_emptied_gated_kind(store.view(), event):
             forget()
 
 
-def _check_place(store: StateStore, node_id: str) -> None:
+def _check_store_ownership(store: StateStore, node_id: str) -> None:
     """Before anything is served: another cluster's state is not this node's to show. Raises Elsewhere."""
     try:
-        check_ours(store.view(), node_id)
+        check_cluster_membership(store.view(), node_id)
     except Conflict as error:  # it may mean to join that cluster: until then it is one of its own
         log.warning("this node keeps its state locally", reason=error.message)
-        raise Elsewhere(StorePlace("raft")) from None
+        raise StoreRedirect(StoreLocation("raft")) from None
 
 
 async def _bootstrap(store: StateStore, node_id: str, pools: Sequence[str]) -> None:
-    await store.leadership(True)
-    await store.commit(seed(store.view(), node_id, pools, this_machine()))
+    await store.wait_for_leadership(True)
+    await store.commit(bootstrap_changes(store.view(), node_id, pools, describe_local_node()))
 
 
 @asynccontextmanager
-async def _others(group: Group, own: str, tls: Tls) -> AsyncIterator[ConnectedManagers]:
+async def _connect_to_managers(group: ConsensusGroup, own: str, tls: Tls) -> AsyncIterator[ConnectedManagers]:
     """The other managers, where the group says that they are."""
 
     def leader() -> str | None:
@@ -201,23 +207,25 @@ async def _others(group: Group, own: str, tls: Tls) -> AsyncIterator[ConnectedMa
         yield others
 
 
-async def _look_elsewhere(settings: Settings, store: StateStore, group: Group, identity: Identity, tls: Tls) -> None:
-    def lost() -> bool:
+async def _detect_missed_migration(
+    settings: Settings, store: StateStore, group: ConsensusGroup, identity: Identity, tls: Tls
+) -> None:
+    def is_orphaned() -> bool:
         led = any(member.leader for member in group.members())
         return not led or store.view().get(Cluster, identity.cluster_id) is None
 
-    await ask_others(
+    await poll_store_location(
         settings,
         lambda: {*(m.address for m in group.members()), *identity.managers} - {"", identity.advertise},
         tls.client,
-        lost,
+        is_orphaned,
     )
 
 
-async def _follow(tls: Tls | None, vault: Vault, updates: Updates) -> None:
+async def _apply_identity_updates(tls: Tls | None, vault: Vault, updates: IdentityUpdates) -> None:
     """New certificates and roots go into new connections, new keys of the cluster open what they seal."""
     async for identity in updates():
         if tls is not None:
             tls.reload(identity)
         if identity.keys is not None:
-            vault.learn(identity.keys.cluster, *identity.keys.others)
+            vault.add_keys(identity.keys.cluster, *identity.keys.others)

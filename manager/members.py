@@ -22,11 +22,11 @@ from manager.raft.membership import Member
 from manager.store.base import Put, Store, View
 
 log = structlog.get_logger()
-PERIOD = 1.0  # seconds between two looks at the group
-DEAD = 30.0  # seconds after which a manager that does not answer may be replaced, by default
+POLL_INTERVAL = 1.0  # seconds between two looks at the group
+DEFAULT_REPLACE_AFTER = 30.0  # seconds after which a manager that does not answer may be replaced, by default
 
 
-class Group(Protocol):
+class ConsensusGroup(Protocol):
     """The consensus group, as its leader sees it (manager/raft/log.py). `votes`: it needs most of its members to decide."""
 
     votes: bool
@@ -37,7 +37,7 @@ class Group(Protocol):
         """Let the member go; the leader itself hands over first. Raises Unavailable where that would cost the quorum."""
 
 
-class Alone:
+class StandaloneGroup:
     """The group of a manager whose log knows no others."""
 
     votes = True
@@ -52,71 +52,75 @@ class Alone:
         raise Unsupported("this manager keeps its state in memory, so it stays alone")
 
 
-class Watch:
+class MemberLiveness:
     """Since when members are silent, and since when they are there, on a clock in seconds. For one leadership."""
 
-    def __init__(self, dead: float = DEAD) -> None:
-        self._dead = dead
-        self._silent: dict[str, float] = {}
-        self._came: dict[str, float] = {}
+    def __init__(self, dead: float = DEFAULT_REPLACE_AFTER) -> None:
+        self._replace_after = dead
+        self._unreachable_since: dict[str, float] = {}
+        self._joined_at: dict[str, float] = {}
         self._started = False
 
-    def look(self, members: Iterable[Member], now: float) -> None:
+    def observe(self, members: Iterable[Member], now: float) -> None:
         for member in members:
             if member.voter:
-                self._came.setdefault(member.id, now if self._started else float("-inf"))
+                self._joined_at.setdefault(member.id, now if self._started else float("-inf"))
             if member.reachable:
-                self._silent.pop(member.id, None)
+                self._unreachable_since.pop(member.id, None)
             else:
-                self._silent.setdefault(member.id, now)
+                self._unreachable_since.setdefault(member.id, now)
         self._started = True
 
-    def replaced(self, members: Sequence[Member], now: float) -> Iterable[str]:
+    def find_replaced(self, members: Sequence[Member], now: float) -> Iterable[str]:
         """Voters that are silent for long, of whom each has a reachable voter that came after it fell silent."""
         for member in members:
-            since = self._silent.get(member.id, now)
-            later = [other for other in members if other.reachable and self._came.get(other.id, since) > since]
-            if member.voter and now - since > self._dead and later:
+            since = self._unreachable_since.get(member.id, now)
+            later = [other for other in members if other.reachable and self._joined_at.get(other.id, since) > since]
+            if member.voter and now - since > self._replace_after and later:
                 yield member.id
 
 
-class Members:
+class MembershipController:
     """`run()` for as long as the manager runs. `dead`: seconds of silence after which a manager may be replaced."""
 
     def __init__(
-        self, store: Store, group: Group, dead: float = DEAD, clock: Callable[[], float] = time.monotonic
+        self,
+        store: Store,
+        group: ConsensusGroup,
+        dead: float = DEFAULT_REPLACE_AFTER,
+        clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._store = store
         self._group = group
-        self._dead = dead
+        self._replace_after = dead
         self._clock = clock
 
     async def run(self) -> None:
         while True:
-            await self._store.leadership(True)
-            watch = Watch(self._dead)
+            await self._store.wait_for_leadership(True)
+            watch = MemberLiveness(self._replace_after)
             while self._store.is_leader():
-                await self._look(watch)
-                await asyncio.sleep(PERIOD)
+                await self._reconcile(watch)
+                await asyncio.sleep(POLL_INTERVAL)
 
-    async def _look(self, watch: Watch) -> None:
+    async def _reconcile(self, watch: MemberLiveness) -> None:
         members = self._group.members()
-        watch.look(members, self._clock())
+        watch.observe(members, self._clock())
         try:
-            await self._tell(members)
-            await self._retire(watch.replaced(members, self._clock()))
-            for id in surplus(self._store.view(), members):
+            await self._publish_statuses(members)
+            await self._demote(watch.find_replaced(members, self._clock()))
+            for id in members_to_remove(self._store.view(), members):
                 log.info("a manager leaves the group", member=id)
                 await self._group.remove(id)
         except ShoalError as error:
             log.warning("the set of managers could not be corrected yet", reason=error.message)
 
-    async def _tell(self, members: Sequence[Member]) -> None:
-        changes = [*statuses(self._store.view(), members)]
+    async def _publish_statuses(self, members: Sequence[Member]) -> None:
+        changes = [*manager_status_updates(self._store.view(), members)]
         if changes:
             await self._commit(changes)
 
-    async def _retire(self, ids: Iterable[str]) -> None:
+    async def _demote(self, ids: Iterable[str]) -> None:
         for id in ids:
             node = self._store.view().get(Node, id)
             if node is not None and node.spec.role == "manager":
@@ -128,7 +132,7 @@ class Members:
             await self._store.commit(changes, leading=True)
 
 
-def surplus(view: View, members: Iterable[Member]) -> list[str]:
+def members_to_remove(view: View, members: Iterable[Member]) -> list[str]:
     """Members whose node is gone, or a manager no more; the leader itself comes last. None while the store has no nodes yet."""
     if not view.count(Node):
         return []
@@ -140,18 +144,18 @@ def _is_manager(node: Node | None) -> bool:
     return node is not None and node.spec.role == "manager"
 
 
-def statuses(view: View, members: Iterable[Member]) -> Iterable[Put]:
+def manager_status_updates(view: View, members: Iterable[Member]) -> Iterable[Put]:
     """Nodes whose manager_status is not what the group says."""
     known: Mapping[str, Member] = {member.id: member for member in members}
     for node in view.all(Node):
         if node.manager_status is None and node.id not in known:
             continue  # as nearly all are
-        wanted = _status(known.get(node.id), node.manager_status)
+        wanted = _build_status(known.get(node.id), node.manager_status)
         if node.manager_status != wanted:
             yield Put(replace(node, manager_status=wanted))
 
 
-def _status(member: Member | None, before: ManagerStatus | None) -> ManagerStatus | None:
+def _build_status(member: Member | None, before: ManagerStatus | None) -> ManagerStatus | None:
     """The group of a cluster that was just founded does not know its first member's address yet."""
     if member is None:
         return None

@@ -16,15 +16,15 @@ if TYPE_CHECKING:
     from typing import NoReturn
 
 _OBJECTS_BEFORE_GC = 100_000  # the default's collections take a tenth of a command's time
-_HERE = os.path.dirname(os.path.abspath(__file__))
-if os.path.isdir(os.path.join(_HERE, "common")):
-    sys.path.insert(0, _HERE)
+_PACKAGE_DIR = os.path.dirname(os.path.abspath(__file__))
+if os.path.isdir(os.path.join(_PACKAGE_DIR, "common")):
+    sys.path.insert(0, _PACKAGE_DIR)
 
 
 def main() -> NoReturn:
     """The `shoal` command line. A command is short: what it leaves goes with the process, uncollected."""
     gc.set_threshold(_OBJECTS_BEFORE_GC)
-    _write_any_text()
+    _escape_unencodable_output()
     from cli.main import main as run
 
     code = run()
@@ -36,7 +36,7 @@ def main() -> NoReturn:
     os._exit(code)
 
 
-def _write_any_text() -> None:
+def _escape_unencodable_output() -> None:
     """In a locale without Unicode, what it has no letter for is written as an escape: a name does not end a command."""
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper) and stream.encoding.lower() != "utf-8":
@@ -45,18 +45,18 @@ def _write_any_text() -> None:
 
 def daemon() -> int:
     """The `shoald` node daemon; `shoald setup` makes the machine ready for it."""
-    _write_any_text()
+    _escape_unencodable_output()
     if sys.argv[1:2] == ["setup"]:
         from shoal.install.command import main as setup
 
         return setup(sys.argv[2:])
-    _lighten()
+    _optimize_imports()
     from shoal.daemon import main as run
 
     return run(sys.argv[1:])
 
 
-def _lighten() -> None:
+def _optimize_imports() -> None:
     """What a daemon's start can do without. Loading its modules leaves no garbage: the collector waits until they are there.
 
     structlog takes rich along wherever it is installed, for tracebacks in colour: 4 MB in each daemon. aiohttp reads the system's
@@ -81,10 +81,10 @@ def _dispatch() -> int:
         del sys.argv[1]
         return daemon()
     if word == "manager":
-        _lighten()
-        from shoal.daemon import manager
+        _optimize_imports()
+        from shoal.daemon import manager_main
 
-        return manager(sys.argv[2:])
+        return manager_main(sys.argv[2:])
     if word == "relay":
         from worker.relay.process import main as relay
 

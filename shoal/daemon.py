@@ -23,19 +23,19 @@ import structlog
 
 from common import asyncio311, limits
 from common.durable import write_file
-from common.errors import Conflict, ShoalError, Unavailable, leaves
+from common.errors import Conflict, ShoalError, Unavailable, leaf_exceptions
 from common.identity import Identity, IdentityFile
-from common.lasting import lasting
+from common.lasting import supervise
 from common.log import configure
-from common.masking import all_masked, mask_arguments
+from common.masking import mask_arguments, mask_nested
 from common.settings import Settings, decode, encode
 from shoal import memory, stored
-from shoal.settings import load
-from shoal.supervisor import Supervisor
+from shoal.settings import load_settings
+from shoal.supervisor import ManagerSupervisor
 
 log = structlog.get_logger()
 _PR_SET_PDEATHSIG = 1
-_LINE = 1 << 20  # bytes of an identity in one line, certificates included
+_MAX_IDENTITY_LINE = 1 << 20  # bytes of an identity in one line, certificates included
 # Volumes, layers and containers' files have the modes that containers need, set-uid programs too: nobody else gets near them.
 _ROOT_MODE = 0o710
 _STATE_MODE = 0o711  # the API's socket lies there, for a group
@@ -44,24 +44,24 @@ _STATE_MODE = 0o711  # the API's socket lies there, for a group
 def main(argv: Sequence[str]) -> int:
     """`shoald …`: run the node daemon until SIGTERM or SIGINT. Exit code 1 and a sentence where it cannot run."""
     try:
-        settings, check = load(argv)
+        settings, check = load_settings(argv)
         mask_arguments()
         if check:
-            shown = msgspec.json.encode(all_masked(msgspec.json.decode(encode(settings))))
+            shown = msgspec.json.encode(mask_nested(msgspec.json.decode(encode(settings))))
             sys.stdout.write(msgspec.json.format(shown, indent=2).decode() + "\n")
             return 0
         if os.geteuid() != 0:
             raise ShoalError("shoald needs root: it creates namespaces, mounts and network interfaces")
         os.umask(0o022)  # a stricter one would hide files and folders from containers' users
         configure(settings.log_level, "shoald")
-        limits.adopt(settings.limits)
-        _open_many_files()
-        memory.keep_together()
-        with _locked("root", settings.root, _ROOT_MODE), _locked("state", settings.state, _STATE_MODE):
-            stored.check(settings.root)
+        limits.configure_limits(settings.limits)
+        _raise_nofile_limit()
+        memory.limit_malloc_arenas()
+        with _lock_directory("root", settings.root, _ROOT_MODE), _lock_directory("state", settings.state, _STATE_MODE):
+            stored.check_data_format(settings.root)
             file = IdentityFile(settings.root)
-            asyncio311.mend()
-            asyncio.run(_until_signal(_node(settings, file, file.load())))
+            asyncio311.patch_asyncio()
+            asyncio.run(_run_until_signal(_run_node(settings, file, file.load())))
     except ShoalError as error:
         sys.stderr.write(f"shoald: {error.message}\n")
         return 1
@@ -71,71 +71,71 @@ def main(argv: Sequence[str]) -> int:
     return 0
 
 
-def _open_many_files() -> None:
+def _raise_nofile_limit() -> None:
     """As many as the machine allows: each container and each connection takes some. Containers have limits of their own."""
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
 
 
-def manager(argv: Sequence[str]) -> int:
+def manager_main(argv: Sequence[str]) -> int:
     """The child: `python -m shoal manager SETTINGS-FILE PARENT`. Ends with its parent, however that ends."""
     from common.identity.start import decode as decode_start
     from manager.daemon import run
 
-    _loaded()
-    memory.keep_together()
+    _enable_gc()
+    memory.limit_malloc_arenas()
     ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGTERM)
     if os.getppid() != int(argv[1]):  # it ended before it could be watched
         return 0
     settings = decode(Path(argv[0]).read_bytes())
     configure(settings.log_level, "manager")
-    limits.adopt(settings.limits)
+    limits.configure_limits(settings.limits)
     with open(sys.stdin.fileno(), "rb", buffering=0, closefd=False) as unbuffered:  # the next lines are for _updates
         line = unbuffered.readline()
     if not line:
         return 0
     try:
-        asyncio311.mend()
-        asyncio.run(_until_signal(run(settings, decode_start(line), _updates)))
+        asyncio311.patch_asyncio()
+        asyncio.run(_run_until_signal(run(settings, decode_start(line), _read_identity_updates)))
     except ShoalError as error:
         sys.stderr.write(f"shoal-manager: {error.message}\n")
         return 1
     return 0
 
 
-def _loaded() -> None:
+def _enable_gc() -> None:
     """Begin with garbage collection, but for the modules: they stay."""
     gc.freeze()
     gc.enable()
 
 
-async def _node(settings: Settings, file: IdentityFile, identity: Identity) -> None:
+async def _run_node(settings: Settings, file: IdentityFile, identity: Identity) -> None:
     from worker.daemon import run
     from worker.membership.membership import Membership
 
-    _loaded()
+    _enable_gc()
     write_file(settings.state / "settings.json", encode(settings), durable=False)
-    supervisor = Supervisor(settings)
+    supervisor = ManagerSupervisor(settings)
     membership = Membership(settings, file, identity, supervisor)
     await membership.start()
     async with asyncio.TaskGroup() as group:
         group.create_task(supervisor.run(), name="manager")
         group.create_task(membership.run(), name="membership")
-        group.create_task(lasting("own address", membership.watch), name="own address")
+        group.create_task(supervise("own address", membership.watch_address), name="own address")
         await run(settings, membership)
 
 
-async def _updates() -> AsyncIterator[Identity]:
+async def _read_identity_updates() -> AsyncIterator[Identity]:
     """The identities that the parent tells of while the manager runs."""
     from common.identity.start import decode as decode_start
 
-    reader = asyncio.StreamReader(limit=_LINE)
+    reader = asyncio.StreamReader(limit=_MAX_IDENTITY_LINE)
     await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), sys.stdin)
     while line := await reader.readline():
         yield decode_start(line).identity
 
 
-async def _until_signal(work: Awaitable[None]) -> None:
+async def _run_until_signal(work: Awaitable[None]) -> None:
     """Run `work`; SIGTERM and SIGINT cancel it, which is its clean stop."""
     task = asyncio.ensure_future(work)
     stopping = False
@@ -148,28 +148,28 @@ async def _until_signal(work: Awaitable[None]) -> None:
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop)
-    tidying = asyncio.create_task(memory.give_back())
+    tidying = asyncio.create_task(memory.trim_heap_periodically())
     try:
         await task
     except asyncio.CancelledError:
         if not stopping:
             raise
     except BaseExceptionGroup as group:
-        _raise_sentence(group)
+        _raise_user_error(group)
     finally:
         tidying.cancel()
 
 
-def _raise_sentence(group: BaseExceptionGroup[BaseException]) -> None:
+def _raise_user_error(group: BaseExceptionGroup[BaseException]) -> None:
     """Raise the first error that is a sentence for a user; else the group itself, loudly."""
-    for error in leaves(group):
+    for error in leaf_exceptions(group):
         if isinstance(error, ShoalError):
             raise error
     raise group
 
 
 @contextmanager
-def _locked(name: str, folder: Path, mode: int) -> Iterator[None]:
+def _lock_directory(name: str, folder: Path, mode: int) -> Iterator[None]:
     """Hold the folder as its only daemon, with this mode whoever made it.
 
     Raises Conflict where another has it, Unavailable where it cannot be used.

@@ -19,23 +19,23 @@ import msgspec
 
 from common import limits, needs
 from common.errors import InvalidArgument
-from common.groups import parse as parse_grant
+from common.groups import parse_group_mapping as parse_grant
 from common.identity.file import is_in_cluster
-from common.meant import meant
-from common.registry_address import addresses
+from common.meant import closest_match
+from common.registry_address import listen_addresses
 from common.settings import Settings, convert, group_id
 from common.store_address import check_store
-from common.subids import subids
+from common.subids import resolve_subids
 from common.textfiles import read_text
 from common.version import VERSION
 from common.webpages import is_loopback
 
-DEFAULT_CONFIG = Path("/etc/shoal/shoald.toml")
-_CACHE = re.compile(r"[a-z0-9]+([._-][a-z0-9]+)*")  # the first part of its repositories' names
-_HOST_NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9.:-]{0,252}|::[a-fA-F0-9:.]*")
-_SOCKET_PATH = 107  # bytes: unix(7), sun_path without its final zero
+DEFAULT_CONFIG_FILE = Path("/etc/shoal/shoald.toml")
+_CACHE_NAME_PATTERN = re.compile(r"[a-z0-9]+([._-][a-z0-9]+)*")  # the first part of its repositories' names
+_HOSTNAME_PATTERN = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9.:-]{0,252}|::[a-fA-F0-9:.]*")
+_MAX_SOCKET_PATH = 107  # bytes: unix(7), sun_path without its final zero
 _LOG_DRIVERS = ("json-file", "local", "none", "syslog", "journald", "fluentd", "gelf")
-HELP = {
+SETTING_HELP = {
     "root": "folder of all durable state",
     "state": "folder of run-time files: sockets, mounts, namespaces",
     "hosts": "where to listen, instead of unix://STATE/shoal.sock: unix:///path, or tcp://address:port with the three tls settings or "
@@ -102,26 +102,26 @@ HELP = {
 }
 
 
-def load(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> tuple[Settings, bool]:
+def load_settings(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> tuple[Settings, bool]:
     """(settings, check only) from the command line, the environment and the file. Raises InvalidArgument."""
-    known = parser()
+    known = build_parser()
     given, unknown = known.parse_known_args(argv)
     if unknown and not unknown[0].startswith("-"):
         known.error(f"options alone are possible, not {unknown[0]!r}")
     if unknown:
         names = [f"--{field.encode_name}" for field in msgspec.structs.fields(Settings)]
-        known.error(f"unknown option {unknown[0]}{_hint(unknown[0].partition('=')[0], names)}")
+        known.error(f"unknown option {unknown[0]}{_suggestion(unknown[0].partition('=')[0], names)}")
     flags = vars(given)
     check = bool(flags.pop("check"))
     environ = os.environ if environ is None else environ
     path = flags.pop("config") or environ.get("SHOAL_CONFIG_FILE")
-    values = _from_file(Path(path) if path else DEFAULT_CONFIG, required=path is not None)
+    values = _from_file(Path(path) if path else DEFAULT_CONFIG_FILE, required=path is not None)
     values |= _from_environment(environ)
     values |= {name: value for name, value in flags.items() if value is not None}
-    return validate(_build(values)), check
+    return validate_settings(_build_settings(values)), check
 
 
-def parser() -> argparse.ArgumentParser:
+def build_parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="shoald",
         usage="shoald [OPTIONS]",
@@ -138,16 +138,20 @@ def parser() -> argparse.ArgumentParser:
         help="validate the settings and the machine's programs, print the settings and exit",
     )
     parser.add_argument(
-        "--config", metavar="FILE", help=f"TOML file with settings (default {DEFAULT_CONFIG} where it exists)"
+        "--config", metavar="FILE", help=f"TOML file with settings (default {DEFAULT_CONFIG_FILE} where it exists)"
     )
     for field in msgspec.structs.fields(Settings):
         parser.add_argument(
-            f"--{field.encode_name}", dest=field.name, metavar="VALUE", help=HELP[field.name], **_manner(field)
+            f"--{field.encode_name}",
+            dest=field.name,
+            metavar="VALUE",
+            help=SETTING_HELP[field.name],
+            **_argparse_options(field),
         )
     return parser
 
 
-def _manner(field: msgspec.structs.FieldInfo) -> dict[str, Any]:
+def _argparse_options(field: msgspec.structs.FieldInfo) -> dict[str, Any]:
     if field.type is bool:
         return {"nargs": "?", "const": "true"}  # the flag alone switches it on
     return {"action": "append"} if _is_list(field) or _is_map(field) else {}
@@ -165,12 +169,12 @@ def _from_file(path: Path, *, required: bool) -> dict[str, Any]:
     names = {f.encode_name: f.name for f in msgspec.structs.fields(Settings)}
     for key in raw:
         if key not in names:
-            raise InvalidArgument(f"unknown setting {key!r} in {path}{_hint(key, names)}")
+            raise InvalidArgument(f"unknown setting {key!r} in {path}{_suggestion(key, names)}")
     return {names[key]: value for key, value in raw.items()}
 
 
-def _hint(word: str, known: Collection[str]) -> str:
-    near = meant(word, known)
+def _suggestion(word: str, known: Collection[str]) -> str:
+    near = closest_match(word, known)
     return f": did you mean {near}?" if near else ": `shoald --help` shows all"
 
 
@@ -184,12 +188,12 @@ def _from_environment(environ: Mapping[str, str]) -> dict[str, Any]:
     return values
 
 
-def _build(values: dict[str, Any]) -> Settings:
+def _build_settings(values: dict[str, Any]) -> Settings:
     fields = {f.name: f for f in msgspec.structs.fields(Settings)}
     ready = {}
     for name, value in values.items():
         if _is_map(fields[name]) and isinstance(value, list):
-            value = dict(_pair(name, item) for item in value)
+            value = dict(_parse_key_value(name, item) for item in value)
         ready[fields[name].encode_name] = str(Path(value).absolute()) if fields[name].type is Path else value
     try:
         return convert(ready)
@@ -205,14 +209,14 @@ def _is_map(field: msgspec.structs.FieldInfo) -> bool:
     return str(field.type).startswith("dict")
 
 
-def _pair(name: str, text: str) -> tuple[str, str]:
+def _parse_key_value(name: str, text: str) -> tuple[str, str]:
     key, equals, value = text.partition("=")
     if not key or not equals:
         raise InvalidArgument(f"invalid value {text!r} of setting {name}: it looks like KEY=VALUE")
     return key, value
 
 
-def validate(settings: Settings) -> Settings:
+def validate_settings(settings: Settings) -> Settings:
     """Return the settings when a daemon can start with them. Raises InvalidArgument with what is wrong and what to do."""
     for host in settings.hosts:
         _check_host(host, settings)
@@ -224,13 +228,13 @@ def validate(settings: Settings) -> Settings:
     for path in (settings.socket, settings.manager_socket):
         _check_socket(path)
     for name in settings.tls_names:
-        if not _HOST_NAME.fullmatch(name):
+        if not _HOSTNAME_PATTERN.fullmatch(name):
             raise InvalidArgument(f"invalid tls name {name!r}: a host name or an address without a port is needed")
     if settings.root == Path("/"):  # it is closed for all others
         raise InvalidArgument("root is a folder of Shoal's own, not /: choose another one by --root")
-    needs.check(settings)
+    needs.check_requirements(settings)
     group_id(settings.group)
-    subids(settings.userns_remap)
+    resolve_subids(settings.userns_remap)
     _check_choice("default-cgroupns-mode", settings.default_cgroupns_mode, ("", "private", "host"))
     _check_choice("default-ipc-mode", settings.default_ipc_mode, ("private", "shareable"))
     _check_choice("log-driver", settings.log_driver, _LOG_DRIVERS)
@@ -250,19 +254,19 @@ def validate(settings: Settings) -> Settings:
     if not 1 <= settings.wireguard_port <= 65535:
         raise InvalidArgument(f"invalid wireguard-port {settings.wireguard_port}: use 1 to 65535")
     for label in settings.labels:
-        _pair("labels", label)
+        _parse_key_value("labels", label)
     _check_registry(settings)
-    _check_provider(settings)
-    limits.parsed(settings.limits)
+    _check_oidc(settings)
+    limits.parse_limits(settings.limits)
     if len(settings.bridge) > 15:
         raise InvalidArgument(f"bridge name {settings.bridge!r} is longer than the kernel's 15 characters")
     return settings
 
 
 def _check_socket(path: Path) -> None:
-    if len(os.fsencode(path)) > _SOCKET_PATH:
+    if len(os.fsencode(path)) > _MAX_SOCKET_PATH:
         raise InvalidArgument(
-            f"the socket {path} would have a path of more than {_SOCKET_PATH} bytes, which the kernel does not take: "
+            f"the socket {path} would have a path of more than {_MAX_SOCKET_PATH} bytes, which the kernel does not take: "
             "choose a shorter --state or --hosts"
         )
 
@@ -274,9 +278,9 @@ def _check_choice(name: str, value: str, known: Sequence[str]) -> None:
 
 def _check_audit_log(text: str) -> None:
     if text:
-        from worker.api.audit import queue_of
+        from worker.api.audit import create_audit_queue
 
-        queue_of(text)
+        create_audit_queue(text)
 
 
 def _check_web_log(text: str) -> None:
@@ -303,11 +307,11 @@ def _check_registry(settings: Settings) -> None:
     """Nobody beyond this machine reaches the registry without TLS and an account."""
     for text in settings.registry_caches:
         name, equals, url = text.partition("=")
-        if not _CACHE.fullmatch(name) or (equals and not url.startswith(("https://", "http://"))):
+        if not _CACHE_NAME_PATTERN.fullmatch(name) or (equals and not url.startswith(("https://", "http://"))):
             raise InvalidArgument(
                 f"invalid registry cache {text!r}: it looks like docker.io, or hub=https://registry-1.docker.io"
             )
-    if all(address.is_loopback for address in addresses(settings.registry)):
+    if all(address.is_loopback for address in listen_addresses(settings.registry)):
         return
     for name in ("registry_users", "registry_cert", "registry_key"):
         shown = name.replace("_", "-")
@@ -325,7 +329,7 @@ def _check_registry(settings: Settings) -> None:
         raise InvalidArgument(f"registry-users {settings.registry_users!r} cannot be read: {error}") from None
 
 
-def _check_provider(settings: Settings) -> None:
+def _check_oidc(settings: Settings) -> None:
     grants = [*map(parse_grant, settings.oidc_groups)]
     if not settings.oidc_issuer:
         if grants or settings.oidc_secret:

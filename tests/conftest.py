@@ -15,7 +15,7 @@ from hypothesis import HealthCheck, settings
 
 from common import asyncio311
 
-asyncio311.mend()
+asyncio311.patch_asyncio()
 
 # How long an example takes depends on what else the machine does. A run has the examples of the run before; others come with
 # --hypothesis-profile=others.
@@ -32,7 +32,15 @@ if os.access("/dev/shm", os.W_OK):
     os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", "/dev/shm")
 
 # What a file starts costs more than what it looks at: chaos and kills, a lab of hosts, a team of daemons, a daemon.
-_COSTLY = ("chaos.run", "joins.run", "kills", "harness.lab", "harness.cluster", "harness.daemon", "harness.services")
+_EXPENSIVE_MODULES = (
+    "chaos.run",
+    "joins.run",
+    "kills",
+    "harness.lab",
+    "harness.cluster",
+    "harness.daemon",
+    "harness.services",
+)
 
 
 @pytest.fixture
@@ -56,7 +64,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     if config.getoption("--reverse"):
         items.reverse()
     yield  # pytest groups the tests that share a parametrized fixture
-    items.sort(key=lambda item: _rank(item.module) if isinstance(item, pytest.Function) else 0)
+    items.sort(key=lambda item: _setup_cost_rank(item.module) if isinstance(item, pytest.Function) else 0)
 
 
 def _shuffle_key(seed: int, name: str) -> float:
@@ -70,9 +78,9 @@ def pytest_collection_finish() -> None:
 
 
 @cache
-def _rank(module: ModuleType) -> int:
+def _setup_cost_rank(module: ModuleType) -> int:
     used = tuple({getattr(value, "__module__", None) or "" for value in vars(module).values()})
     return next(
-        (rank for rank, name in enumerate(_COSTLY) if any(one.startswith(f"tests.{name}") for one in used)),
-        len(_COSTLY),
+        (rank for rank, name in enumerate(_EXPENSIVE_MODULES) if any(one.startswith(f"tests.{name}") for one in used)),
+        len(_EXPENSIVE_MODULES),
     )

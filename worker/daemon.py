@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 import structlog
 from aiohttp import web
 
-from common.lasting import lasting
+from common.lasting import supervise
 from common.settings import Settings
 from worker.api import (
     absent,
@@ -42,29 +42,29 @@ from worker.api import (
     targets,
     volumes,
 )
-from worker.api.audit import AuditLog, queue_of
-from worker.api.confined import Confined
-from worker.api.events import cluster_events
-from worker.api.page import Page
-from worker.api.places import Places
-from worker.api.registry_managers import RegistryManagers
-from worker.api.roles import Roles, by_machine
+from worker.api.audit import AuditLog, create_audit_queue
+from worker.api.confined import DeployAccessControl
+from worker.api.events import relay_cluster_events
+from worker.api.page import PublicEndpoints
+from worker.api.places import AttachmentClient
+from worker.api.registry_managers import RetryingManagerClient
+from worker.api.roles import ApiAuthenticator, authenticate_local
 from worker.api.tls import ApiTls
 from worker.backups import telling
-from worker.backups.part import Saving
+from worker.backups.part import BackupService
 from worker.build.builder import LocalBuilder
-from worker.checkup.checkup import Checkup
-from worker.copies.part import Copies
+from worker.checkup.checkup import NodeChecker
+from worker.copies.part import VolumeReplicator
 from worker.engine.containers import Containers
-from worker.engine.lifecycle.execs import Execs
+from worker.engine.lifecycle.execs import ExecManager
 from worker.images.store import LocalImages
-from worker.lease.asking import Asking
-from worker.lease.lease import Lease
-from worker.lease.promises import Promises
-from worker.membership.lifecycle import Lifecycle
-from worker.membership.manager import Manager
+from worker.lease.asking import PeerLeaseClient
+from worker.lease.lease import VolumeLease
+from worker.lease.promises import PeerLeaseServer
+from worker.membership.lifecycle import SwarmLifecycle
+from worker.membership.manager import ManagerApi
 from worker.membership.membership import Membership
-from worker.membership.users import Users
+from worker.membership.users import UserAuthenticator
 from worker.network.assembly.networks import LocalNetworks
 from worker.network.kernel import nft
 from worker.node.events import EventBus
@@ -73,15 +73,15 @@ from worker.registry.registry import Registry
 from worker.runtime.conmon import ConmonRuntime
 from worker.session.client import ManagerSession
 from worker.session.homes import TaskVolumes
-from worker.session.leaving import LeavingVolumes
-from worker.session.measures import Measures
-from worker.session.usage import UsageReports
-from worker.sharing.sharing import Sharing
+from worker.session.leaving import VolumeRemover
+from worker.session.measures import SessionMetrics
+from worker.session.usage import UsageReporter
+from worker.sharing.sharing import BlobSharing
 from worker.tunnel import absence, listing, usage
-from worker.tunnel.pool import Pool
-from worker.tunnel.proxy import Proxy
-from worker.tunnel.server import serving
-from worker.tunnel.volumes import Anywhere, ForOthers
+from worker.tunnel.pool import TunnelPool
+from worker.tunnel.proxy import TunnelProxy
+from worker.tunnel.server import run_tunnel_server
+from worker.tunnel.volumes import BackupRouter, PeerBackupHandler
 from worker.volumes.local import LocalVolumes
 
 if TYPE_CHECKING:
@@ -92,53 +92,59 @@ log = structlog.get_logger()
 
 async def run(settings: Settings, membership: Membership) -> None:
     """Run this node's worker until cancelled."""
-    nft.prepare()
+    nft.reserve_low_fds()
     async with AsyncExitStack() as stack:
-        manager = await stack.enter_async_context(Manager(settings, membership))
-        engine = await stack.enter_async_context(_engine(settings, manager, membership))
-        measures = Measures()
-        routes = _routes(engine, manager, membership)
-        lease = Lease(engine, lambda: membership.node_id)
-        promises = Promises(
+        manager = await stack.enter_async_context(ManagerApi(settings, membership))
+        engine = await stack.enter_async_context(_open_engine(settings, manager, membership))
+        measures = SessionMetrics()
+        routes = _shared_routes(engine, manager, membership)
+        lease = VolumeLease(engine, lambda: membership.node_id)
+        promises = PeerLeaseServer(
             settings.root / "session" / "promises",
             lambda: membership.node_id,
-            lambda: lease.homes,
-            lambda: session.hears_manager,
+            lambda: lease.placements,
+            lambda: session.is_manager_reachable,
         )
-        copies = Copies(engine, lambda: membership.node_id, lease.certain, promises.over)
-        saving = Saving(engine, copies, membership)
-        health = Checkup(engine.settings, membership, more=saving.findings)
-        lines = queue_of(settings.audit_log)
+        copies = VolumeReplicator(
+            engine, lambda: membership.node_id, lease.wait_for_first_ack, promises.wait_until_promotable
+        )
+        saving = BackupService(engine, copies, membership)
+        health = NodeChecker(engine.settings, membership, more=saving.findings)
+        lines = create_audit_queue(settings.audit_log)
         audit = AuditLog(lines, membership) if lines else None
-        of_others = backups.work_routes(ForOthers(saving.backups, engine))
-        tunnel = await stack.enter_async_context(serving(engine, [*routes, *of_others], audit))
-        pool = Pool(membership, tunnel.connect)
+        of_others = backups.backup_routes(PeerBackupHandler(saving.backups, engine))
+        tunnel = await stack.enter_async_context(run_tunnel_server(engine, [*routes, *of_others], audit))
+        pool = TunnelPool(membership, tunnel.connect)
         stack.push_async_callback(pool.close)
-        users = Users(manager, membership)
+        users = UserAuthenticator(manager, membership)
         over_tcp = any(host.startswith("tcp://") for host in settings.hosts)
         tls = ApiTls(settings, membership, manager) if over_tcp else None
-        own = own_routes(engine, manager, membership, measures, health, pool, saving, copies)
-        roles = Roles(users, tls).check if tls else by_machine
-        page = Page(users, page=settings.dashboard).answer if settings.dashboard or settings.oidc_issuer else None
-        app = server.application([*own, *routes], roles, audit, page)
-        app.middlewares.append(Proxy(manager.get, membership, pool).answer)
-        app.middlewares.append(Confined(engine, manager.get).check)
-        stack.push_async_callback(engine.containers.end_with_machine)
+        own = local_only_routes(engine, manager, membership, measures, health, pool, saving, copies)
+        roles = ApiAuthenticator(users, tls).authenticate if tls else authenticate_local
+        page = (
+            PublicEndpoints(users, page=settings.dashboard).dispatch
+            if settings.dashboard or settings.oidc_issuer
+            else None
+        )
+        app = server.create_api_app([*own, *routes], roles, audit, page)
+        app.middlewares.append(TunnelProxy(manager.get, membership, pool).middleware)
+        app.middlewares.append(DeployAccessControl(engine, manager.get).authorize)
+        stack.push_async_callback(engine.containers.stop_on_host_shutdown)
         async with asyncio.TaskGroup() as group:
             if lines:
                 group.create_task(lines.run(), name="audit log")
             group.create_task(engine.containers.run(), name="containers")
-            group.create_task(Asking(lease, engine.sharing.peers).run(), name="ask for promises")
+            group.create_task(PeerLeaseClient(lease, engine.sharing.peers).run(), name="ask for promises")
             session = ManagerSession(
                 engine,
                 membership,
                 measures=measures,
                 sharing=engine.sharing,
-                hold=engine.registry.hold,
-                leaving=LeavingVolumes(engine.volumes),
-                checkup=health.examine,
-                usage=UsageReports(engine),
-                plans=saving.want,
+                hold=engine.registry.set_desired,
+                leaving=VolumeRemover(engine.volumes),
+                checkup=health.run_checks,
+                usage=UsageReporter(engine),
+                plans=saving.set_desired,
                 lease=lease,
                 volumes=TaskVolumes(engine, copies, lambda: membership.node_id, saving.states),
             )
@@ -146,36 +152,36 @@ async def run(settings: Settings, membership: Membership) -> None:
             group.create_task(copies.run(), name="copies of volumes")
             for_nodes = [*copies.routes(), promises.route(), *saving.routes()]
             group.create_task(engine.sharing.run(tunnel.serve, for_nodes), name="shared cache")
-            group.create_task(engine.registry.run([audit.note] if audit else [], users), name="registry")
+            group.create_task(engine.registry.run([audit.record_request] if audit else [], users), name="registry")
             group.create_task(engine.builder.run(), name="build cache")
-            group.create_task(cluster_events(engine.events, manager), name="cluster events")
+            group.create_task(relay_cluster_events(engine.events, manager), name="cluster events")
             group.create_task(users.run(), name="users")
             group.create_task(saving.run(), name="backups")
             if tls is not None:
-                group.create_task(lasting("clients' certificates", tls.run), name="clients' certificates")
-            async with server.serve(app, settings, tls):
+                group.create_task(supervise("clients' certificates", tls.run), name="clients' certificates")
+            async with server.serve_api(app, settings, tls):
                 engine.events.publish("daemon", "start", membership.node_id, {"name": settings.socket.name})
                 log.info("ready", socket=str(settings.socket), node=membership.node_id)
                 await asyncio.Event().wait()
 
 
 @asynccontextmanager
-async def _engine(settings: Settings, manager: Manager, membership: Membership) -> AsyncIterator[Engine]:
+async def _open_engine(settings: Settings, manager: ManagerApi, membership: Membership) -> AsyncIterator[Engine]:
     """All parts, started in the order in which they need each other, closed in reverse."""
-    events, managers = EventBus(), RegistryManagers(manager, membership)
+    events, managers = EventBus(), RetryingManagerClient(manager, membership)
     parts = Engine(
         settings=settings,
         events=events,
         runtime=(runtime := ConmonRuntime(settings)),
-        images=(store := LocalImages(settings, events, lambda id: parts.containers.users_of(id))),
+        images=(store := LocalImages(settings, events, lambda id: parts.containers.user_namespace_for(id))),
         volumes=(local := LocalVolumes(settings, events)),
-        networks=(net := LocalNetworks(settings, events, Places(manager, membership))),
+        networks=(net := LocalNetworks(settings, events, AttachmentClient(manager, membership))),
         containers=Containers(settings, events, runtime, store, local, net),
-        execs=Execs(runtime, events),
-        sharing=(sharing := Sharing(settings, store.parts, membership)),
-        registry=Registry(settings, store.parts, managers, sharing),
+        execs=ExecManager(runtime, events),
+        sharing=(sharing := BlobSharing(settings, store.components, membership)),
+        registry=Registry(settings, store.components, managers, sharing),
         builder=LocalBuilder(settings, events, runtime, store, net, lambda: parts.distribution),
-        distribute=lambda: _distribution(parts),
+        distribute=lambda: _create_distribution(parts),
     )
     parts.builder.load()
     started = (
@@ -193,46 +199,46 @@ async def _engine(settings: Settings, manager: Manager, membership: Membership) 
         yield parts
 
 
-def _distribution(parts: Engine) -> Distribution:
+def _create_distribution(parts: Engine) -> Distribution:
     from worker.distribution.distribution import Distribution
 
     return Distribution(parts.settings, parts.images, parts.sharing, parts.registry)
 
 
-def own_routes(
+def local_only_routes(
     engine: Engine,
-    manager: Manager,
+    manager: ManagerApi,
     membership: Membership,
-    measures: Measures,
-    health: Checkup,
-    pool: Pool,
-    saving: Saving,
-    copies: Copies,
+    measures: SessionMetrics,
+    health: NodeChecker,
+    pool: TunnelPool,
+    saving: BackupService,
+    copies: VolumeReplicator,
 ) -> list[web.RouteDef]:
     """Those that other nodes' daemons do not reach, whatever they are for."""
     own = saving.backups
 
-    def numbers() -> bytes:
-        return telling.page(saving.plans.followed()).text() + copies.page().text()
+    def render_volume_metrics() -> bytes:
+        return telling.backup_metrics(saving.scheduler.active_plans()).render() + copies.collect_metrics().render()
 
-    anywhere = Anywhere(backups.Here(own), own.targets, manager, pool, lambda: membership.node_id)
+    anywhere = BackupRouter(backups.LocalBackupExecutor(own), own.targets, manager, pool, lambda: membership.node_id)
     return [
-        *metrics.routes(engine, manager, membership, measures, numbers),
+        *metrics.routes(engine, manager, membership, measures, render_volume_metrics),
         *checkup.routes(engine, manager, health),
         *listing.routes(manager, pool),
         *absence.routes(manager, pool),
         *usage.ClusterUsage(manager, pool).routes(),
-        *backups.work_routes(anywhere),
+        *backups.backup_routes(anywhere),
         *targets.TargetEndpoints(own, manager, membership).routes(),
     ]
 
 
-def _routes(engine: Engine, manager: Manager, membership: Membership) -> list[web.RouteDef]:
+def _shared_routes(engine: Engine, manager: ManagerApi, membership: Membership) -> list[web.RouteDef]:
     modules = (archive, build, containers, execs, images, streams, usage)
     return [
         *absent.routes(),
         *registries.routes(engine, manager),
-        *registry.routes(engine.registry.directory),
+        *registry.routes(engine.registry.metadata),
         *chain.from_iterable(module.routes(engine) for module in modules),
         *volumes.routes(engine, manager),
         *system.routes(engine, manager, membership),
@@ -242,6 +248,6 @@ def _routes(engine: Engine, manager: Manager, membership: Membership) -> list[we
         *doctor.routes(engine, manager),
         *repository.routes(engine),
         *dashboard.routes(engine),
-        *swarm.routes(Lifecycle(engine.settings, membership, manager)),
+        *swarm.routes(SwarmLifecycle(engine.settings, membership, manager)),
         *cluster.routes(engine, manager),
     ]

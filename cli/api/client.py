@@ -9,7 +9,7 @@ from cli.api.connection import Connection, connect
 from cli.api.documents import encode
 from cli.api.errors import ApiError, ConnectError
 from cli.api.response import Response
-from cli.api.urls import target
+from cli.api.urls import with_query
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -20,9 +20,11 @@ if TYPE_CHECKING:
 
     Body = bytes | Iterable[bytes] | None
 
-AGENT = "shoal"
-_UNKNOWN = "this daemon does not know the command: it is not Shoal's, or of an earlier release, to be upgraded first"
-_CHUNK = 1 << 16  # bytes of a body that are worth being sent by themselves
+USER_AGENT = "shoal"
+_UNKNOWN_ENDPOINT_MESSAGE = (
+    "this daemon does not know the command: it is not Shoal's, or of an earlier release, to be upgraded first"
+)
+_MIN_CHUNK_SIZE = 1 << 16  # bytes of a body that are worth being sent by themselves
 
 
 class Client:
@@ -43,13 +45,13 @@ class Client:
         return self._endpoint.host or "localhost"
 
     def get(self, path: str, **query: Any) -> Any:
-        return self._call("GET", path, query, None)
+        return self._request_json("GET", path, query, None)
 
     def post(self, path: str, body: Any = None, headers: Mapping[str, str] | None = None, **query: Any) -> Any:
-        return self._call("POST", path, query, body, headers)
+        return self._request_json("POST", path, query, body, headers)
 
     def delete(self, path: str, **query: Any) -> Any:
-        return self._call("DELETE", path, query, None)
+        return self._request_json("DELETE", path, query, None)
 
     def stream(
         self,
@@ -65,10 +67,10 @@ class Client:
         connection = connect(self._endpoint)
         try:
             more = "".join(f"{name}: {value}\r\n" for name, value in (headers or {}).items())
-            connection.send(self._head(method, path, query or {}, body, kind, more + "Connection: close\r\n"))
+            connection.send(self._encode_head(method, path, query or {}, body, kind, more + "Connection: close\r\n"))
             early = _send_body(connection, body)
             response = Response(connection, method)
-            _check(response, path)
+            _check_status(response, path)
         except BaseException:
             connection.close()
             raise
@@ -82,7 +84,9 @@ class Client:
         data = b"" if body is None else encode(body)
         connection = connect(self._endpoint)
         try:
-            head = self._head("POST", path, query, data, "application/json", "Connection: Upgrade\r\nUpgrade: tcp\r\n")
+            head = self._encode_head(
+                "POST", path, query, data, "application/json", "Connection: Upgrade\r\nUpgrade: tcp\r\n"
+            )
             connection.send(head + data)
             response = Response(connection, "POST")
             response.raise_for_status()
@@ -91,7 +95,7 @@ class Client:
             raise
         return connection
 
-    def _call(
+    def _request_json(
         self, method: str, path: str, query: dict[str, Any], body: Any, headers: Mapping[str, str] | None = None
     ) -> Any:
         data = None if body is None else encode(body)
@@ -99,11 +103,11 @@ class Client:
         with self.stream(method, path, query=query, body=data, kind=kind, headers=headers) as response:
             return response.json()
 
-    def _head(
+    def _encode_head(
         self, method: str, path: str, query: dict[str, Any], body: Body, kind: str, more: str = "Connection: close\r\n"
     ) -> bytes:
-        lines = [f"{method} {self._prefix}{target(path, query)} HTTP/1.1", f"Host: {self._endpoint.authority}"]
-        lines += [f"User-Agent: {AGENT}"]
+        lines = [f"{method} {self._prefix}{with_query(path, query)} HTTP/1.1", f"Host: {self._endpoint.authority}"]
+        lines += [f"User-Agent: {USER_AGENT}"]
         if kind:
             lines.append(f"Content-Type: {kind}")
         if body is None or isinstance(body, bytes):
@@ -113,22 +117,22 @@ class Client:
         return ("\r\n".join(lines) + "\r\n" + more + "\r\n").encode()
 
 
-def _check(response: Response, path: str) -> None:
+def _check_status(response: Response, path: str) -> None:
     """Raises ApiError, with a sentence where the daemon has no such endpoint of Shoal's own."""
     try:
         response.raise_for_status()
     except ApiError as error:
         if error.reason == "page not found" and path.startswith("/shoal/"):
-            raise ApiError(error.status, _UNKNOWN) from None
+            raise ApiError(error.status, _UNKNOWN_ENDPOINT_MESSAGE) from None
         raise
 
 
-def _gathered(pieces: Iterable[bytes]) -> Iterator[bytes]:
+def _coalesce_chunks(pieces: Iterable[bytes]) -> Iterator[bytes]:
     """Small pieces put together: each chunk costs both sides time, however short it is."""
     waiting = b""
     for piece in pieces:
         waiting += piece
-        if len(waiting) >= _CHUNK:
+        if len(waiting) >= _MIN_CHUNK_SIZE:
             yield waiting
             waiting = b""
     if waiting:
@@ -141,7 +145,7 @@ def _send_body(connection: Connection, body: Body) -> ConnectError | None:
         if isinstance(body, bytes):
             connection.send(body)
         elif body is not None:
-            for piece in _gathered(body):
+            for piece in _coalesce_chunks(body):
                 connection.send(b"%x\r\n%b\r\n" % (len(piece), piece))
             connection.send(b"0\r\n\r\n")
     except ConnectError as error:

@@ -14,11 +14,11 @@ if TYPE_CHECKING:
     import ssl
     from types import TracebackType
 
-    from cli.endpoint import Endpoint, Tls
+    from cli.endpoint import Endpoint, TlsConfig
 
 CONNECT_TIMEOUT = 10.0  # seconds
-MAX_LINE = 64 * 1024
-_SYSTEMD = "/run/systemd/system"  # is there where systemd is the machine's init: sd_booted(3)
+MAX_LINE_LENGTH = 64 * 1024
+_SYSTEMD_RUN_DIR = "/run/systemd/system"  # is there where systemd is the machine's init: sd_booted(3)
 
 
 class Connection:
@@ -33,21 +33,21 @@ class Connection:
         try:
             self.sock.sendall(data)
         except OSError as error:
-            raise self._broken(error) from None
+            raise self._connection_error(error) from None
 
-    def some(self, limit: int = 256 * 1024) -> bytes:
+    def read_some(self, limit: int = 256 * 1024) -> bytes:
         """Whatever has arrived, at most `limit` bytes; b"" at the end."""
         if self._buffer:
             data, self._buffer = self._buffer[:limit], self._buffer[limit:]
             return data
         return self._receive(limit)
 
-    def line(self) -> bytes:
+    def read_line(self) -> bytes:
         """The next line without its end. Raises ConnectError where the connection ends first."""
         while b"\n" not in self._buffer:
-            if len(self._buffer) > MAX_LINE:
+            if len(self._buffer) > MAX_LINE_LENGTH:
                 raise ConnectError(f"the answer of {self._endpoint.url} is not HTTP: a line has no end")
-            more = self._receive(MAX_LINE)
+            more = self._receive(MAX_LINE_LENGTH)
             if not more:
                 raise ConnectError(f"{self._endpoint.url} closed the connection in the middle of an answer")
             self._buffer += more
@@ -58,9 +58,9 @@ class Connection:
         try:
             return self.sock.recv(limit)
         except OSError as error:
-            raise self._broken(error) from None
+            raise self._connection_error(error) from None
 
-    def leftover(self) -> bytes:
+    def take_buffered(self) -> bytes:
         """What was read beyond the last line, given away once."""
         data, self._buffer = self._buffer, b""
         return data
@@ -76,20 +76,20 @@ class Connection:
     ) -> None:
         self.close()
 
-    def _broken(self, error: OSError) -> ConnectError:
+    def _connection_error(self, error: OSError) -> ConnectError:
         return ConnectError(f"the connection to {self._endpoint.url} broke: {error.strerror or error}")
 
 
 def connect(endpoint: Endpoint) -> Connection:
     """Connect, or raise ConnectError with what to do next."""
     try:
-        sock = _unix(endpoint.path) if endpoint.path else _tcp(endpoint)
+        sock = _connect_unix(endpoint.path) if endpoint.path else _connect_tcp(endpoint)
     except PermissionError:
         raise ConnectError(
             f"permission denied while connecting to {endpoint.url}: run as root, or as a member of the socket's group"
         ) from None
     except OSError as error:
-        start = "systemctl start shoald" if os.path.isdir(_SYSTEMD) else "shoald"
+        start = "systemctl start shoald" if os.path.isdir(_SYSTEMD_RUN_DIR) else "shoald"
         raise ConnectError(
             f"Cannot connect to the Shoal daemon at {endpoint.url}: {error.strerror or error}. Is shoald running? "
             f"Start it with `{start}`, or name another daemon by -H or SHOAL_HOST"
@@ -97,7 +97,7 @@ def connect(endpoint: Endpoint) -> Connection:
     return Connection(sock, endpoint)
 
 
-def _unix(path: str) -> plain_socket:
+def _connect_unix(path: str) -> plain_socket:
     """Without the module `socket`, which loads more than most commands need."""
     sock = plain_socket(AF_UNIX, SOCK_STREAM)
     try:
@@ -108,18 +108,18 @@ def _unix(path: str) -> plain_socket:
     return sock
 
 
-def _tcp(endpoint: Endpoint) -> socket.socket:
+def _connect_tcp(endpoint: Endpoint) -> socket.socket:
     import socket
 
     sock = socket.create_connection((endpoint.host, endpoint.port), CONNECT_TIMEOUT)
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     if endpoint.tls is not None:
-        sock = _encrypt(sock, endpoint.host, endpoint.tls)
+        sock = _wrap_tls(sock, endpoint.host, endpoint.tls)
     sock.settimeout(None)
     return sock
 
 
-def _encrypt(sock: socket.socket, host: str, tls: Tls) -> socket.socket:
+def _wrap_tls(sock: socket.socket, host: str, tls: TlsConfig) -> socket.socket:
     import ssl
 
     try:
@@ -129,13 +129,13 @@ def _encrypt(sock: socket.socket, host: str, tls: Tls) -> socket.socket:
         raise ConnectError(f"TLS with {host} failed: {error}. Check --tlscacert, --tlscert and --tlskey") from None
 
 
-def tls_context(tls: Tls) -> ssl.SSLContext:
+def tls_context(tls: TlsConfig) -> ssl.SSLContext:
     """Raises OSError, ssl.SSLError."""
     import ssl
 
     from common import trust
 
-    context = trust.context(tls.ca)
+    context = trust.create_client_context(tls.ca)
     if not tls.verify:
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE

@@ -11,10 +11,10 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
-_SPACE = " \t\r\n"
+_JSON_WHITESPACE = " \t\r\n"
 
 
-class _Rules:
+class _ScannerSettings:
     """What the scanner asks its decoder for: those of json.loads."""
 
     strict = True
@@ -23,12 +23,12 @@ class _Rules:
     parse_constant = float
 
 
-_scan = make_scanner(_Rules())  # type: ignore[arg-type]
+_scan = make_scanner(_ScannerSettings())  # type: ignore[arg-type]
 
 
 def decode(data: bytes) -> Any:
     """One document, as json.loads reads it. Raises ValueError."""
-    text = data.decode().strip(_SPACE)
+    text = data.decode().strip(_JSON_WHITESPACE)
     try:
         found, end = _scan(text, 0)
     except StopIteration:
@@ -40,21 +40,23 @@ def decode(data: bytes) -> Any:
 
 def encode(value: Any) -> bytes:
     """What a request holds: texts, numbers, lists, and maps by texts."""
-    return _text(value).encode()
+    return _serialize(value).encode()
 
 
-def _text(value: Any) -> str:
+def _serialize(value: Any) -> str:
     if isinstance(value, str):
         return encode_basestring_ascii(value)
     if isinstance(value, dict):
-        return "{" + ",".join([f"{encode_basestring_ascii(key)}:{_text(item)}" for key, item in value.items()]) + "}"
+        return (
+            "{" + ",".join([f"{encode_basestring_ascii(key)}:{_serialize(item)}" for key, item in value.items()]) + "}"
+        )
     if isinstance(value, list | tuple):
-        return "[" + ",".join(map(_text, value)) + "]"
+        return "[" + ",".join(map(_serialize, value)) + "]"
     if value is None:
         return "null"
     return str(value).lower() if isinstance(value, bool) else repr(value)
 
 
-def quoted(text: str) -> str:
+def quote_json_string(text: str) -> str:
     """A text as JSON has it, letters beyond ASCII as they are."""
     return encode_basestring(text)

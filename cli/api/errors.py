@@ -33,13 +33,13 @@ class ApiError(CliError):
         super().__init__(f"Error response from daemon: {reason}", exit_code)
         self.status = status
         self.reason = reason
-        self.answer = answer
+        self.response_body = answer
 
 
 class ConnectError(CliError):
     """The daemon cannot be reached, or the connection broke."""
 
 
-class Silent(CliError):
+class SilentExit(CliError):
     def __init__(self, exit_code: int) -> None:
         super().__init__("", exit_code)

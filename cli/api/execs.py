@@ -4,20 +4,20 @@ from __future__ import annotations
 
 import time
 
-from cli.api.urls import item
+from cli.api.urls import object_path
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from cli.api.client import Client
 
-END_NOTED = 2.0  # seconds
+EXEC_EXIT_TIMEOUT = 2.0  # seconds
 
 
-def exit_code(client: Client, exec_id: str) -> int:
+def wait_exec_exit_code(client: Client, exec_id: str) -> int:
     """The command's code. Its streams can end a moment before its end is noted."""
-    deadline = time.monotonic() + END_NOTED
+    deadline = time.monotonic() + EXEC_EXIT_TIMEOUT
     while True:
-        found = client.get(item("exec", exec_id, "json"))
+        found = client.get(object_path("exec", exec_id, "json"))
         if not found.get("Running") or time.monotonic() > deadline:
             return int(found.get("ExitCode") or 0)
         time.sleep(0.01)

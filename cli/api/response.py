@@ -21,18 +21,18 @@ class Response:
         """Read the head. Raises ConnectError where it is no HTTP."""
         self.connection = connection
         self._method = method
-        self.status, self.reason = _status(connection.line())
-        self.headers = _headers(connection)
+        self.status, self.reason = _parse_status_line(connection.read_line())
+        self.headers = _read_headers(connection)
 
     def chunks(self) -> Iterator[bytes]:
         """The body piece by piece, as it arrives."""
         if self._method == "HEAD" or self.status in (101, 204, 304):
             return iter(())
         if "chunked" in self.headers.get("transfer-encoding", "").lower():
-            return _chunked(self.connection)
+            return _read_chunked(self.connection)
         if "content-length" in self.headers:
-            return _counted(self.connection, int(self.headers["content-length"]))
-        return iter(self.connection.some, b"")
+            return _read_fixed_length(self.connection, int(self.headers["content-length"]))
+        return iter(self.connection.read_some, b"")
 
     def read(self) -> bytes:
         return b"".join(self.chunks())
@@ -45,7 +45,7 @@ class Response:
         except ValueError:
             raise ApiError(self.status, f"the answer is not JSON: {data[:200]!r}") from None
 
-    def documents(self) -> Iterator[Any]:
+    def iter_json(self) -> Iterator[Any]:
         """The JSON documents of a stream, each as soon as it is complete."""
         import codecs
         import json
@@ -66,11 +66,11 @@ class Response:
         """Raise ApiError with the daemon's sentence for a status of 400 and above."""
         if self.status >= 400:
             try:
-                raise self._refusal()
+                raise self._read_error()
             finally:
                 self.close()
 
-    def _refusal(self) -> ApiError:
+    def _read_error(self) -> ApiError:
         data = self.read()
         try:
             answer = decode(data)
@@ -90,7 +90,7 @@ class Response:
         self.close()
 
 
-def _status(line: bytes) -> tuple[int, str]:
+def _parse_status_line(line: bytes) -> tuple[int, str]:
     version, _, rest = line.decode("latin-1").partition(" ")
     code, _, reason = rest.partition(" ")
     if not version.startswith("HTTP/1.") or not code.isdigit():
@@ -98,26 +98,26 @@ def _status(line: bytes) -> tuple[int, str]:
     return int(code), reason
 
 
-def _headers(connection: Connection) -> dict[str, str]:
+def _read_headers(connection: Connection) -> dict[str, str]:
     headers = {}
-    while line := connection.line():
+    while line := connection.read_line():
         name, _, value = line.decode("latin-1").partition(":")
         headers[name.strip().lower()] = value.strip()
     return headers
 
 
-def _counted(connection: Connection, length: int) -> Iterator[bytes]:
+def _read_fixed_length(connection: Connection, length: int) -> Iterator[bytes]:
     while length:
-        data = connection.some(min(length, 256 * 1024))
+        data = connection.read_some(min(length, 256 * 1024))
         if not data:
             raise ConnectError(f"the daemon's answer ended {length} bytes too early")
         length -= len(data)
         yield data
 
 
-def _chunked(connection: Connection) -> Iterator[bytes]:
-    while size := int(connection.line().split(b";")[0], 16):
-        yield from _counted(connection, size)
-        connection.line()
-    while connection.line():
+def _read_chunked(connection: Connection) -> Iterator[bytes]:
+    while size := int(connection.read_line().split(b";")[0], 16):
+        yield from _read_fixed_length(connection, size)
+        connection.read_line()
+    while connection.read_line():
         pass

@@ -18,13 +18,13 @@ from cli.api.client import Client
 from cli.api.connection import Connection
 from cli.api.errors import CliError
 
-_PATH = "/shoal/v1/build/agent"
+_AGENT_PATH = "/shoal/v1/build/agent"
 # It ends with its command, and that with our end of the pipe: also when we are killed.
-_ADD = 'ssh-add -q -- "$@" </dev/null && echo && cat; ssh-agent -k >/dev/null'
-Agent = tuple[str, tuple[str, ...]]  # its id, and the paths of its socket or keys
+_ADD_KEYS_SCRIPT = 'ssh-add -q -- "$@" </dev/null && echo && cat; ssh-agent -k >/dev/null'
+SshAgent = tuple[str, tuple[str, ...]]  # its id, and the paths of its socket or keys
 
 
-def parse_agent(text: str) -> Agent:
+def parse_ssh_agent(text: str) -> SshAgent:
     """ "default", "id=/path/of/a/socket" or "id=key,key". Raises ValueError."""
     id, _, paths = text.partition("=")
     if not id:
@@ -33,17 +33,17 @@ def parse_agent(text: str) -> Agent:
 
 
 @contextmanager
-def offered(client: Client, build: str, agents: Iterable[Agent]) -> Iterator[None]:
+def forward_ssh_agents(client: Client, build: str, agents: Iterable[SshAgent]) -> Iterator[None]:
     """The build `build` can reach the agents while the block lasts. Raises CliError."""
     with ExitStack() as stack:
         for id, paths in agents:
-            offer = _Offer(client, {"build": build, "id": id}, _socket(id, paths, stack))
+            offer = _AgentForwarder(client, {"build": build, "id": id}, _agent_socket_path(id, paths, stack))
             stack.callback(offer.close)
             offer.open()
         yield
 
 
-def _socket(id: str, paths: tuple[str, ...], stack: ExitStack) -> str:
+def _agent_socket_path(id: str, paths: tuple[str, ...], stack: ExitStack) -> str:
     """The path of the agent's socket."""
     if not paths:
         if not (own := os.environ.get("SSH_AUTH_SOCK")):
@@ -53,15 +53,15 @@ def _socket(id: str, paths: tuple[str, ...], stack: ExitStack) -> str:
         return own
     if len(paths) == 1 and Path(paths[0]).is_socket():
         return paths[0]
-    return stack.enter_context(_agent_of(paths))
+    return stack.enter_context(_temporary_agent(paths))
 
 
 @contextmanager
-def _agent_of(keys: tuple[str, ...]) -> Iterator[str]:
+def _temporary_agent(keys: tuple[str, ...]) -> Iterator[str]:
     """An agent with these keys. Raises CliError."""
     with TemporaryDirectory(prefix="shoal-agent-") as folder:
         path = f"{folder}/agent"
-        command = ["ssh-agent", "-a", path, "sh", "-c", _ADD, "sh", *keys]
+        command = ["ssh-agent", "-a", path, "sh", "-c", _ADD_KEYS_SCRIPT, "sh", *keys]
         env = {**os.environ, "SSH_ASKPASS_REQUIRE": "never"}
         try:
             process = subprocess.Popen(
@@ -89,52 +89,52 @@ def _agent_of(keys: tuple[str, ...]) -> Iterator[str]:
                 process.stdin.close()
 
 
-class _Offer:
+class _AgentForwarder:
     """One agent's."""
 
     def __init__(self, client: Client, query: dict[str, str], path: str) -> None:
         self._client, self._query, self._path = client, query, path
-        self._open: set[Connection] = set()
+        self._connections: set[Connection] = set()
         self._lock = threading.Lock()
         self._closed = False
 
     def open(self) -> None:
-        threading.Thread(target=self._wait, daemon=True).start()
+        threading.Thread(target=self._serve_connection, daemon=True).start()
 
     def close(self) -> None:
         with self._lock:
             self._closed = True
-            for connection in self._open:
+            for connection in self._connections:
                 with suppress(OSError):
                     connection.sock.shutdown(socket.SHUT_RDWR)
 
-    def _wait(self) -> None:
-        with suppress(CliError, OSError), self._client.hijack(_PATH, **self._query) as connection:
+    def _serve_connection(self) -> None:
+        with suppress(CliError, OSError), self._client.hijack(_AGENT_PATH, **self._query) as connection:
             with self._lock:
                 if self._closed:
                     return
-                self._open.add(connection)
+                self._connections.add(connection)
             try:
-                if asked := connection.some():
+                if asked := connection.read_some():
                     self.open()
-                    self._talk(connection, asked)
+                    self._relay(connection, asked)
             finally:
                 with self._lock:
-                    self._open.discard(connection)
+                    self._connections.discard(connection)
 
-    def _talk(self, connection: Connection, asked: bytes) -> None:
+    def _relay(self, connection: Connection, asked: bytes) -> None:
         with socket.socket(socket.AF_UNIX) as agent:
             agent.connect(self._path)
-            answering = threading.Thread(target=_answer, args=(agent, connection), daemon=True)
+            answering = threading.Thread(target=_relay_responses, args=(agent, connection), daemon=True)
             answering.start()
             while asked:
                 agent.sendall(asked)
-                asked = connection.some()
+                asked = connection.read_some()
             agent.shutdown(socket.SHUT_WR)
             answering.join()
 
 
-def _answer(agent: socket.socket, connection: Connection) -> None:
+def _relay_responses(agent: socket.socket, connection: Connection) -> None:
     with suppress(CliError, OSError):
         while data := agent.recv(1 << 16):
             connection.send(data)

@@ -13,25 +13,25 @@ from types import MappingProxyType
 from typing import BinaryIO, NamedTuple
 
 from cli.api.errors import CliError
-from cli.build.folder import END, Folder, single
-from cli.show.files import pieces
+from cli.build.folder import TAR_END, ContextDirectory, single_file_archive
+from cli.show.files import read_chunks
 from common.errors import InvalidArgument
 from common.gitsource import (
     GIT_MISSING,
     GitSource,
     check_commit,
+    context_directory,
     fetch_commands,
-    fetch_environment,
-    folder_of,
-    is_web,
-    list_command,
+    is_download_url,
+    ls_remote_command,
     parse_git,
+    user_git_environment,
 )
 
-_MAGIC = (b"\x1f\x8b\x08", b"BZh", b"\xfd7zXZ\0", b"\x28\xb5\x2f\xfd")
-_TAR = (257, b"ustar")
-_HEAD = 512
-_MAX_DOCKERFILE = 16 << 20
+_COMPRESSION_MAGIC = (b"\x1f\x8b\x08", b"BZh", b"\xfd7zXZ\0", b"\x28\xb5\x2f\xfd")
+_TAR_MAGIC = (257, b"ustar")
+_SNIFF_SIZE = 512
+_MAX_DOCKERFILE_SIZE = 16 << 20
 
 
 class BuildContext(NamedTuple):
@@ -40,7 +40,7 @@ class BuildContext(NamedTuple):
 
     body: Iterator[bytes]
     dockerfile: str
-    folder: Folder | None = None
+    folder: ContextDirectory | None = None
 
 
 def open_context(
@@ -48,76 +48,78 @@ def open_context(
     dockerfile: str,
     stack: ExitStack,
     text: bytes | None = None,
-    further: Mapping[str, Folder] = MappingProxyType({}),
+    further: Mapping[str, ContextDirectory] = MappingProxyType({}),
 ) -> BuildContext:
     """`stack` keeps what must be there while the body is read; `text` is a Dockerfile that lies nowhere; `further`: contexts that travel
     in the same archive, by their folders in it. Raises CliError."""
     if place == "-" and dockerfile == "-":
         raise CliError("invalid argument: can't use stdin for both build context and dockerfile")
     if place == "-":
-        return _stream(_stdin("context"), dockerfile)
+        return _context_from_stream(_require_piped_stdin("context"), dockerfile)
     if dockerfile == "-":
-        text = _stdin("Dockerfile").read(_MAX_DOCKERFILE)
+        text = _require_piped_stdin("Dockerfile").read(_MAX_DOCKERFILE_SIZE)
     if os.path.isdir(place):
-        folder = Folder(place, "" if text is not None else dockerfile, text)
-        return _folder(folder, further)._replace(folder=None if further else folder)
-    if top := repository(place, stack):
-        return _folder(Folder(str(top), _inside(top, dockerfile) if text is None else "", text), further)
+        folder = ContextDirectory(place, "" if text is not None else dockerfile, text)
+        return _context_from_directory(folder, further)._replace(folder=None if further else folder)
+    if top := clone_git_context(place, stack):
+        return _context_from_directory(
+            ContextDirectory(str(top), _dockerfile_in_repo(top, dockerfile) if text is None else "", text), further
+        )
     if text is not None or further:
         what = "a Dockerfile beside its context is" if text is not None else "further folders are"
         raise CliError(f"{what} possible only with a folder or a git repository as context")
-    if is_web(place):
-        return _stream(stack.enter_context(_download(place)), dockerfile)
+    if is_download_url(place):
+        return _context_from_stream(stack.enter_context(_download(place)), dockerfile)
     if os.path.isfile(place):
-        return _archive(stack.enter_context(open(place, "rb")), place, dockerfile)
+        return _context_from_archive(stack.enter_context(open(place, "rb")), place, dockerfile)
     raise CliError(f'unable to prepare context: path "{place}" not found')
 
 
-def repository(place: str, stack: ExitStack) -> Path | None:
+def clone_git_context(place: str, stack: ExitStack) -> Path | None:
     """The folder with a git repository's files, there as long as `stack`; None where `place` means no repository. Raises CliError."""
-    if (source := _git(place)) is None:
+    if (source := _parse_git_source(place)) is None:
         return None
     from tempfile import TemporaryDirectory
 
     return _clone(source, Path(stack.enter_context(TemporaryDirectory(prefix="shoal-build-"))))
 
 
-def _folder(folder: Folder, further: Mapping[str, Folder]) -> BuildContext:
-    parts = (one.members(f"{name}/") for name, one in further.items())
-    return BuildContext(chain(folder.members(), *parts, [END]), folder.name)
+def _context_from_directory(folder: ContextDirectory, further: Mapping[str, ContextDirectory]) -> BuildContext:
+    parts = (one.tar_members(f"{name}/") for name, one in further.items())
+    return BuildContext(chain(folder.tar_members(), *parts, [TAR_END]), folder.dockerfile_name)
 
 
-def _stream(file: BinaryIO, dockerfile: str) -> BuildContext:
+def _context_from_stream(file: BinaryIO, dockerfile: str) -> BuildContext:
     """An archive, or else the text of a Dockerfile."""
-    head = file.read(_HEAD)
+    head = file.read(_SNIFF_SIZE)
     if not head:
         raise CliError("the context is empty: an archive or a Dockerfile is needed")
     if _is_archive(head):
-        return BuildContext(chain([head], pieces(file)), dockerfile or "Dockerfile")
+        return BuildContext(chain([head], read_chunks(file)), dockerfile or "Dockerfile")
     if dockerfile:
         raise CliError("ambiguous Dockerfile source: both the context and -f are Dockerfiles")
-    return BuildContext(single("Dockerfile", head + file.read(_MAX_DOCKERFILE)), "Dockerfile")
+    return BuildContext(single_file_archive("Dockerfile", head + file.read(_MAX_DOCKERFILE_SIZE)), "Dockerfile")
 
 
-def _archive(file: BinaryIO, path: str, dockerfile: str) -> BuildContext:
-    head = file.read(_HEAD)
+def _context_from_archive(file: BinaryIO, path: str, dockerfile: str) -> BuildContext:
+    head = file.read(_SNIFF_SIZE)
     if not _is_archive(head):
         raise CliError(f"unable to prepare context: {path} is neither a folder nor a tar archive")
-    return BuildContext(chain([head], pieces(file)), dockerfile or "Dockerfile")
+    return BuildContext(chain([head], read_chunks(file)), dockerfile or "Dockerfile")
 
 
 def _is_archive(head: bytes) -> bool:
-    offset, mark = _TAR
-    return head.startswith(_MAGIC) or head[offset:].startswith(mark)
+    offset, mark = _TAR_MAGIC
+    return head.startswith(_COMPRESSION_MAGIC) or head[offset:].startswith(mark)
 
 
-def _stdin(what: str) -> BinaryIO:
+def _require_piped_stdin(what: str) -> BinaryIO:
     if sys.stdin.isatty():
         raise CliError(f"the {what} is read from standard input, but that is a terminal: redirect a file to it")
     return sys.stdin.buffer
 
 
-def _git(place: str) -> GitSource | None:
+def _parse_git_source(place: str) -> GitSource | None:
     try:
         return parse_git(place)
     except InvalidArgument as error:
@@ -127,37 +129,37 @@ def _git(place: str) -> GitSource | None:
 def _clone(source: GitSource, into: Path) -> Path:
     """The context's folder."""
     try:
-        failure, listed = _run(list_command(source, into))
-        if not failure and _run_all(fetch_commands(source, into, listed, whole=False)):
-            _clear(into)
-            failure = _run_all(fetch_commands(source, into, listed, whole=True))
+        failure, listed = _run_git(ls_remote_command(source, into))
+        if not failure and _run_git_commands(fetch_commands(source, into, listed, whole=False)):
+            _empty_directory(into)
+            failure = _run_git_commands(fetch_commands(source, into, listed, whole=True))
         if failure:
             raise CliError(f"unable to prepare context: fetching {source.url} failed: {failure}")
         check_commit(source, into)
-        found = folder_of(source, into)
+        found = context_directory(source, into)
     except InvalidArgument as error:
         raise CliError(f"unable to prepare context: {error.message}") from None
     if not source.keep_git:
-        _clear(into / ".git")
+        _empty_directory(into / ".git")
     return found
 
 
-def _run_all(commands: list[list[str]]) -> str:
+def _run_git_commands(commands: list[list[str]]) -> str:
     """What the first command that failed said; empty where all went well."""
-    return next(filter(None, (_run(command)[0] for command in commands)), "")
+    return next(filter(None, (_run_git(command)[0] for command in commands)), "")
 
 
-def _run(command: list[str]) -> tuple[str, str]:
+def _run_git(command: list[str]) -> tuple[str, str]:
     """Why it failed, or "", and what it wrote."""
     try:
-        done = subprocess.run(command, env=fetch_environment(), capture_output=True, text=True, check=False)
+        done = subprocess.run(command, env=user_git_environment(), capture_output=True, text=True, check=False)
     except FileNotFoundError:
         raise CliError(GIT_MISSING) from None
     failure = done.stderr.strip() or f"git ended with exit code {done.returncode}"
     return failure if done.returncode else "", done.stdout
 
 
-def _clear(folder: Path) -> None:
+def _empty_directory(folder: Path) -> None:
     import shutil
 
     for entry in list(folder.iterdir()):
@@ -167,7 +169,7 @@ def _clear(folder: Path) -> None:
             entry.unlink()
 
 
-def _inside(top: Path, dockerfile: str) -> str:
+def _dockerfile_in_repo(top: Path, dockerfile: str) -> str:
     """A Dockerfile of a repository is named from the context's folder, not from the current one."""
     return str(top / dockerfile) if dockerfile else ""
 

@@ -8,21 +8,21 @@ import tarfile
 from collections.abc import Iterator
 
 from cli.api.errors import CliError
-from cli.copy.pack import member
-from common.dockerignore import Ignore, decoded, read_lines
+from cli.copy.pack import tar_member
+from common.dockerignore import IgnoreMatcher, decode_dockerignore, parse_dockerignore
 from common.errors import InvalidArgument
 
-IGNORE = ".dockerignore"
-END = bytes(2 * tarfile.BLOCKSIZE)  # of an archive
+DOCKERIGNORE = ".dockerignore"
+TAR_END = bytes(2 * tarfile.BLOCKSIZE)  # of an archive
 
 
-class NoDockerfile(CliError):
+class DockerfileNotFound(CliError):
     def __init__(self, path: str) -> None:
         super().__init__(f"unable to prepare context: cannot find the Dockerfile {path}: name it by -f")
         self.path = path
 
 
-class Folder:
+class ContextDirectory:
     """`dockerfile` is its path as given, from the current folder, None where the folder needs none; `text` its content where it lies
     nowhere.
 
@@ -31,66 +31,77 @@ class Folder:
     """
 
     def __init__(self, path: str, dockerfile: str | None = "", text: bytes | None = None) -> None:
-        self.top = os.path.realpath(path)
-        self._added = text
-        self.name = f".dockerfile.{os.urandom(8).hex()}"
+        self.root = os.path.realpath(path)
+        self._external_dockerfile = text
+        self.dockerfile_name = f".dockerfile.{os.urandom(8).hex()}"
         if dockerfile is None:
-            self.name = ""
+            self.dockerfile_name = ""
         elif text is None:
-            self._place(dockerfile)
+            self._locate_dockerfile(dockerfile)
         try:
-            self._ignore_text = read_ignore(self.top, dockerfile or os.path.join(self.top, self.name))
-            self._ignore = Ignore(read_lines(self._ignore_text))
+            self._ignore_text = read_dockerignore(
+                self.root, dockerfile or os.path.join(self.root, self.dockerfile_name)
+            )
+            self._ignore = IgnoreMatcher(parse_dockerignore(self._ignore_text))
         except InvalidArgument as error:
             raise CliError(error.message) from None
 
-    def _place(self, dockerfile: str) -> None:
-        path = os.path.abspath(dockerfile) if dockerfile else self._default()
+    def _locate_dockerfile(self, dockerfile: str) -> None:
+        path = os.path.abspath(dockerfile) if dockerfile else self._default_dockerfile()
         if not os.path.isfile(path):
-            raise NoDockerfile(path)
+            raise DockerfileNotFound(path)
         inside = os.path.relpath(
-            os.path.join(os.path.realpath(os.path.dirname(path)), os.path.basename(path)), self.top
+            os.path.join(os.path.realpath(os.path.dirname(path)), os.path.basename(path)), self.root
         )
         if inside.startswith("../"):
-            self._added = _read(path)
+            self._external_dockerfile = _read_file(path)
         else:
-            self.name = inside
+            self.dockerfile_name = inside
 
-    def _default(self) -> str:
+    def _default_dockerfile(self) -> str:
         """Docker takes a lower-case name too, where there is no other."""
-        found = [os.path.join(self.top, name) for name in ("Dockerfile", "dockerfile")]
+        found = [os.path.join(self.root, name) for name in ("Dockerfile", "dockerfile")]
         return next((path for path in found if os.path.isfile(path)), found[0])
 
-    def members(self, below: str = "") -> Iterator[bytes]:
+    def tar_members(self, below: str = "") -> Iterator[bytes]:
         """An archive in pieces, without its end; `below` stands before each name. Raises CliError for a file that cannot be read."""
         with tarfile.TarFile(fileobj=io.BytesIO(), mode="w") as archive:
-            if self._added is not None:
-                ignore = f"{self._ignore_text.rstrip()}\n{self.name}\n{IGNORE}\n"
-                yield _file(self.name, self._added)
-                yield _file(IGNORE, ignore.encode(errors="surrogateescape"))
+            if self._external_dockerfile is not None:
+                ignore = f"{self._ignore_text.rstrip()}\n{self.dockerfile_name}\n{DOCKERIGNORE}\n"
+                yield _tar_file_entry(self.dockerfile_name, self._external_dockerfile)
+                yield _tar_file_entry(DOCKERIGNORE, ignore.encode(errors="surrogateescape"))
             if below:
-                yield _folder(below)
+                yield _tar_directory_entry(below)
             for path, name in self.walk():
                 try:
-                    yield from member(archive, path, below + name, owner=False)
+                    yield from tar_member(archive, path, below + name, owner=False)
                 except OSError as error:
                     raise CliError(f"cannot read {path}: {error.strerror or error}") from None
 
-    def dockerfile(self) -> bytes:
+    def read_dockerfile(self) -> bytes:
         """Its content. Raises CliError."""
-        return _read(os.path.join(self.top, self.name)) if self._added is None else self._added
+        return (
+            _read_file(os.path.join(self.root, self.dockerfile_name))
+            if self._external_dockerfile is None
+            else self._external_dockerfile
+        )
 
     def walk(self) -> Iterator[tuple[str, str]]:
         """(path, name) of what goes along. An excluded folder does not, even where something in it does. Raises CliError."""
-        return self._walk(self.top, "")
+        return self._walk(self.root, "")
 
-    def unseen(self) -> list[str]:
+    def builder_only_names(self) -> list[str]:
         """Names of what goes along for the builder alone: it reads the folder's own .dockerignore, and hides them. Raises CliError."""
-        path = os.path.join(self.top, IGNORE)
-        if self._added is not None or not os.path.isfile(path):
+        path = os.path.join(self.root, DOCKERIGNORE)
+        if self._external_dockerfile is not None or not os.path.isfile(path):
             return []
         try:
-            return [*filter(Ignore(read_lines(decoded(_read(path)))).excludes, (self.name, IGNORE))]
+            return [
+                *filter(
+                    IgnoreMatcher(parse_dockerignore(decode_dockerignore(_read_file(path)))).excludes,
+                    (self.dockerfile_name, DOCKERIGNORE),
+                )
+            ]
         except InvalidArgument as error:
             raise CliError(error.message) from None
 
@@ -103,48 +114,48 @@ class Folder:
             raise CliError(f"cannot read {folder}: {error.strerror or error}") from None
         for entry in entries:
             name = below + entry.name
-            kept = self._keeps(name)
+            kept = self._is_included(name)
             if kept:
                 yield entry.path, name
-            if entry.is_dir(follow_symlinks=False) and (kept or self._may_keep_below(name)):
+            if entry.is_dir(follow_symlinks=False) and (kept or self._may_include_descendants(name)):
                 yield from self._walk(entry.path, f"{name}/")
 
-    def _keeps(self, name: str) -> bool:
+    def _is_included(self, name: str) -> bool:
         """The Dockerfile and the .dockerignore always go along: the builder reads them."""
-        if name == IGNORE and self.name:
-            return self._added is None
-        return name == self.name or not self._ignore.excludes(name)
+        if name == DOCKERIGNORE and self.dockerfile_name:
+            return self._external_dockerfile is None
+        return name == self.dockerfile_name or not self._ignore.excludes(name)
 
-    def _may_keep_below(self, name: str) -> bool:
-        return self.name.startswith(f"{name}/") or self._ignore.may_take_back_below(name)
+    def _may_include_descendants(self, name: str) -> bool:
+        return self.dockerfile_name.startswith(f"{name}/") or self._ignore.may_include_below(name)
 
 
-def read_ignore(folder: str, dockerfile: str) -> str:
+def read_dockerignore(folder: str, dockerfile: str) -> str:
     """The text of the .dockerignore for a build in `folder`: the Dockerfile's own one goes before the folder's. Raises InvalidArgument."""
-    for path in (f"{dockerfile}{IGNORE}", os.path.join(folder, IGNORE)):
+    for path in (f"{dockerfile}{DOCKERIGNORE}", os.path.join(folder, DOCKERIGNORE)):
         if os.path.isfile(path):
-            return decoded(_read(path))
+            return decode_dockerignore(_read_file(path))
     return ""
 
 
-def single(name: str, data: bytes) -> Iterator[bytes]:
+def single_file_archive(name: str, data: bytes) -> Iterator[bytes]:
     """An archive of one file."""
-    yield _file(name, data) + END
+    yield _tar_file_entry(name, data) + TAR_END
 
 
-def _folder(name: str) -> bytes:
+def _tar_directory_entry(name: str) -> bytes:
     info = tarfile.TarInfo(name)
     info.type, info.mode = tarfile.DIRTYPE, 0o755
     return info.tobuf(tarfile.PAX_FORMAT)
 
 
-def _file(name: str, data: bytes) -> bytes:
+def _tar_file_entry(name: str, data: bytes) -> bytes:
     info = tarfile.TarInfo(name)
     info.size, info.mode = len(data), 0o600
     return info.tobuf(tarfile.PAX_FORMAT) + data + bytes(-len(data) % tarfile.BLOCKSIZE)
 
 
-def _read(path: str) -> bytes:
+def _read_file(path: str) -> bytes:
     try:
         with open(path, "rb") as file:
             return file.read()

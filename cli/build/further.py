@@ -8,46 +8,46 @@ from contextlib import ExitStack
 from typing import NamedTuple
 
 from cli.api.errors import CliError
-from cli.build.context import repository
-from cli.build.folder import Folder
-from common.gitsource import is_web
+from cli.build.context import clone_git_context
+from cli.build.folder import ContextDirectory
+from common.gitsource import is_download_url
 
-IMAGE = "docker-image://"
+IMAGE_CONTEXT_PREFIX = "docker-image://"
 
 
-class Further(NamedTuple):
+class NamedContexts(NamedTuple):
     """`told`: what the daemon reads of each; `folders` by their names in the archive."""
 
     told: dict[str, str]
-    folders: dict[str, Folder]
+    folders: dict[str, ContextDirectory]
 
 
-def parse_context(text: str) -> tuple[str, str]:
+def parse_named_context(text: str) -> tuple[str, str]:
     """ "shared=../shared" → (name, place). Raises ValueError."""
     name, _, place = text.partition("=")
     if not name or not place:
         raise ValueError(
-            f"invalid build context {text!r}: write NAME=PLACE, with a folder, a git repository or {IMAGE}NAME"
+            f"invalid build context {text!r}: write NAME=PLACE, with a folder, a git repository or {IMAGE_CONTEXT_PREFIX}NAME"
         )
     return name, place
 
 
-def open_further(given: Mapping[str, str], stack: ExitStack) -> Further:
+def open_named_contexts(given: Mapping[str, str], stack: ExitStack) -> NamedContexts:
     """`stack` keeps what must be there while the archive is read. Raises CliError."""
-    told, folders = dict[str, str](), dict[str, Folder]()
+    told, folders = dict[str, str](), dict[str, ContextDirectory]()
     mark = os.urandom(8).hex()
     for number, (name, place) in enumerate(given.items()):
-        if place.startswith(IMAGE):
+        if place.startswith(IMAGE_CONTEXT_PREFIX):
             told[name] = place
-        elif os.path.isdir(place) or (top := repository(place, stack)):
+        elif os.path.isdir(place) or (top := clone_git_context(place, stack)):
             folder = f".context.{mark}.{number}"
-            folders[folder] = Folder(place if os.path.isdir(place) else str(top), None)
+            folders[folder] = ContextDirectory(place if os.path.isdir(place) else str(top), None)
             told[name] = f"folder:{folder}"
-        elif is_web(place):
+        elif is_download_url(place):
             told[name] = place
         else:
             raise CliError(
                 f"the build context {name} at {place!r} is not there: name a folder, a git repository, the http address of an archive, or "
-                f"{IMAGE}NAME"
+                f"{IMAGE_CONTEXT_PREFIX}NAME"
             )
-    return Further(told, folders)
+    return NamedContexts(told, folders)

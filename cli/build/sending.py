@@ -11,19 +11,19 @@ from contextlib import ExitStack, contextmanager
 from typing import Any, NamedTuple
 
 from cli.api.client import Client
-from cli.credentials import Accounts, header
+from cli.credentials import CredentialStore, encode_auth_header
 from common.notation.fields import parse_fields
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from cli.build.agents import Agent
+    from cli.build.agents import SshAgent
 
-HEADER = "X-Shoal-Build-Secrets"  # of its own, so that neither an address nor a file has them
-_KNOWN = ("id", "src", "source", "env", "type")
-_MAX = 500 * 1024  # bytes of one secret, as BuildKit's
+SECRETS_HEADER = "X-Shoal-Build-Secrets"  # of its own, so that neither an address nor a file has them
+_SECRET_FIELDS = ("id", "src", "source", "env", "type")
+_MAX_SECRET_SIZE = 500 * 1024  # bytes of one secret, as BuildKit's
 
 
-class Sources(NamedTuple):
+class BuildSources(NamedTuple):
     """`place`: the context's, as the user names it; `text`: a Dockerfile that lies nowhere; `contexts`: further ones by name."""
 
     place: str
@@ -31,42 +31,42 @@ class Sources(NamedTuple):
     text: bytes | None = None
     secrets: Sequence[tuple[str, bytes]] = ()
     contexts: Mapping[str, str] = {}
-    agents: Sequence[Agent] = ()
+    agents: Sequence[SshAgent] = ()
 
 
 @contextmanager
-def building(
-    client: Client, query: Mapping[str, Any], sources: Sources, *, compress: bool = False
+def stream_build(
+    client: Client, query: Mapping[str, Any], sources: BuildSources, *, compress: bool = False
 ) -> Iterator[Iterator[dict[str, Any]]]:
     """The builder's events. `query`: of POST /build, without what follows from `sources`. Raises CliError."""
-    from cli.build.agents import offered
+    from cli.build.agents import forward_ssh_agents
     from cli.build.context import open_context
-    from cli.build.further import open_further
-    from cli.build.listed import Listed
+    from cli.build.further import open_named_contexts
+    from cli.build.listed import IncrementalContext
 
     headers = {
-        "X-Registry-Config": header(Accounts().every()),
+        "X-Registry-Config": encode_auth_header(CredentialStore().get_all()),
         "X-Shoal-Events": "1",
         **secret_header(sources.secrets),
     }
     with ExitStack() as stack:
-        further = open_further(sources.contexts, stack)
+        further = open_named_contexts(sources.contexts, stack)
         context = open_context(sources.place, sources.dockerfile, stack, sources.text, further.folders)
         query = {**query, "dockerfile": context.dockerfile}
         if further.told:
             query["contexts"] = json.dumps(further.told)
         if sources.agents:
             query |= {"buildid": os.urandom(16).hex(), "ssh": [id for id, _ in sources.agents]}
-            stack.enter_context(offered(client, query["buildid"], sources.agents))
-        listed = Listed(context.folder) if context.folder and not compress else None
-        answer = listed.post(client, query, headers) if listed and listed.is_large else None
+            stack.enter_context(forward_ssh_agents(client, query["buildid"], sources.agents))
+        listed = IncrementalContext(context.folder) if context.folder and not compress else None
+        answer = listed.start_build(client, query, headers) if listed and listed.is_large else None
         if answer is None:
-            body = _compressed(context.body) if compress else context.body
+            body = _gzip_chunks(context.body) if compress else context.body
             answer = client.stream("POST", "/build", query=query, body=body, kind="application/x-tar", headers=headers)
-        yield stack.enter_context(answer).documents()
+        yield stack.enter_context(answer).iter_json()
 
 
-def _compressed(pieces: Iterable[bytes]) -> Iterator[bytes]:
+def _gzip_chunks(pieces: Iterable[bytes]) -> Iterator[bytes]:
     packer = zlib.compressobj(wbits=31)
     for piece in pieces:
         yield packer.compress(piece)
@@ -78,7 +78,7 @@ def parse_secret(text: str) -> tuple[str, bytes]:
 
     Raises ValueError.
     """
-    fields = {name: value or "" for name, value in parse_fields(text, _KNOWN)}
+    fields = {name: value or "" for name, value in parse_fields(text, _SECRET_FIELDS)}
     id, path = fields.get("id", ""), fields.get("src") or fields.get("source") or ""
     kind, variable = fields.get("type", ""), fields.get("env", "")
     if kind not in ("", "file", "env"):
@@ -89,25 +89,25 @@ def parse_secret(text: str) -> tuple[str, bytes]:
         variable, path = path or id, ""
     if not (path or variable):
         variable, path = (id, "") if kind != "file" and id in os.environ else ("", id)
-    return id, _content(id, path, variable)
+    return id, _read_secret(id, path, variable)
 
 
-def _content(id: str, path: str, variable: str) -> bytes:
+def _read_secret(id: str, path: str, variable: str) -> bytes:
     if variable:
         if variable not in os.environ:
             raise ValueError(f"the variable {variable} for the secret {id!r} is not set")
         return os.environb[variable.encode()]
     try:
         with open(path, "rb") as file:
-            data = file.read(_MAX + 1)
+            data = file.read(_MAX_SECRET_SIZE + 1)
     except OSError as error:
         raise ValueError(f"the secret {id!r} cannot be read from {path}: {error.strerror or error}") from None
-    if len(data) > _MAX:
-        raise ValueError(f"the secret {id!r} is larger than {_MAX} bytes")
+    if len(data) > _MAX_SECRET_SIZE:
+        raise ValueError(f"the secret {id!r} is larger than {_MAX_SECRET_SIZE} bytes")
     return data
 
 
 def secret_header(secrets: Iterable[tuple[str, bytes]]) -> dict[str, str]:
     """The request's header; none without secrets."""
     packed = {id: base64.b64encode(content).decode() for id, content in secrets}
-    return {HEADER: base64.urlsafe_b64encode(json.dumps(packed).encode()).decode()} if packed else {}
+    return {SECRETS_HEADER: base64.urlsafe_b64encode(json.dumps(packed).encode()).decode()} if packed else {}

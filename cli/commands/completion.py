@@ -8,7 +8,7 @@ from cli.api.errors import CliError
 from cli.flags import grammar
 from cli.flags.grammar import command
 
-COMPLETE = "_SHOAL_COMPLETE"
+COMPLETE_ENV_VAR = "_SHOAL_COMPLETE"
 SHELLS = ("bash", "zsh", "fish")
 
 
@@ -24,14 +24,14 @@ def completion(shell: str) -> None:
     kind = get_completion_class(shell)
     if kind is None:
         raise CliError(f"no completion for {shell}: known are {', '.join(SHELLS)}")
-    script = kind(click.Command("shoal"), {}, "shoal", COMPLETE)
+    script = kind(click.Command("shoal"), {}, "shoal", COMPLETE_ENV_VAR)
     print(script.source_template % script.source_vars())
 
 
-def complete(options: grammar.Command) -> int:
+def run_completion(options: grammar.Command) -> int:
     """Answer the completion script's question, which is in the environment. `options`: those before the command's name."""
     from click.shell_completion import shell_complete
 
     from cli import full
 
-    return shell_complete(full.root(options), {}, "shoal", COMPLETE, os.environ[COMPLETE])
+    return shell_complete(full.create_root_group(options), {}, "shoal", COMPLETE_ENV_VAR, os.environ[COMPLETE_ENV_VAR])

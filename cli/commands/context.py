@@ -7,63 +7,63 @@ from typing import Any
 
 from cli import contexts
 from cli.api.errors import CliError
-from cli.contextfile import unpacked
-from cli.endpoint import DEFAULT_HOST, context_name, parse
+from cli.contextfile import unpack_context
+from cli.endpoint import DEFAULT_HOST, context_name, parse_daemon_address
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.flags.shared import format_option, list_format_option, name, names
-from cli.flags.types import Parsed
+from cli.flags.shared import format_option, list_format_option, name_argument, names_argument
+from cli.flags.types import ValueType
 from cli.session import Session
 from cli.show.detail import print_objects
 from cli.show.files import open_input
 from cli.show.listing import Columns, print_list
-from common.notation.fields import boolean, parse_fields
+from common.notation.fields import parse_bool_field, parse_fields
 
-_MOST = 4 << 20  # bytes of a context's file
-_KEYS = ("from", "host", "ca", "cert", "key", "skip-tls-verify")
+_MAX_IMPORT_SIZE = 4 << 20  # bytes of a context's file
+_ENDPOINT_FIELDS = ("from", "host", "ca", "cert", "key", "skip-tls-verify")
 
 
 def parse_endpoint(text: str) -> dict[str, str]:
     """ "host=tcp://h:2376,ca=…,cert=…,key=…"."""
-    return {key: value or "" for key, value in parse_fields(text, _KEYS)}
+    return {key: value or "" for key, value in parse_fields(text, _ENDPOINT_FIELDS)}
 
 
-_DOCKER = grammar.option(
+_ENDPOINT_OPTION = grammar.option(
     "--docker",
     "endpoint",
-    type=Parsed("host=…", parse_endpoint),
+    type=ValueType("host=…", parse_endpoint),
     help="host=ADDRESS[,ca=FILE,cert=FILE,key=FILE,skip-tls-verify=true]",
 )
-_DESCRIPTION = grammar.option("--description", help="Description")
+_DESCRIPTION_OPTION = grammar.option("--description", help="Description")
 
 
 @command(
     usage="CONTEXT",
     examples=['shoal context create lab --docker "host=tcp://10.0.0.5:2376,ca=ca.pem,cert=cert.pem,key=key.pem"'],
 )
-@_DESCRIPTION
-@_DOCKER
+@_DESCRIPTION_OPTION
+@_ENDPOINT_OPTION
 @grammar.option("--from", "source", help="Copy the settings of another context")
-@name("CONTEXT")
+@name_argument("CONTEXT")
 @grammar.pass_session
 def create(
     session: Session, description: str | None, endpoint: dict[str, str] | None, source: str | None, name: str
 ) -> None:
     contexts.check_name(name)
-    if name in contexts.names():
+    if name in contexts.list_contexts():
         raise CliError(f'context "{name}" already exists: change it by `shoal context update`')
     base = source or (endpoint or {}).get("from") or ""
-    made = contexts.load(base) if base else _empty(session)
-    contexts.save(_changed(made, name, description, endpoint))
+    made = contexts.load(base) if base else _new_context(session)
+    contexts.save(_updated_context(made, name, description, endpoint))
     print(f'{name}\nSuccessfully created context "{name}"')
 
 
 @command(usage="CONTEXT")
-@_DESCRIPTION
-@_DOCKER
-@name("CONTEXT")
+@_DESCRIPTION_OPTION
+@_ENDPOINT_OPTION
+@name_argument("CONTEXT")
 def update(description: str | None, endpoint: dict[str, str] | None, name: str) -> None:
-    contexts.save(_changed(contexts.load(name), name, description, endpoint))
+    contexts.save(_updated_context(contexts.load(name), name, description, endpoint))
     print(f'{name}\nSuccessfully updated context "{name}"')
 
 
@@ -71,46 +71,46 @@ def update(description: str | None, endpoint: dict[str, str] | None, name: str) 
     usage="CONTEXT FILE|-",
     examples=["shoal context import alice alice.dockercontext && shoal --context alice service ls"],
 )
-@name("CONTEXT")
+@name_argument("CONTEXT")
 @grammar.argument("source", metavar="FILE|-")
 def import_(name: str, source: str) -> None:
     """Takes what `shoal user create` and `docker context export` write."""
     contexts.check_name(name)
-    if name in contexts.names():
+    if name in contexts.list_contexts():
         raise CliError(f'context "{name}" already exists: remove it first, or choose another name')
     with open_input(source, "a context") as file:
-        docker, files = unpacked(file.read(_MOST))
-    parse(docker["Host"])
+        docker, files = unpack_context(file.read(_MAX_IMPORT_SIZE))
+    parse_daemon_address(docker["Host"])
     endpoint = {"Host": docker["Host"], "SkipTLSVerify": bool(docker.get("SkipTLSVerify"))}
     if files:
-        endpoint["TLS"] = contexts.keep_files(name, files)
+        endpoint["TLS"] = contexts.save_tls_files(name, files)
     contexts.save({"Name": name, "Metadata": {"Description": docker["Description"]}, "Endpoints": {"docker": endpoint}})
     print(f'{name}\nSuccessfully imported context "{name}"')
 
 
-def _empty(session: Session) -> dict[str, Any]:
+def _new_context(session: Session) -> dict[str, Any]:
     return {"Metadata": {"Description": ""}, "Endpoints": {"docker": {"Host": session.endpoint.url}}}
 
 
-def _changed(
+def _updated_context(
     context: dict[str, Any], name: str, description: str | None, endpoint: dict[str, str] | None
 ) -> dict[str, Any]:
     docker = dict(context["Endpoints"]["docker"])
     given = dict(endpoint or {})
     given.pop("from", None)
     if given.get("host"):
-        parse(given["host"])
+        parse_daemon_address(given["host"])
         docker["Host"] = given["host"]
     if "skip-tls-verify" in given:
-        docker["SkipTLSVerify"] = boolean("skip-tls-verify", given["skip-tls-verify"] or None)
-    files = {key: _absolute(given[key]) for key in ("ca", "cert", "key") if given.get(key)}
+        docker["SkipTLSVerify"] = parse_bool_field("skip-tls-verify", given["skip-tls-verify"] or None)
+    files = {key: _resolve_existing_file(given[key]) for key in ("ca", "cert", "key") if given.get(key)}
     if files:
         docker["TLS"] = {**docker.get("TLS", {}), **files}
     text = context["Metadata"]["Description"] if description is None else description
     return {"Name": name, "Metadata": {"Description": text}, "Endpoints": {"docker": docker}}
 
 
-def _absolute(path: str) -> str:
+def _resolve_existing_file(path: str) -> str:
     found = os.path.abspath(os.path.expanduser(path))
     if not os.path.isfile(found):
         raise CliError(f"no such file: {found}")
@@ -122,8 +122,11 @@ def _absolute(path: str) -> str:
 @grammar.option("-q", "--quiet", is_flag=True, help="Show names only")
 @grammar.pass_session
 def ls(session: Session, form: str, quiet: bool) -> None:
-    current = _current(session)
-    rows = [_row(found, current) for found in (_default(), *(contexts.load(name) for name in contexts.names()))]
+    current = _active_context_name(session)
+    rows = [
+        _context_row(found, current)
+        for found in (_default_context(), *(contexts.load(name) for name in contexts.list_contexts()))
+    ]
     print_list(rows, COLUMNS, ["Marked", "Description", "Endpoint"], form=form, quiet="Name" if quiet else "")
 
 
@@ -136,7 +139,7 @@ COLUMNS: Columns = {
 }
 
 
-def _row(context: dict[str, Any], current: str) -> dict[str, Any]:
+def _context_row(context: dict[str, Any], current: str) -> dict[str, Any]:
     return {
         "Name": context["Name"],
         "Current": context["Name"] == current,
@@ -145,30 +148,34 @@ def _row(context: dict[str, Any], current: str) -> dict[str, Any]:
     }
 
 
-def _default() -> dict[str, Any]:
+def _default_context() -> dict[str, Any]:
     host = os.environ.get("SHOAL_HOST") or os.environ.get("DOCKER_HOST") or DEFAULT_HOST
     about = "The environment's daemon, or the one of this machine"
-    return {"Name": contexts.DEFAULT, "Metadata": {"Description": about}, "Endpoints": {"docker": {"Host": host}}}
+    return {
+        "Name": contexts.DEFAULT_CONTEXT,
+        "Metadata": {"Description": about},
+        "Endpoints": {"docker": {"Host": host}},
+    }
 
 
-def _current(session: Session) -> str:
-    host = session.choice.host or os.environ.get("SHOAL_HOST") or os.environ.get("DOCKER_HOST") or ""
-    return context_name(session.choice.context, host)
+def _active_context_name(session: Session) -> str:
+    host = session.connection_options.host or os.environ.get("SHOAL_HOST") or os.environ.get("DOCKER_HOST") or ""
+    return context_name(session.connection_options.context, host)
 
 
 @command()
 @grammar.pass_session
 def show(session: Session) -> None:
-    print(_current(session))
+    print(_active_context_name(session))
 
 
 @command(usage="CONTEXT")
-@name("CONTEXT")
+@name_argument("CONTEXT")
 @grammar.pass_session
 def use(session: Session, name: str) -> None:
-    contexts.use(name)
+    contexts.set_current_context(name)
     print(f'{name}\nCurrent context is now "{name}"')
-    if _current(session) != name:
+    if _active_context_name(session) != name:
         grammar.echo(
             "Warning: SHOAL_HOST or DOCKER_HOST is set and overrides the context. Unset it to use the context.",
             err=True,
@@ -177,25 +184,25 @@ def use(session: Session, name: str) -> None:
 
 @command(usage="[CONTEXT...]")
 @format_option
-@names("CONTEXT", required=False)
+@names_argument("CONTEXT", required=False)
 @grammar.pass_session
 def inspect(session: Session, form: str, names: tuple[str, ...]) -> None:
     def fetch(name: str) -> dict[str, Any]:
-        return _default() if name == contexts.DEFAULT else contexts.load(name)
+        return _default_context() if name == contexts.DEFAULT_CONTEXT else contexts.load(name)
 
-    print_objects(names or (_current(session),), fetch, form)
+    print_objects(names or (_active_context_name(session),), fetch, form)
 
 
 @command(usage="CONTEXT [CONTEXT...]")
 @grammar.option("-f", "--force", is_flag=True, help="Also remove the context that is in use")
-@names("CONTEXT")
+@names_argument("CONTEXT")
 def rm(force: bool, names: tuple[str, ...]) -> None:
     for context in names:
-        if context == contexts.DEFAULT:
+        if context == contexts.DEFAULT_CONTEXT:
             raise CliError('context "default" cannot be removed')
-        if context == contexts.current():
+        if context == contexts.current_context():
             if not force:
                 raise CliError(f'context "{context}" is in use, set -f flag to force remove')
-            contexts.use(contexts.DEFAULT)
+            contexts.set_current_context(contexts.DEFAULT_CONTEXT)
         contexts.remove(context)
         print(context)

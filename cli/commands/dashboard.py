@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from cli.contexts import DEFAULT
+from cli.contexts import DEFAULT_CONTEXT
 from cli.endpoint import context_name
 from cli.flags import grammar
 from cli.flags.grammar import command
@@ -17,7 +17,9 @@ from cli.session import Session
 def dashboard(session: Session, no_browser: bool, port: int) -> None:
     """Opens the browser on a page that shows the cluster and changes it. This command serves the page, on 127.0.0.1 only, until Ctrl-C.
     Its address is good for one browser, and for 5 minutes."""
-    from cli.dashboard.running import run
+    from cli.dashboard.running import run_dashboard
 
-    name = context_name(session.choice.context, session.choice.host)
-    run(session.endpoint, session.client, "" if name == DEFAULT else name, port, browser=not no_browser)
+    name = context_name(session.connection_options.context, session.connection_options.host)
+    run_dashboard(
+        session.endpoint, session.client, "" if name == DEFAULT_CONTEXT else name, port, browser=not no_browser
+    )

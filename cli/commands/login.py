@@ -7,11 +7,11 @@ import sys
 from collections.abc import Callable
 
 from cli.api.errors import CliError
-from cli.credentials import HUB, Accounts
+from cli.credentials import DOCKER_HUB_SERVER, CredentialStore
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.session import Session
-from cli.show.files import typed_input
+from cli.show.files import read_stdin_text
 
 
 @command(
@@ -39,20 +39,20 @@ def login(session: Session, username: str, password: str, password_stdin: bool, 
             raise grammar.UsageError("a cluster's provider asks for the account itself: leave it out")
         from cli.signin import sign_in
 
-        sign_in(server, session.choice)
+        sign_in(server, session.connection_options)
         return
     if password and password_stdin:
         raise grammar.UsageError("--password and --password-stdin are mutually exclusive")
-    server = server or HUB
-    accounts = Accounts()
-    username, password = typed_account(
+    server = server or DOCKER_HUB_SERVER
+    accounts = CredentialStore()
+    username, password = prompt_credentials(
         username, password, password_stdin=password_stdin, usual=lambda: accounts.get(server).get("username", "")
     )
     account = {"username": username, "password": password, "serveraddress": server}
     answer = session.client.post("/auth", account) or {}
     if token := answer.get("IdentityToken"):
         account |= {"identitytoken": token, "password": ""}
-    place = accounts.keep(server, account)
+    place = accounts.save(server, account)
     if place.endswith(".json"):
         grammar.echo(
             f"WARNING! The password is stored unencrypted in {place}. Name a credential helper there.", err=True
@@ -63,33 +63,33 @@ def login(session: Session, username: str, password: str, password_stdin: bool, 
 @command(usage="[SERVER]", examples=["shoal logout registry.example.com"])
 @grammar.argument("server", required=False, default="")
 def logout(server: str) -> None:
-    server = server or HUB
-    if Accounts().forget(server):
+    server = server or DOCKER_HUB_SERVER
+    if CredentialStore().remove(server):
         print(f"Removing login credentials for {server}")
     else:
         print(f"Not logged in to {server}")
 
 
-def typed_account(
+def prompt_credentials(
     username: str, password: str = "", *, password_stdin: bool, usual: Callable[[], str] = str
 ) -> tuple[str, str]:
     """Name and password; what is not given is asked for. `usual`: the name of who only presses Enter."""
     if password_stdin and not username:
         raise grammar.UsageError("must provide --username with --password-stdin")
     if not username:
-        username = _ask("Username: ") or usual()
+        username = _prompt_username("Username: ") or usual()
     if password_stdin:
-        password = typed_input().rstrip("\n")
-    return username, password or _secret()
+        password = read_stdin_text().rstrip("\n")
+    return username, password or _prompt_password()
 
 
-def _ask(prompt: str) -> str:
+def _prompt_username(prompt: str) -> str:
     if not sys.stdin.isatty():
         raise CliError("cannot ask for the user name: standard input is no terminal; give --username")
     return input(prompt).strip()
 
 
-def _secret() -> str:
+def _prompt_password() -> str:
     if not sys.stdin.isatty():
         raise CliError("cannot ask for the password: standard input is no terminal; give --password-stdin")
     return getpass.getpass("Password: ")

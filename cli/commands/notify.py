@@ -2,21 +2,21 @@
 
 from __future__ import annotations
 
-from cli.api.urls import item
+from cli.api.urls import object_path
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.flags.shared import list_format_option, name, names, quiet_option
+from cli.flags.shared import list_format_option, name_argument, names_argument, quiet_option
 from cli.flags.types import DURATION
 from cli.session import Session
-from cli.show.detail import each
-from cli.show.files import text_of
+from cli.show.detail import for_each_name
+from cli.show.files import read_input_text
 from cli.show.listing import Columns, print_list
-from cli.show.trouble import trouble_text
-from cli.show.units import ago_text
-from cli.visible import visible
+from cli.show.trouble import format_retry_status
+from cli.show.units import format_timestamp_age
+from cli.visible import escape_controls
 
-_PATH = "shoal/v1/cluster/receivers"
-_FORMS = ("webhook", "slack", "ntfy", "mail")
+_RECEIVERS_PATH = "shoal/v1/cluster/receivers"
+_RECEIVER_TYPES = ("webhook", "slack", "ntfy", "mail")
 _TOPICS = ("services", "nodes", "quorum", "certificates", "disk", "web", "backups", "updates", "accounts")
 
 
@@ -31,7 +31,7 @@ _TOPICS = ("services", "nodes", "quorum", "certificates", "disk", "web", "backup
     ],
 )
 @grammar.option(
-    "--as", "form", type=grammar.Choice(_FORMS), help="What the server takes (default: as its address looks)"
+    "--as", "form", type=grammar.Choice(_RECEIVER_TYPES), help="What the server takes (default: as its address looks)"
 )
 @grammar.option(
     "--only", "topics", multiple=True, type=grammar.Choice(_TOPICS), help="Tell of this; repeatable (default: of all)"
@@ -42,7 +42,7 @@ _TOPICS = ("services", "nodes", "quorum", "certificates", "disk", "web", "backup
 @grammar.option("--to", multiple=True, metavar="MAILBOX", help="Who gets mail; repeatable")
 @grammar.option("--password-file", default="", metavar="FILE",
                 help="File with the server's password or token; - for standard input")  # fmt: skip
-@name("NAME")
+@name_argument("NAME")
 @grammar.argument("address", metavar="ADDRESS|-")
 @grammar.pass_session
 def add(
@@ -62,16 +62,16 @@ def add(
         raise grammar.UsageError("standard input is either the address or the password: name a file for one of them")
     request = {
         "Name": name,
-        "Address": text_of(address, "the address") if address == "-" else address,
+        "Address": read_input_text(address, "the address") if address == "-" else address,
         "Form": form or "",
         "Topics": [*topics],
         "Stacks": [*stacks],
         "From": sender,
         "To": [*to],
-        **({"Password": text_of(password_file, "the password")} if password_file else {}),
+        **({"Password": read_input_text(password_file, "the password")} if password_file else {}),
         **({"After": after} if after is not None else {}),
     }
-    session.client.post(f"/{_PATH}", request)
+    session.client.post(f"/{_RECEIVERS_PATH}", request)
     print(name)
 
 
@@ -79,12 +79,12 @@ COLUMNS: Columns = {
     "ID": ("ID", lambda r: r["ID"]),
     "Name": ("NAME", lambda r: r["Spec"]["Name"]),
     "Form": ("FORM", lambda r: r["Spec"]["Form"]),
-    "Server": ("SERVER", lambda r: visible(r["Server"])),
+    "Server": ("SERVER", lambda r: escape_controls(r["Server"])),
     "Topics": ("TOPICS", lambda r: ", ".join(r["Spec"]["Topics"]) or "all"),
     "Stacks": ("STACKS", lambda r: ", ".join(r["Spec"]["Stacks"]) or "all"),
     "Faults": ("FAULTS", lambda r: str(len(r["Faults"]))),
-    "Status": ("STATUS", trouble_text),
-    "CreatedAt": ("CREATED", lambda r: ago_text(r["CreatedAt"])),
+    "Status": ("STATUS", format_retry_status),
+    "CreatedAt": ("CREATED", lambda r: format_timestamp_age(r["CreatedAt"])),
 }
 
 
@@ -95,20 +95,20 @@ COLUMNS: Columns = {
 def ls(session: Session, form: str, quiet: bool) -> None:
     """FAULTS are those that last at the moment."""
     shown = ["Name", "Form", "Server", "Topics", "Stacks", "Faults", "Status"]
-    print_list(session.client.get(f"/{_PATH}"), COLUMNS, shown, form=form, quiet="Name" if quiet else "")
+    print_list(session.client.get(f"/{_RECEIVERS_PATH}"), COLUMNS, shown, form=form, quiet="Name" if quiet else "")
 
 
 @command(usage="NAME [NAME...]")
-@names("NAME")
+@names_argument("NAME")
 @grammar.pass_session
 def rm(session: Session, names: tuple[str, ...]) -> None:
-    each(names, lambda receiver: session.client.delete(item(_PATH, receiver)))
+    for_each_name(names, lambda receiver: session.client.delete(object_path(_RECEIVERS_PATH, receiver)))
 
 
 @command(usage="NAME", examples=["shoal notify test ops"])
-@name("NAME")
+@name_argument("NAME")
 @grammar.pass_session
 def test(session: Session, name: str) -> None:
     """Fails where the server does not take the message."""
-    answer = session.client.post(item(_PATH, name, "test"))
-    print(visible(f"{answer['Node']} sent a message, and the server answered: {answer['Answer']}"))
+    answer = session.client.post(object_path(_RECEIVERS_PATH, name, "test"))
+    print(escape_controls(f"{answer['Node']} sent a message, and the server answered: {answer['Answer']}"))

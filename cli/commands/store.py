@@ -6,56 +6,63 @@ import base64
 from typing import Any
 
 from cli.api.client import Client
-from cli.api.urls import item
+from cli.api.urls import object_path
 from cli.flags import grammar
-from cli.flags.field import body, field, many, pairs
+from cli.flags.field import build_request_body, field_list, field_option, pairs_to_dict
 from cli.flags.grammar import command
-from cli.flags.shared import filter_option, format_option, list_format_option, name, names, quiet_option
+from cli.flags.shared import (
+    filter_option,
+    format_option,
+    list_format_option,
+    name_argument,
+    names_argument,
+    quiet_option,
+)
 from cli.flags.types import LABEL
 from cli.session import Session
-from cli.show.detail import each, print_objects
+from cli.show.detail import for_each_name, print_objects
 from cli.show.files import open_input
-from cli.show.listing import Columns, labels_text, print_list
-from cli.show.units import ago_text
+from cli.show.listing import Columns, format_labels, print_list
+from cli.show.units import format_timestamp_age
 
 COLUMNS: Columns = {
     "ID": ("ID", lambda s: s["ID"]),
     "Name": ("NAME", lambda s: s["Spec"]["Name"]),
     "Driver": ("DRIVER", lambda s: (s["Spec"].get("Driver") or {}).get("Name", "")),
-    "CreatedAt": ("CREATED", lambda s: ago_text(s["CreatedAt"])),
-    "UpdatedAt": ("UPDATED", lambda s: ago_text(s["UpdatedAt"])),
-    "Labels": ("LABELS", lambda s: labels_text(s["Spec"].get("Labels"))),
+    "CreatedAt": ("CREATED", lambda s: format_timestamp_age(s["CreatedAt"])),
+    "UpdatedAt": ("UPDATED", lambda s: format_timestamp_age(s["UpdatedAt"])),
+    "Labels": ("LABELS", lambda s: format_labels(s["Spec"].get("Labels"))),
 }
-_SECRET_SHOWN = ["ID", "Name", "Driver", "CreatedAt", "UpdatedAt"]
-_CONFIG_SHOWN = ["ID", "Name", "CreatedAt", "UpdatedAt"]
+_SECRET_COLUMNS = ["ID", "Name", "Driver", "CreatedAt", "UpdatedAt"]
+_CONFIG_COLUMNS = ["ID", "Name", "CreatedAt", "UpdatedAt"]
 
 
 @command(
     usage="SECRET [FILE|-]",
     examples=["shoal secret create db-password ./password.txt", "openssl rand -hex 16 | shoal secret create key -"],
 )
-@field("Driver.Name", "-d", "--driver", help="Driver")
-@many("Labels", "-l", "--label", type=LABEL, shape=pairs, help="Label, key=value")
-@field("Templating.Name", "--template-driver", help="Template driver")
-@name("SECRET")
+@field_option("Driver.Name", "-d", "--driver", help="Driver")
+@field_list("Labels", "-l", "--label", type=LABEL, shape=pairs_to_dict, help="Label, key=value")
+@field_option("Templating.Name", "--template-driver", help="Template driver")
+@name_argument("SECRET")
 @grammar.argument("source", metavar="[FILE|-]", required=False, default="")
 @grammar.pass_session
 def secret_create(session: Session, /, name: str, source: str, **_: object) -> None:
-    _create(session.client, "secrets", name, source)
+    _create_object(session.client, "secrets", name, source)
 
 
 @command(usage="CONFIG FILE|-", examples=["shoal config create nginx.conf ./nginx.conf"])
-@many("Labels", "-l", "--label", type=LABEL, shape=pairs, help="Label, key=value")
-@field("Templating.Name", "--template-driver", help="Template driver, golang")
-@name("CONFIG")
+@field_list("Labels", "-l", "--label", type=LABEL, shape=pairs_to_dict, help="Label, key=value")
+@field_option("Templating.Name", "--template-driver", help="Template driver, golang")
+@name_argument("CONFIG")
 @grammar.argument("source", metavar="FILE|-")
 @grammar.pass_session
 def config_create(session: Session, /, name: str, source: str, **_: object) -> None:
-    _create(session.client, "configs", name, source)
+    _create_object(session.client, "configs", name, source)
 
 
-def _create(client: Client, kind: str, name: str, source: str) -> None:
-    request: dict[str, Any] = {"Name": name, "Labels": {}, **body(grammar.current())}
+def _create_object(client: Client, kind: str, name: str, source: str) -> None:
+    request: dict[str, Any] = {"Name": name, "Labels": {}, **build_request_body(grammar.current_invocation())}
     if source or "Driver" not in request:
         with open_input(source, f"the content of {name}") as file:
             request["Data"] = base64.b64encode(file.read()).decode()
@@ -65,27 +72,31 @@ def _create(client: Client, kind: str, name: str, source: str) -> None:
 @command(usage="SECRET [SECRET...]")
 @format_option
 @grammar.option("--pretty", is_flag=True, help="Show a summary for people")
-@names("SECRET")
+@names_argument("SECRET")
 @grammar.pass_session
 def secret_inspect(session: Session, form: str, pretty: bool, names: tuple[str, ...]) -> None:
-    print_objects(names, lambda n: session.client.get(item("secrets", n)), form, _lines if pretty else None)
+    print_objects(
+        names, lambda n: session.client.get(object_path("secrets", n)), form, _pretty_lines if pretty else None
+    )
 
 
 @command(usage="CONFIG [CONFIG...]")
 @format_option
 @grammar.option("--pretty", is_flag=True, help="Show a summary for people, with the content")
-@names("CONFIG")
+@names_argument("CONFIG")
 @grammar.pass_session
 def config_inspect(session: Session, form: str, pretty: bool, names: tuple[str, ...]) -> None:
-    print_objects(names, lambda n: session.client.get(item("configs", n)), form, _lines if pretty else None)
+    print_objects(
+        names, lambda n: session.client.get(object_path("configs", n)), form, _pretty_lines if pretty else None
+    )
 
 
-def _lines(found: dict[str, Any]) -> list[str]:
+def _pretty_lines(found: dict[str, Any]) -> list[str]:
     spec = found["Spec"]
     lines = [
         f"ID:\t\t{found['ID']}",
         f"Name:\t\t{spec['Name']}",
-        f"Labels:\t\t{labels_text(spec.get('Labels'))}",
+        f"Labels:\t\t{format_labels(spec.get('Labels'))}",
         f"Created at:\t{found['CreatedAt']}",
         f"Updated at:\t{found['UpdatedAt']}",
     ]
@@ -100,7 +111,7 @@ def _lines(found: dict[str, Any]) -> list[str]:
 @quiet_option
 @grammar.pass_session
 def secret_ls(session: Session, filters: dict[str, list[str]], form: str, quiet: bool) -> None:
-    _list(session.client, "/secrets", _SECRET_SHOWN, filters, form, quiet)
+    _list_objects(session.client, "/secrets", _SECRET_COLUMNS, filters, form, quiet)
 
 
 @command()
@@ -109,23 +120,25 @@ def secret_ls(session: Session, filters: dict[str, list[str]], form: str, quiet:
 @quiet_option
 @grammar.pass_session
 def config_ls(session: Session, filters: dict[str, list[str]], form: str, quiet: bool) -> None:
-    _list(session.client, "/configs", _CONFIG_SHOWN, filters, form, quiet)
+    _list_objects(session.client, "/configs", _CONFIG_COLUMNS, filters, form, quiet)
 
 
-def _list(client: Client, path: str, shown: list[str], filters: dict[str, list[str]], form: str, quiet: bool) -> None:
+def _list_objects(
+    client: Client, path: str, shown: list[str], filters: dict[str, list[str]], form: str, quiet: bool
+) -> None:
     found = sorted(client.get(path, filters=filters), key=lambda s: s["Spec"]["Name"])
     print_list(found, COLUMNS, shown, form=form, quiet="ID" if quiet else "")
 
 
 @command(usage="SECRET [SECRET...]")
-@names("SECRET")
+@names_argument("SECRET")
 @grammar.pass_session
 def secret_rm(session: Session, names: tuple[str, ...]) -> None:
-    each(names, lambda n: session.client.delete(item("secrets", n)))
+    for_each_name(names, lambda n: session.client.delete(object_path("secrets", n)))
 
 
 @command(usage="CONFIG [CONFIG...]")
-@names("CONFIG")
+@names_argument("CONFIG")
 @grammar.pass_session
 def config_rm(session: Session, names: tuple[str, ...]) -> None:
-    each(names, lambda n: session.client.delete(item("configs", n)))
+    for_each_name(names, lambda n: session.client.delete(object_path("configs", n)))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from cli.api.errors import CliError, Silent
+from cli.api.errors import CliError, SilentExit
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import list_format_option
@@ -11,9 +11,9 @@ from cli.show.listing import Columns, print_list
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from cli.trust.stores import Store
+    from cli.trust.stores import TrustStore
 
-AUTHORITY = "/shoal/v1/web/authority"
+LOCAL_CA_PATH = "/shoal/v1/web/authority"
 COLUMNS: Columns = {
     "Store": ("STORE", lambda one: one.store),
     "Place": ("PLACE", lambda one: one.place),
@@ -36,17 +36,17 @@ COLUMNS: Columns = {
 def trust(session: Session, remove: bool, show: bool, form: str) -> None:
     """Names below localhost and internal have certificates of the node's own authority, which can sign no others. This adds it to the
     system's store, for which root is needed, and to those of Chromium and Firefox. Exit code 1: a store could not be changed."""
-    from cli.trust.browsers import browsers, owner
+    from cli.trust.browsers import find_browser_owner, find_browser_stores
     from cli.trust.stores import ADDED, REMOVED
-    from cli.trust.system import system
+    from cli.trust.system import find_system_store
 
     if remove and show:
         raise CliError("--remove and --print exclude each other")
-    pem = "" if remove else _authority(session)
+    pem = "" if remove else _fetch_ca_certificate(session)
     if show:
         print(pem, end="")
         return
-    stores: list[Store] = [*filter(None, [system()]), *browsers(owner())]
+    stores: list[TrustStore] = [*filter(None, [find_system_store()]), *find_browser_stores(find_browser_owner())]
     if not stores:
         raise CliError("no store of certificates is known here: install ca-certificates, or start your browser once")
     found = [store.remove() if remove else store.add(pem) for store in stores]
@@ -54,9 +54,9 @@ def trust(session: Session, remove: bool, show: bool, form: str) -> None:
     if not form and any(one.done in (ADDED, REMOVED) for one in found):
         grammar.echo("Browsers that are open have to be started again.", err=True)
     if any(one.trouble for one in found):
-        raise Silent(1)
+        raise SilentExit(1)
 
 
-def _authority(session: Session) -> str:
-    with session.client.stream("GET", AUTHORITY) as answer:
+def _fetch_ca_certificate(session: Session) -> str:
+    with session.client.stream("GET", LOCAL_CA_PATH) as answer:
         return answer.read().decode()

@@ -8,29 +8,33 @@ from typing import Any
 
 from cli.api.client import Client
 from cli.api.errors import CliError
-from cli.api.urls import item, quote
-from cli.contextfile import packed
+from cli.api.urls import object_path, quote
+from cli.contextfile import pack_context
 from cli.flags import grammar
-from cli.flags.field import together
+from cli.flags.field import option_group
 from cli.flags.grammar import command
-from cli.flags.shared import format_option, list_format_option, name, names, quiet_option
+from cli.flags.shared import format_option, list_format_option, name_argument, names_argument, quiet_option
 from cli.flags.types import DURATION
 from cli.session import Session
-from cli.show.detail import each, print_objects
+from cli.show.detail import for_each_name, print_objects
 from cli.show.listing import Columns, print_list
-from cli.show.units import ago_text
-from cli.visible import visible
+from cli.show.units import format_timestamp_age
+from cli.visible import escape_controls
 
-_PATH = "shoal/v1/cluster/users"
-_ROLE = grammar.option("--role", default="", metavar="ROLE", help="admin, deploy, view or metrics")
-_STACK = grammar.option("--stack", "stacks", multiple=True, help="A stack that the role deploy is for; repeatable")
-_WEB = grammar.option(
+_USERS_PATH = "shoal/v1/cluster/users"
+_ROLE_OPTION = grammar.option("--role", default="", metavar="ROLE", help="admin, deploy, view or metrics")
+_STACK_OPTION = grammar.option(
+    "--stack", "stacks", multiple=True, help="A stack that the role deploy is for; repeatable"
+)
+_WEB_OPTION = grammar.option(
     "--web", multiple=True, metavar="HOST", help="A web address for these stacks, as *.shop.example.com; repeatable"
 )
-_EXPIRES = grammar.option("--expires", type=DURATION, help="How long it is good (default 8760h, which is a year)")
-_CREDENTIAL = together(
+_EXPIRES_OPTION = grammar.option(
+    "--expires", type=DURATION, help="How long it is good (default 8760h, which is a year)"
+)
+_CREDENTIAL_OPTIONS = option_group(
     grammar.option("--token", is_flag=True, help="Print a token instead of writing a context with a certificate"),
-    _EXPIRES,
+    _EXPIRES_OPTION,
     grammar.option(
         "-o",
         "--output",
@@ -52,11 +56,11 @@ _CREDENTIAL = together(
         "docker context import alice alice.dockercontext && docker --context alice stack deploy -c compose.yaml shop",
     ],
 )
-@_ROLE
-@_STACK
-@_WEB
-@_CREDENTIAL
-@name("NAME")
+@_ROLE_OPTION
+@_STACK_OPTION
+@_WEB_OPTION
+@_CREDENTIAL_OPTIONS
+@name_argument("NAME")
 @grammar.pass_session
 def create(
     session: Session, name: str, role: str, stacks: tuple[str, ...], web: tuple[str, ...], **credential: Any
@@ -65,19 +69,19 @@ def create(
     if not role:
         raise CliError("--role is missing: it is admin, deploy, view or metrics")
     request = {"Name": name, "Role": role, "Stacks": [*stacks], **({"Web": [*web]} if web else {})}
-    _issue(session.client, f"/{_PATH}", request, name, **credential)
+    _issue_credential(session.client, f"/{_USERS_PATH}", request, name, **credential)
 
 
 @command(usage="NAME", examples=["shoal user renew alice", "shoal user renew ci --token"])
-@_CREDENTIAL
-@name("NAME")
+@_CREDENTIAL_OPTIONS
+@name_argument("NAME")
 @grammar.pass_session
 def renew(session: Session, name: str, **credential: Any) -> None:
     """Gives the user another certificate, or with --token another token. The one before is good for nothing from then on."""
-    _issue(session.client, item(_PATH, name, "renew"), {}, name, **credential)
+    _issue_credential(session.client, object_path(_USERS_PATH, name, "renew"), {}, name, **credential)
 
 
-def _issue(
+def _issue_credential(
     client: Client,
     path: str,
     request: dict[str, Any],
@@ -94,21 +98,21 @@ def _issue(
             raise grammar.UsageError("--output and --host are for contexts: leave them out with --token")
         print(client.post(path, request)["Token"])
         return
-    host = address or _reached(client)
+    host = address or _remote_address(client)
     target = output or f"{user}.dockercontext"
-    _check_target(target)
-    from common.identity.csr import make_key
+    _check_output_path(target)
+    from common.identity.csr import generate_key_and_csr
 
-    key, csr = make_key()
+    key, csr = generate_key_and_csr()
     answer = client.post(path, {**request, "CSR": csr})
     files = {"ca": answer["Roots"].encode(), "cert": answer["Certificate"].encode(), "key": key.encode()}
-    _write(target, packed(user, host, f"User {user} of a Shoal cluster", files))
+    _write_context_file(target, pack_context(user, host, f"User {user} of a Shoal cluster", files))
     if target != "-":
         print(f"{target} is the context of user {user} until {answer['Until'][:10]}. Import it where the user works:")
         print(f"  docker context import {user} {target}")
 
 
-def _reached(client: Client) -> str:
+def _remote_address(client: Client) -> str:
     """Raises CliError."""
     host = client.get("/shoal/v1/address")["Host"]
     if not host:
@@ -119,13 +123,13 @@ def _reached(client: Client) -> str:
     return str(host)
 
 
-def _check_target(path: str) -> None:
+def _check_output_path(path: str) -> None:
     """Before there is a user whose key could not be kept. Raises CliError."""
     if path != "-" and (os.path.isdir(path) or not os.path.isdir(os.path.dirname(path) or ".")):
         raise CliError(f"cannot write {path}: the name of a file in an existing folder is needed")
 
 
-def _write(path: str, data: bytes) -> None:
+def _write_context_file(path: str, data: bytes) -> None:
     import sys
 
     if path == "-":
@@ -144,10 +148,10 @@ def _write(path: str, data: bytes) -> None:
     usage="NAME",
     examples=["shoal user update alice --stack shop --stack blog", "shoal user update alice --role view"],
 )
-@_ROLE
-@_STACK
-@_WEB
-@name("NAME")
+@_ROLE_OPTION
+@_STACK_OPTION
+@_WEB_OPTION
+@name_argument("NAME")
 @grammar.pass_session
 def update(session: Session, name: str, role: str, stacks: tuple[str, ...], web: tuple[str, ...]) -> None:
     """The stacks and web addresses that are given replace those of before. What the user has open is cut."""
@@ -155,21 +159,21 @@ def update(session: Session, name: str, role: str, stacks: tuple[str, ...], web:
     request = {field: value for field, value in given.items() if value}
     if not request:
         raise grammar.UsageError("nothing to change: give --role, --stack or --web")
-    session.client.post(item(_PATH, name, "update"), request)
+    session.client.post(object_path(_USERS_PATH, name, "update"), request)
     print(name)
 
 
-def _moment(name: str) -> Callable[[dict[str, Any]], str]:
+def _timestamp_column(name: str) -> Callable[[dict[str, Any]], str]:
     return lambda token: str(token.get(name, ""))[:16].replace("T", " ")
 
 
-TOKENS: Columns = {
+TOKEN_COLUMNS: Columns = {
     "ID": ("ID", lambda t: t["ID"]),
-    "Name": ("NAME", lambda t: visible(t["Name"])),
+    "Name": ("NAME", lambda t: escape_controls(t["Name"])),
     "Kind": ("KIND", lambda t: t["Kind"]),
-    "CreatedAt": ("CREATED", _moment("CreatedAt")),
-    "Until": ("UNTIL", _moment("Until")),
-    "UsedAt": ("LAST USED", lambda t: ago_text(t["UsedAt"]) if "UsedAt" in t else "never"),
+    "CreatedAt": ("CREATED", _timestamp_column("CreatedAt")),
+    "Until": ("UNTIL", _timestamp_column("Until")),
+    "UsedAt": ("LAST USED", lambda t: format_timestamp_age(t["UsedAt"]) if "UsedAt" in t else "never"),
 }
 
 
@@ -182,17 +186,17 @@ TOKENS: Columns = {
     ],
 )
 @grammar.option("--add", "added", default="", metavar="TOKEN-NAME", help="Print a further token, which has this name")
-@_EXPIRES
+@_EXPIRES_OPTION
 @grammar.option("--revoke", "revoked", multiple=True, metavar="ID", help="End the one with this id; repeatable")
 @list_format_option
 @quiet_option
-@name("NAME")
+@name_argument("NAME")
 @grammar.pass_session
 def tokens(
     session: Session, name: str, added: str, expires: int | None, revoked: tuple[str, ...], form: str, quiet: bool
 ) -> None:
     """Lists all by which the user signs in: tokens, the certificate of a context, and pages of the dashboard."""
-    path = item(_PATH, name, "tokens")
+    path = object_path(_USERS_PATH, name, "tokens")
     if added and revoked:
         raise grammar.UsageError("--add and --revoke are mutually exclusive")
     if expires is not None and not added:
@@ -201,20 +205,20 @@ def tokens(
         request = {"Name": added, **({} if expires is None else {"Expires": expires // 10**9})}
         print(session.client.post(path, request)["Token"])
     elif revoked:
-        each(revoked, lambda id: session.client.delete(f"{path}/{quote(id)}"))
+        for_each_name(revoked, lambda id: session.client.delete(f"{path}/{quote(id)}"))
     else:
         shown = ["ID", "Name", "Kind", "Until", "UsedAt"]
-        print_list(session.client.get(path), TOKENS, shown, form=form, quiet="ID" if quiet else "")
+        print_list(session.client.get(path), TOKEN_COLUMNS, shown, form=form, quiet="ID" if quiet else "")
 
 
 COLUMNS: Columns = {
     "ID": ("ID", lambda u: u["ID"]),
     "Name": ("NAME", lambda u: u["Spec"]["Name"]),
     "Role": ("ROLE", lambda u: u["Spec"]["Role"]),
-    "Stacks": ("STACKS", lambda u: visible(", ".join(u["Spec"]["Stacks"]))),
+    "Stacks": ("STACKS", lambda u: escape_controls(", ".join(u["Spec"]["Stacks"]))),
     "Certificate": ("CERTIFICATE UNTIL", lambda u: u.get("CertificateUntil", "")[:10]),
     "Token": ("TOKEN UNTIL", lambda u: u.get("TokenUntil", "")[:10]),
-    "CreatedAt": ("CREATED", lambda u: ago_text(u["CreatedAt"])),
+    "CreatedAt": ("CREATED", lambda u: format_timestamp_age(u["CreatedAt"])),
 }
 
 
@@ -224,20 +228,20 @@ COLUMNS: Columns = {
 @grammar.pass_session
 def ls(session: Session, form: str, quiet: bool) -> None:
     shown = ["Name", "Role", "Stacks", "Certificate", "Token"]
-    print_list(session.client.get(f"/{_PATH}"), COLUMNS, shown, form=form, quiet="Name" if quiet else "")
+    print_list(session.client.get(f"/{_USERS_PATH}"), COLUMNS, shown, form=form, quiet="Name" if quiet else "")
 
 
 @command(usage="NAME [NAME...]")
 @format_option
-@names("NAME")
+@names_argument("NAME")
 @grammar.pass_session
 def inspect(session: Session, form: str, names: tuple[str, ...]) -> None:
-    print_objects(names, lambda user: session.client.get(item(_PATH, user)), form)
+    print_objects(names, lambda user: session.client.get(object_path(_USERS_PATH, user)), form)
 
 
 @command(usage="NAME [NAME...]")
-@names("NAME")
+@names_argument("NAME")
 @grammar.pass_session
 def rm(session: Session, names: tuple[str, ...]) -> None:
     """Takes effect on all managers within a second, and cuts what the users have open."""
-    each(names, lambda user: session.client.delete(item(_PATH, user)))
+    for_each_name(names, lambda user: session.client.delete(object_path(_USERS_PATH, user)))

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.flags.shared import list_format_option, name, quiet_option
+from cli.flags.shared import list_format_option, name_argument, quiet_option
 from cli.session import Session
-from cli.show.files import text_of
+from cli.show.files import read_input_text
 from cli.show.listing import Columns, print_list
-from cli.visible import visible
+from cli.visible import escape_controls
 from common.notation.pairs import parse_pair, read_lines
 
 TYPE_CHECKING = False
@@ -17,13 +17,13 @@ if TYPE_CHECKING:
 
     from cli.flags.grammar import Decorator
 
-PATH = "/shoal/v1/cluster/web"
+WEB_PATH = "/shoal/v1/cluster/web"
 COLUMNS: Columns = {
     "Address": ("ADDRESS", lambda a: a.get("Shown") or a["URL"]),
     "Service": ("SERVICE", lambda a: a["Service"]),
     "Port": ("PORT", lambda a: str(a["Port"] or "")),
     "Certificate": ("CERTIFICATE", lambda a: f"until {a['Until'][:10]}" if a["Until"] else ""),
-    "Status": ("STATUS", lambda a: _status(a)),
+    "Status": ("STATUS", lambda a: _format_route_status(a)),
 }
 
 
@@ -33,13 +33,13 @@ def labels_option(*flags: str) -> Decorator:
     )
 
 
-def counting(labels: str | None) -> dict[str, str]:
+def route_labels_setting(labels: str | None) -> dict[str, str]:
     """The setting for whose labels give addresses, if somebody chose."""
     return {} if labels is None else {"Labels": "" if labels == "none" else labels}
 
 
-def _status(address: dict[str, Any]) -> str:
-    return "; ".join(map(visible, address["Troubles"])) or "ok"
+def _format_route_status(address: dict[str, Any]) -> str:
+    return "; ".join(map(escape_controls, address["Troubles"])) or "ok"
 
 
 @command(examples=["shoal web ls", "shoal web ls -q"])
@@ -48,18 +48,18 @@ def _status(address: dict[str, Any]) -> str:
 @grammar.pass_session
 def ls(session: Session, form: str, quiet: bool) -> None:
     """PORT is the one of the service's tasks. STATUS says what is wrong."""
-    print_list(session.client.get(PATH), COLUMNS, [*COLUMNS], form=form, quiet="Address" if quiet else "")
+    print_list(session.client.get(WEB_PATH), COLUMNS, [*COLUMNS], form=form, quiet="Address" if quiet else "")
 
 
 @command(
     usage="ADDRESS",
     examples=["shoal web renew shop.example.com"],
 )
-@name("ADDRESS")
+@name_argument("ADDRESS")
 @grammar.pass_session
 def renew(session: Session, name: str) -> None:
     """Also tries at once again what failed: after a change of DNS, for example."""
-    session.client.post(f"{PATH}/renew", name=name.partition("/")[0])
+    session.client.post(f"{WEB_PATH}/renew", name=name.partition("/")[0])
 
 
 @command(
@@ -102,21 +102,21 @@ def update(
     """Without flags, shows what is set. An empty value takes a setting away."""
     wish = {
         "Directory": directory,
-        "Roots": text_of(roots, "the authority's certificates") if roots else roots,
+        "Roots": read_input_text(roots, "the authority's certificates") if roots else roots,
         "Email": email,
         "Profile": profile,
         "Binding": binding,
-        "BindingKey": text_of(key, "the account's key") if key else None,
+        "BindingKey": read_input_text(key, "the account's key") if key else None,
         "DNS": dns,
         "DNSSettings": dict(map(parse_pair, read_lines(dns_file))) if dns_file else None,
         "Trusted": [network for network in trusted if network] if trusted else None,
         "ProxyProtocol": proxy_protocol and proxy_protocol == "on",
-        **counting(labels),
+        **route_labels_setting(labels),
     }
     wish = {field: value for field, value in wish.items() if value is not None}
     if wish:
-        session.client.post(f"{PATH}/settings", wish)
+        session.client.post(f"{WEB_PATH}/settings", wish)
         return
-    for setting, value in session.client.get(f"{PATH}/settings").items():
+    for setting, value in session.client.get(f"{WEB_PATH}/settings").items():
         shown = ", ".join(value) if isinstance(value, list) else str(value)
-        print(f"{setting}: {visible(shown)}".rstrip())
+        print(f"{setting}: {escape_controls(shown)}".rstrip())

@@ -6,11 +6,11 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
-from common.compose.faults import Fault
-from common.compose.values import decimal, integer, switch
+from common.compose.faults import ComposeError
+from common.compose.values import as_bool, as_float, as_int
 
-_KEYS: dict[Callable[[Any, str], Any], tuple[str, ...]] = {
-    switch: (
+_PATHS_BY_PARSER: dict[Callable[[Any, str], Any], tuple[str, ...]] = {
+    as_bool: (
         *(
             f"services.*.{key}"
             for key in ("privileged", "read_only", "stdin_open", "tty", "init", "healthcheck.disable")
@@ -19,7 +19,7 @@ _KEYS: dict[Callable[[Any, str], Any], tuple[str, ...]] = {
         *(f"{section}.*.external" for section in ("networks", "volumes", "secrets", "configs")),
         *("networks.*.internal", "networks.*.attachable"),
     ),
-    integer: (
+    as_int: (
         *("services.*.healthcheck.retries", "services.*.ports.*.target", "services.*.ports.*.published"),
         *("services.*.ulimits.*", "services.*.ulimits.*.soft", "services.*.ulimits.*.hard"),
         *("services.*.deploy.replicas", "services.*.deploy.restart_policy.max_attempts"),
@@ -27,22 +27,22 @@ _KEYS: dict[Callable[[Any, str], Any], tuple[str, ...]] = {
         "services.*.deploy.update_config.canary",
         "services.*.deploy.placement.max_replicas_per_node",
     ),
-    decimal: (
+    as_float: (
         "services.*.deploy.update_config.max_failure_ratio",
         "services.*.deploy.rollback_config.max_failure_ratio",
     ),
 }
-_READERS = {tuple(path.split(".")): reader for reader, paths in _KEYS.items() for path in paths}
+_PARSERS_BY_PATH = {tuple(path.split(".")): reader for reader, paths in _PATHS_BY_PARSER.items() for path in paths}
 
 
-def typed(value: Any, path: tuple[str, ...] = ()) -> Any:
+def coerce_types(value: Any, path: tuple[str, ...] = ()) -> Any:
     """With the types that keys have; what has another one stays, for who reads it to judge. `path` has a star for each name and entry."""
     if isinstance(value, dict):
         named = len(path) == 1 or path[2:] == ("ulimits",)
-        return {key: typed(item, (*path, "*" if named else key)) for key, item in value.items()}
+        return {key: coerce_types(item, (*path, "*" if named else key)) for key, item in value.items()}
     if isinstance(value, list):
-        return [typed(item, (*path, "*")) for item in value]
-    if isinstance(value, str) and value and (reader := _READERS.get(path)):
-        with suppress(Fault):
+        return [coerce_types(item, (*path, "*")) for item in value]
+    if isinstance(value, str) and value and (reader := _PARSERS_BY_PATH.get(path)):
+        with suppress(ComposeError):
             return reader(value, "")
     return value

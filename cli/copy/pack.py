@@ -11,15 +11,15 @@ from collections.abc import Iterator
 from cli.api.errors import CliError
 from common import holes
 
-PIECE = 256 * 1024
+CHUNK_SIZE = 256 * 1024
 
 
-def pack(source: str, name: str) -> Iterator[bytes]:
+def pack_tar(source: str, name: str) -> Iterator[bytes]:
     """The archive of a file or folder, its top named `name` ("" for a folder whose content is meant)."""
     with tarfile.TarFile(fileobj=io.BytesIO(), mode="w") as archive:
         for path, member_name in _walk(source, name or "."):
             try:
-                yield from member(archive, path, member_name)
+                yield from tar_member(archive, path, member_name)
             except OSError as error:
                 raise CliError(f"cannot read {path}: {error.strerror or error}") from None
     yield bytes(2 * tarfile.BLOCKSIZE)
@@ -34,7 +34,7 @@ def _walk(source: str, name: str) -> Iterator[tuple[str, str]]:
             yield from _walk(os.path.join(source, child), f"{name}/{child}")
 
 
-def member(archive: tarfile.TarFile, path: str, name: str, *, owner: bool = True) -> Iterator[bytes]:
+def tar_member(archive: tarfile.TarFile, path: str, name: str, *, owner: bool = True) -> Iterator[bytes]:
     """One file's part of an archive, which remembers hard links; nothing for a socket. Raises OSError.
 
     Without `owner` it is root's, and of a whole second, as in what Docker's client sends: who packs a build's context owns nothing in the
@@ -46,37 +46,37 @@ def member(archive: tarfile.TarFile, path: str, name: str, *, owner: bool = True
     if not owner:
         info.uid, info.gid, info.uname, info.gname = 0, 0, "", ""
         info.mtime = int(info.mtime)
-    yield from _content(path, info)
+    yield from _entry_chunks(path, info)
 
 
-def _open_no_link(path: str, flags: int) -> int:
+def _open_nofollow(path: str, flags: int) -> int:
     """A link may have taken the file's place since it was looked at."""
     return os.open(path, flags | os.O_NOFOLLOW)
 
 
-def _content(path: str, info: tarfile.TarInfo) -> Iterator[bytes]:
+def _entry_chunks(path: str, info: tarfile.TarInfo) -> Iterator[bytes]:
     if not info.isreg():
         yield info.tobuf(tarfile.PAX_FORMAT)
         return
-    with open(path, "rb", buffering=0, opener=_open_no_link) as file:
-        found = holes.segments(file.fileno(), info.size)
+    with open(path, "rb", buffering=0, opener=_open_nofollow) as file:
+        found = holes.find_data_segments(file.fileno(), info.size)
         yield info.tobuf(tarfile.PAX_FORMAT) if found is None else _sparse_header(info, found)
         for offset, length in [(0, info.size)] if found is None else found:
-            yield from _read(path, file.fileno(), offset, offset + length)
+            yield from _read_range(path, file.fileno(), offset, offset + length)
     yield bytes(-info.size % tarfile.BLOCKSIZE)
 
 
 def _sparse_header(info: tarfile.TarInfo, found: holes.Segments) -> bytes:
     """Makes `info` that of a member without the file's holes. Shoal's and Docker's daemons both read these."""
-    listing = holes.listing(found, info.size)
-    info.pax_headers = holes.records(info.name, info.size)
-    info.name, info.size = holes.STAND_IN, len(listing) + sum(length for _, length in found)
+    listing = holes.encode_sparse_map(found, info.size)
+    info.pax_headers = holes.sparse_pax_records(info.name, info.size)
+    info.name, info.size = holes.PLACEHOLDER_NAME, len(listing) + sum(length for _, length in found)
     return info.tobuf(tarfile.PAX_FORMAT) + listing
 
 
-def _read(path: str, file: int, position: int, end: int) -> Iterator[bytes]:
+def _read_range(path: str, file: int, position: int, end: int) -> Iterator[bytes]:
     while position < end:
-        piece = os.pread(file, min(end - position, PIECE), position)
+        piece = os.pread(file, min(end - position, CHUNK_SIZE), position)
         if not piece:
             raise CliError(f"cannot read {path}: it became shorter while it was copied")
         position += len(piece)

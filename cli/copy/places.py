@@ -13,7 +13,7 @@ from typing import NamedTuple
 from cli.api.errors import CliError
 
 
-class Place(NamedTuple):
+class CopyPath(NamedTuple):
     """An argument of `cp`: a path in a container, on this machine (`container` ""), or "-" for a stream."""
 
     container: str
@@ -24,43 +24,43 @@ class Place(NamedTuple):
         return not self.container and self.path == "-"
 
 
-class Kind(NamedTuple):
+class PathKind(NamedTuple):
     """What is at a path."""
 
     exists: bool
     folder: bool = False
 
 
-class Landing(NamedTuple):
+class CopyDestination(NamedTuple):
     """Where the copy goes: into `folder`, under `name`; "" spreads the source's content there."""
 
     folder: str
     name: str
 
 
-def parse_place(text: str) -> Place:
+def parse_copy_path(text: str) -> CopyPath:
     """ "web:/etc" is in a container; "./a:b", "/a:b" and names without a colon are here."""
     if text == "-" or text.startswith(("/", ".")) or ":" not in text:
-        return Place("", text)
+        return CopyPath("", text)
     container, _, path = text.partition(":")
-    return Place(container, path if path.startswith("/") else f"/{path}")
+    return CopyPath(container, path if path.startswith("/") else f"/{path}")
 
 
-def only_content(path: str) -> bool:
+def is_contents_only(path: str) -> bool:
     """True for "folder/." and ".": what is in it, not itself."""
     return path == "." or path.endswith("/.")
 
 
-def landing(source: str, is_folder: bool, target: str, there: Kind) -> Landing:
+def resolve_destination(source: str, is_folder: bool, target: str, there: PathKind) -> CopyDestination:
     """Raises CliError where the rules refuse the copy."""
     clean = os.path.normpath(target)
     if there.exists and there.folder:
-        return Landing(clean, "" if is_folder and only_content(source) else base_name(source))
+        return CopyDestination(clean, "" if is_folder and is_contents_only(source) else base_name(source))
     if there.exists and is_folder:
         raise CliError(f"cannot copy a folder over the file {target}")
     if not is_folder and target.endswith("/"):
         raise CliError(f"the folder {target} does not exist" if not there.exists else f"{target} is not a folder")
-    return Landing(os.path.dirname(clean) or ".", os.path.basename(clean))
+    return CopyDestination(os.path.dirname(clean) or ".", os.path.basename(clean))
 
 
 def base_name(path: str) -> str:

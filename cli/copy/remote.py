@@ -10,76 +10,76 @@ from typing import Any, NamedTuple
 from cli.api.client import Client
 from cli.api.errors import ApiError, CliError
 from cli.api.response import Response
-from cli.api.urls import item
-from cli.copy.places import Kind, Place
+from cli.api.urls import object_path
+from cli.copy.places import CopyPath, PathKind
 
-_DIR, _SYMLINK = 1 << 31, 1 << 27  # Go's os.FileMode
+_MODE_DIR, _MODE_SYMLINK = 1 << 31, 1 << 27  # Go's os.FileMode
 _MAX_LINKS = 40
 
 
-class Stat(NamedTuple):
+class PathStat(NamedTuple):
     """What the daemon says about a path."""
 
     mode: int
     link: str
 
     @property
-    def folder(self) -> bool:
-        return bool(self.mode & _DIR)
+    def is_dir(self) -> bool:
+        return bool(self.mode & _MODE_DIR)
 
 
-def stat(client: Client, place: Place) -> Stat:
+def stat_container_path(client: Client, place: CopyPath) -> PathStat:
     """Raises ApiError 404 where there is nothing."""
-    path = item("containers", place.container, "archive")
+    path = object_path("containers", place.container, "archive")
     with client.stream("HEAD", path, query={"path": place.path}) as response:
-        return _stat(response)
+        return _parse_stat_header(response)
 
 
-def _stat(response: Response) -> Stat:
+def _parse_stat_header(response: Response) -> PathStat:
     import base64
 
     try:
         raw = json.loads(base64.b64decode(response.headers["x-docker-container-path-stat"]))
     except (KeyError, ValueError):
         raise CliError("the daemon did not say what is at the path") from None
-    return Stat(int(raw["mode"]), raw.get("linkTarget") or "")
+    return PathStat(int(raw["mode"]), raw.get("linkTarget") or "")
 
 
-def target_kind(client: Client, place: Place) -> tuple[Place, Kind]:
+def resolve_container_target(client: Client, place: CopyPath) -> tuple[CopyPath, PathKind]:
     """Where a copy into the container really goes, links followed, and what is there."""
     for _ in range(_MAX_LINKS):
         try:
-            found = stat(client, place)
+            found = stat_container_path(client, place)
         except ApiError as error:
             if error.status != 404:
                 raise
-            return place, Kind(exists=False)
-        if not found.mode & _SYMLINK:
-            return place, Kind(exists=True, folder=found.folder)
-        place = _followed(place, found.link)
+            return place, PathKind(exists=False)
+        if not found.mode & _MODE_SYMLINK:
+            return place, PathKind(exists=True, folder=found.is_dir)
+        place = _resolve_link(place, found.link)
     raise CliError(f"too many links at {place.path}")
 
 
-def followed_source(client: Client, place: Place) -> Place:
+def follow_source_link(client: Client, place: CopyPath) -> CopyPath:
     """The path that a link in the container leads to; the place itself where it is none."""
-    found = stat(client, place)
-    return _followed(place, found.link) if found.mode & _SYMLINK else place
+    found = stat_container_path(client, place)
+    return _resolve_link(place, found.link) if found.mode & _MODE_SYMLINK else place
 
 
-def _followed(place: Place, link: str) -> Place:
+def _resolve_link(place: CopyPath, link: str) -> CopyPath:
     return place._replace(path=os.path.normpath(os.path.join(os.path.dirname(place.path.rstrip("/")), link)))
 
 
-def fetch(client: Client, place: Place, *, sparse: bool = False) -> tuple[Response, Stat]:
+def download_archive(client: Client, place: CopyPath, *, sparse: bool = False) -> tuple[Response, PathStat]:
     """The archive of a path, open, and what it is. `sparse`: the daemon may leave files' holes out."""
     query = {"path": place.path, "sparse": sparse or None}
-    response = client.stream("GET", item("containers", place.container, "archive"), query=query)
-    return response, _stat(response)
+    response = client.stream("GET", object_path("containers", place.container, "archive"), query=query)
+    return response, _parse_stat_header(response)
 
 
-def send(client: Client, container: str, folder: str, archive: Iterable[bytes], *, owners: bool) -> None:
+def upload_archive(client: Client, container: str, folder: str, archive: Iterable[bytes], *, owners: bool) -> None:
     """Unpack an archive in a folder of the container."""
     query: dict[str, Any] = {"path": folder, "noOverwriteDirNonDir": True, "copyUIDGID": owners or None}
-    path = item("containers", container, "archive")
+    path = object_path("containers", container, "archive")
     with client.stream("PUT", path, query=query, body=archive, kind="application/x-tar") as response:
         response.read()

@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from cli.api.errors import CliError
-from cli.copy.places import Landing
+from cli.copy.places import CopyDestination
 
 
 class ChunkReader(io.RawIOBase):
@@ -22,14 +22,14 @@ class ChunkReader(io.RawIOBase):
 
     def __init__(self, chunks: Iterator[bytes]) -> None:
         self._chunks = chunks
-        self._rest = b""
+        self._buffer = b""
 
     def readable(self) -> bool:
         return True
 
     def read(self, size: int = -1) -> bytes:
-        parts = [self._rest]
-        have = len(self._rest)
+        parts = [self._buffer]
+        have = len(self._buffer)
         while size < 0 or have < size:
             piece = next(self._chunks, b"")
             if not piece:
@@ -38,54 +38,54 @@ class ChunkReader(io.RawIOBase):
             have += len(piece)
         whole = b"".join(parts)
         end = len(whole) if size < 0 else size
-        self._rest = whole[end:]
+        self._buffer = whole[end:]
         return whole[:end]
 
 
-def unpack(chunks: Iterator[bytes], landing: Landing, *, owners: bool = False) -> None:
+def extract_tar(chunks: Iterator[bytes], landing: CopyDestination, *, owners: bool = False) -> None:
     """Unpack an archive, its top renamed to the landing's name. `owners`: keep user and group ids."""
     if not os.path.isdir(landing.folder):
         raise CliError(f"the folder {landing.folder} does not exist")
     try:
         with tarfile.open(fileobj=ChunkReader(chunks), mode="r|") as archive:
-            _Unpacker(archive, landing, owners).run()
+            _TarExtractor(archive, landing, owners).run()
     except tarfile.TarError as error:
         raise CliError(f"the container's archive is broken: {error}") from None
     except OSError as error:
         raise CliError(f"cannot write {error.filename or landing.folder}: {error.strerror or error}") from None
 
 
-class _Unpacker:
-    def __init__(self, archive: tarfile.TarFile, landing: Landing, owners: bool) -> None:
+class _TarExtractor:
+    def __init__(self, archive: tarfile.TarFile, landing: CopyDestination, owners: bool) -> None:
         self._archive = archive
         self._root = os.path.realpath(landing.folder)
         self._name = landing.name
-        self._owners = owners
-        self._folders: list[tarfile.TarInfo] = []
+        self._preserve_owners = owners
+        self._directories: list[tarfile.TarInfo] = []
         archive.extraction_filter = staticmethod(lambda member, _: member)
         if not owners:
             archive.chown = lambda *_: None  # type: ignore[method-assign] # tarfile lets its steps be replaced
 
     def run(self) -> None:
         for member in self._archive:
-            placed = self._placed(member)
+            placed = self._relocate_member(member)
             if placed is not None:
                 self._extract(placed)
-        for folder in reversed(self._folders):
-            self._finish(folder)
+        for folder in reversed(self._directories):
+            self._set_directory_metadata(folder)
 
-    def _placed(self, member: tarfile.TarInfo) -> tarfile.TarInfo | None:
+    def _relocate_member(self, member: tarfile.TarInfo) -> tarfile.TarInfo | None:
         """The member under its new name, None for the top of an archive whose content alone is wanted."""
-        name = self._renamed(member.name)
+        name = self._destination_name(member.name)
         if not name:
             return None
         placed = copy.copy(member)  # TarInfo.replace is missing in Debian 12
         placed.name = name
         if member.islnk():
-            placed.linkname = self._renamed(member.linkname)
+            placed.linkname = self._destination_name(member.linkname)
         return placed
 
-    def _renamed(self, name: str) -> str:
+    def _destination_name(self, name: str) -> str:
         """Without the archive's top component, below the landing's name."""
         parts = [part for part in name.split("/")[1:] if part not in ("", ".")]
         if ".." in parts or name.startswith("/"):
@@ -94,36 +94,36 @@ class _Unpacker:
 
     def _extract(self, member: tarfile.TarInfo) -> None:
         target = os.path.join(self._root, member.name)
-        self._check_inside(os.path.dirname(target), member.name)
+        self._check_within_root(os.path.dirname(target), member.name)
         if member.isdev() and not member.isfifo():
             raise CliError(f"cannot copy {member.name}: it is a device")
         if member.isdir():
-            self._make_folder(target, member)
+            self._make_directory(target, member)
             return
         if member.islnk():
-            self._check_inside(os.path.join(self._root, member.linkname), member.name)
+            self._check_within_root(os.path.join(self._root, member.linkname), member.name)
         if os.path.isdir(target) and not os.path.islink(target):
             raise CliError(f"cannot overwrite the folder {target} by a file")
         with suppress(FileNotFoundError):
             os.unlink(target)
         self._archive.extract(member, self._root, numeric_owner=True)
 
-    def _make_folder(self, target: str, member: tarfile.TarInfo) -> None:
+    def _make_directory(self, target: str, member: tarfile.TarInfo) -> None:
         if os.path.islink(target) or (os.path.exists(target) and not os.path.isdir(target)):
             raise CliError(f"cannot overwrite {target}, which is no folder, by a folder")
         os.makedirs(target, mode=0o700, exist_ok=True)
-        self._folders.append(member)
+        self._directories.append(member)
 
-    def _finish(self, folder: tarfile.TarInfo) -> None:
+    def _set_directory_metadata(self, folder: tarfile.TarInfo) -> None:
         """Rights and times of a folder, once all is in it."""
         target = os.path.join(self._root, folder.name)
-        self._check_inside(target, folder.name)
-        if self._owners:
+        self._check_within_root(target, folder.name)
+        if self._preserve_owners:
             os.chown(target, folder.uid, folder.gid)
         os.chmod(target, folder.mode & 0o7777)
         os.utime(target, (folder.mtime, folder.mtime))
 
-    def _check_inside(self, path: str, name: str) -> None:
+    def _check_within_root(self, path: str, name: str) -> None:
         real = os.path.realpath(path)
         if real != self._root and not real.startswith(self._root.rstrip("/") + "/"):
             raise CliError(f"the container's archive is unsafe: {name!r} leads out of {self._root} through a link")

@@ -11,58 +11,62 @@ import aiohttp
 from aiohttp import WSMsgType, web
 from yarl import URL
 
-from cli.api.client import AGENT
+from cli.api.client import USER_AGENT
 from cli.api.connection import CONNECT_TIMEOUT, tls_context
 from cli.api.errors import ConnectError
 from cli.endpoint import Endpoint
-from common.errors import Unavailable, error_of
-from common.relay import passed_on, relay
-from common.sending import once
+from common.errors import Unavailable, error_from_status
+from common.relay import forwardable_headers, relay_response
+from common.sending import no_delete_retry
 
-_OURS = ("authorization", "cookie", "origin", "referer")  # between the browser and this server
-_PIECE = 1 << 20  # bytes of a web socket's message from the browser
+_BROWSER_ONLY_HEADERS = ("authorization", "cookie", "origin", "referer")  # between the browser and this server
+_MAX_MESSAGE_SIZE = 1 << 20  # bytes of a web socket's message from the browser
 
-Socket = web.WebSocketResponse | aiohttp.ClientWebSocketResponse
+WebSocket = web.WebSocketResponse | aiohttp.ClientWebSocketResponse
 
 
-class Daemon:
+class DaemonProxy:
     def __init__(self, endpoint: Endpoint, session: aiohttp.ClientSession) -> None:
         self._endpoint = endpoint
         self._session = session
         scheme = "http" if endpoint.tls is None else "https"
         host = f"[{endpoint.host}]" if ":" in endpoint.host else endpoint.host
-        self._base = f"{scheme}://{host}:{endpoint.port}" if host else "http://shoal"
+        self._base_url = f"{scheme}://{host}:{endpoint.port}" if host else "http://shoal"
 
-    async def ask(self, request: web.Request, body: bytes | None = None, **headers: str) -> web.StreamResponse:
+    async def forward(self, request: web.Request, body: bytes | None = None, **headers: str) -> web.StreamResponse:
         """The daemon's answer to the request, or to the same with another `body` and further `headers`. Raises Unavailable."""
         if request.headers.get("Upgrade", "").lower() == "websocket":
-            return await self._join(request)
+            return await self._forward_websocket(request)
         data = body or (request.content if request.body_exists else None)
         try:
             async with self._session.request(
-                request.method, self._url(request), data=data, headers=_sent(request) | headers, allow_redirects=False
+                request.method,
+                self._upstream_url(request),
+                data=data,
+                headers=_forwarded_headers(request) | headers,
+                allow_redirects=False,
             ) as answer:
-                return await relay(request, answer)
+                return await relay_response(request, answer)
         except (aiohttp.ClientError, OSError) as error:
-            raise self._lost(error) from None
+            raise self._unavailable_error(error) from None
 
-    async def _join(self, request: web.Request) -> web.StreamResponse:
+    async def _forward_websocket(self, request: web.Request) -> web.StreamResponse:
         """A web socket to the browser and one to the daemon, as one."""
         try:
             there = await self._session.ws_connect(
-                self._url(request), max_msg_size=0, compress=0 if self._endpoint.path else 15
+                self._upstream_url(request), max_msg_size=0, compress=0 if self._endpoint.path else 15
             )
         except aiohttp.WSServerHandshakeError as error:
             # 200: what is at this path is no stream
-            raise error_of(
+            raise error_from_status(
                 max(error.status, 400), f"the daemon opens no web socket here (status {error.status})"
             ) from None
         except (aiohttp.ClientError, OSError) as error:
-            raise self._lost(error) from None
+            raise self._unavailable_error(error) from None
         async with there:
-            here = web.WebSocketResponse(heartbeat=30, max_msg_size=_PIECE, compress=False)
+            here = web.WebSocketResponse(heartbeat=30, max_msg_size=_MAX_MESSAGE_SIZE, compress=False)
             await here.prepare(request)
-            ways = [asyncio.ensure_future(_pump(*ends)) for ends in ((here, there), (there, here))]
+            ways = [asyncio.ensure_future(_copy_messages(*ends)) for ends in ((here, there), (there, here))]
             try:
                 await asyncio.wait(ways, return_when=asyncio.FIRST_COMPLETED)
             finally:
@@ -72,16 +76,16 @@ class Daemon:
             await here.close()
         return here
 
-    def _url(self, request: web.Request) -> URL:
-        return URL(f"{self._base}{request.rel_url}", encoded=True)
+    def _upstream_url(self, request: web.Request) -> URL:
+        return URL(f"{self._base_url}{request.rel_url}", encoded=True)
 
-    def _lost(self, error: Exception) -> Unavailable:
+    def _unavailable_error(self, error: Exception) -> Unavailable:
         reason = getattr(error, "strerror", None) or str(error) or type(error).__name__
         return Unavailable(f"the daemon at {self._endpoint.url} does not answer: {reason}")
 
 
 @asynccontextmanager
-async def connected(endpoint: Endpoint) -> AsyncIterator[Daemon]:
+async def open_daemon_proxy(endpoint: Endpoint) -> AsyncIterator[DaemonProxy]:
     """Raises ConnectError where the files for TLS cannot be used."""
     try:
         encrypted = tls_context(endpoint.tls) if endpoint.tls else False
@@ -92,19 +96,19 @@ async def connected(endpoint: Endpoint) -> AsyncIterator[Daemon]:
     )
     timeout = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT)
     async with aiohttp.ClientSession(
-        connector=connector, timeout=timeout, auto_decompress=False, middlewares=[once]
+        connector=connector, timeout=timeout, auto_decompress=False, middlewares=[no_delete_retry]
     ) as session:
-        yield Daemon(endpoint, session)
+        yield DaemonProxy(endpoint, session)
 
 
-def _sent(request: web.Request) -> dict[str, str]:
+def _forwarded_headers(request: web.Request) -> dict[str, str]:
     """The browser's headers, but for what is between it and us: to the daemon this is a command line."""
-    given = passed_on(request.headers).items()
-    kept = {n: text for n, text in given if n.lower() not in _OURS and not n.lower().startswith("sec-")}
-    return kept | {"User-Agent": AGENT}
+    given = forwardable_headers(request.headers).items()
+    kept = {n: text for n, text in given if n.lower() not in _BROWSER_ONLY_HEADERS and not n.lower().startswith("sec-")}
+    return kept | {"User-Agent": USER_AGENT}
 
 
-async def _pump(source: Socket, to: Socket) -> None:
+async def _copy_messages(source: WebSocket, to: WebSocket) -> None:
     with suppress(ConnectionError):
         async for message in source:
             if message.type is WSMsgType.BINARY:

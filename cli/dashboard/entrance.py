@@ -10,23 +10,23 @@ import secrets
 import time
 from collections.abc import Callable
 
-GOOD_FOR = 300.0  # seconds
+TICKET_LIFETIME = 300.0  # seconds
 
 
-class Entrance:
+class BrowserAuth:
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
         self.ticket = secrets.token_urlsafe(32)
-        self._until = clock() + GOOD_FOR
-        self._session = ""  # of who came by the ticket
+        self._expires_at = clock() + TICKET_LIFETIME
+        self._session_token = ""  # of who came by the ticket
 
-    def enter(self, ticket: str) -> str:
+    def redeem_ticket(self, ticket: str) -> str:
         """The token of the new session, "" where the ticket is not good (any more)."""
         if not secrets.compare_digest(ticket.encode(), self.ticket.encode()):
             return ""
-        first, self._until = self._clock() < self._until, 0.0
-        self._session = secrets.token_urlsafe(32) if first else ""
-        return self._session
+        first, self._expires_at = self._clock() < self._expires_at, 0.0
+        self._session_token = secrets.token_urlsafe(32) if first else ""
+        return self._session_token
 
-    def knows(self, session: str) -> bool:
-        return bool(self._session) and secrets.compare_digest(session.encode(), self._session.encode())
+    def is_valid_session(self, session: str) -> bool:
+        return bool(self._session_token) and secrets.compare_digest(session.encode(), self._session_token.encode())

@@ -13,34 +13,34 @@ import structlog
 from cli.api.client import Client
 from cli.api.errors import ApiError, CliError
 from cli.browser import open_browser
-from cli.dashboard.daemon import connected
-from cli.dashboard.entrance import Entrance
-from cli.dashboard.server import Json, Server
+from cli.dashboard.daemon import open_daemon_proxy
+from cli.dashboard.entrance import BrowserAuth
+from cli.dashboard.server import DashboardServer, Json
 from cli.endpoint import Endpoint
 from cli.flags.grammar import echo
-from cli.stack.node import Node
-from cli.stack.request import completed
+from cli.stack.node import DeployNode
+from cli.stack.request import complete_deployment
 from common import asyncio311, dashboard
 from common.errors import Unavailable
 
-_ENDS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+_STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
-def run(endpoint: Endpoint, client: Client, name: str, port: int, *, browser: bool) -> None:
+def run_dashboard(endpoint: Endpoint, client: Client, name: str, port: int, *, browser: bool) -> None:
     """Serve until a signal ends it. `name`: the context's, "" where none was chosen. Raises CliError."""
     try:
-        files = dashboard.files()
+        files = dashboard.load_static_files()
     except Unavailable as error:
         raise CliError(error.message) from None
-    session = _session(client)
+    session = _fetch_session_info(client)
     session |= {"server": name or session["server"], "login": False}  # nobody could log in again after a logout
     # What fails is told in the page.
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.CRITICAL))
-    asyncio311.mend()
+    asyncio311.patch_asyncio()
     asyncio.run(_serve(endpoint, client, files, session, port, browser=browser))
 
 
-def _session(client: Client) -> Json:
+def _fetch_session_info(client: Client) -> Json:
     try:
         found: Json = client.get(f"{dashboard.PREFIX}/session")
     except ApiError as error:
@@ -56,10 +56,12 @@ async def _serve(
     endpoint: Endpoint, client: Client, files: Mapping[str, bytes], session: Json, port: int, *, browser: bool
 ) -> None:
     loop, ended = asyncio.get_running_loop(), asyncio.Event()
-    for number in _ENDS:
+    for number in _STOP_SIGNALS:
         loop.add_signal_handler(number, ended.set)
-    async with connected(endpoint) as daemon:
-        server = Server(daemon, Entrance(), files, session, partial(completed, Node(client)))
+    async with open_daemon_proxy(endpoint) as daemon:
+        server = DashboardServer(
+            daemon, BrowserAuth(), files, session, partial(complete_deployment, DeployNode(client))
+        )
         async with server.open(port) as address:
             echo(f"The dashboard of {session['server']} is at\n\n    {address}\n\nfor one browser. Ctrl-C ends it.")
             if browser:

@@ -6,14 +6,14 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple
 
-from cli.service.progress import LIVE
+from cli.service.progress import LIVE_STATES
 
-_THERE = ("ready", "starting", "running")
-_ENDED = ("complete", "failed")
+_ACTIVE_STATES = ("ready", "starting", "running")
+_EXITED_STATES = ("complete", "failed")
 Task = dict[str, Any]
 
 
-class Place(NamedTuple):
+class TaskLocation(NamedTuple):
     """Where a task is: the one that follows there, once its program has ended, goes on with its files. `slot`: a global service's is the
     node."""
 
@@ -22,28 +22,32 @@ class Place(NamedTuple):
     node: str
 
 
-class Present(NamedTuple):
+class SyncTarget(NamedTuple):
     """`state`: the task's. `service`: its id."""
 
-    place: Place
+    place: TaskLocation
     service: str
     container: str
     state: str
 
     @property
-    def ended(self) -> bool:
-        return self.state in _ENDED
+    def has_exited(self) -> bool:
+        return self.state in _EXITED_STATES
 
 
-def present(stack: str, tasks: Iterable[Task]) -> Iterator[Present]:
+def find_sync_targets(stack: str, tasks: Iterable[Task]) -> Iterator[SyncTarget]:
     """Containers that run or are about to and, of each slot that has nothing of the kind, the last one, if its program has ended."""
     slots = defaultdict[str, list[Task]](list)
     for task in sorted(tasks, key=lambda task: str(task["CreatedAt"])):
         slots[".".join(str(task["Name"]).removeprefix(f"{stack}_").split(".")[:2])].append(task)
     for name, those in slots.items():
-        live = [task for task in those if task["Status"]["State"] in LIVE and task["DesiredState"] in LIVE]
+        live = [
+            task for task in those if task["Status"]["State"] in LIVE_STATES and task["DesiredState"] in LIVE_STATES
+        ]
         for task in live or those[-1:]:
             container, state = task["Status"].get("ContainerStatus") or {}, task["Status"]["State"]
-            if container.get("ContainerID") and state in (_THERE if live else _ENDED):
+            if container.get("ContainerID") and state in (_ACTIVE_STATES if live else _EXITED_STATES):
                 service, _, slot = name.partition(".")
-                yield Present(Place(service, slot, task["NodeID"]), task["ServiceID"], container["ContainerID"], state)
+                yield SyncTarget(
+                    TaskLocation(service, slot, task["NodeID"]), task["ServiceID"], container["ContainerID"], state
+                )

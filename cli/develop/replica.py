@@ -14,142 +14,144 @@ from typing import Any
 
 from cli.api.client import Client
 from cli.api.errors import ApiError, CliError
-from cli.api.execs import exit_code
-from cli.api.urls import item
-from cli.copy.pack import member
-from cli.develop.changes import NOTHING, Due
-from cli.develop.present import Present
-from cli.terminal.frames import Splitter
+from cli.api.execs import wait_exec_exit_code
+from cli.api.urls import object_path
+from cli.copy.pack import tar_member
+from cli.develop.changes import NEVER_SYNCED, PendingSync
+from cli.develop.present import SyncTarget
+from cli.terminal.frames import FrameDecoder
 from common.backoff import Backoff
 
-_UP = 10.0  # seconds after which a program that fails does so for other reasons than files that it lacked in the beginning
-_AT_ONCE = BoundedSemaphore(32)  # containers that are brought up to date
-Hook = dict[str, Any]
+_STARTUP_FAILURE_WINDOW = 10.0  # seconds after which a program that fails does so for other reasons than files that it lacked in the beginning
+_SYNC_SEMAPHORE = BoundedSemaphore(32)  # containers that are brought up to date
+ExecHook = dict[str, Any]
 
 
-class Replica:
+class ContainerSyncer:
     """`name`: the task's. `had`: the last change that it had when it was seen first, `begun`: the last one there was. Each brings itself up
     to date in a thread of its own, so that none waits for a node that does not answer."""
 
     def __init__(
-        self, client: Client, seen: Present, name: str, had: int, begun: int, say: Callable[[str], None]
+        self, client: Client, seen: SyncTarget, name: str, had: int, begun: int, say: Callable[[str], None]
     ) -> None:
-        self.seen, self.had, self.begun = seen, had, begun
-        self.trouble = ""
-        self._again = False  # its program, which has ended, has to run with what changed
-        self._lacked = -math.inf  # until when it had none of its files
-        self._client, self._id, self._name, self._say = client, seen.container, name, say
+        self.target, self.synced_sequence, self.start_sequence = seen, had, begun
+        self.error = ""
+        self._restart_pending = False  # its program, which has ended, has to run with what changed
+        self._first_synced_at = -math.inf  # until when it had none of its files
+        self._client, self._id, self._name, self._report = client, seen.container, name, say
         self._thread: Thread | None = None
-        self._pauses, self._next = Backoff(1.0, 10.0), 0.0
+        self._backoff, self._retry_at = Backoff(1.0, 10.0), 0.0
 
     @property
-    def ready(self) -> bool:
+    def can_sync(self) -> bool:
         """Whether nothing is under way, and what failed may be tried again."""
-        return (self._thread is None or not self._thread.is_alive()) and time.monotonic() >= self._next
+        return (self._thread is None or not self._thread.is_alive()) and time.monotonic() >= self._retry_at
 
     @property
-    def waits(self) -> bool:
+    def needs_restart(self) -> bool:
         """It has its files now, and its program has ended, and is to run again."""
-        in_vain = self.seen.state == "failed" and time.monotonic() - self._lacked < _UP
-        return self.seen.ended and (self._again or in_vain)
+        in_vain = self.target.state == "failed" and time.monotonic() - self._first_synced_at < _STARTUP_FAILURE_WINDOW
+        return self.target.has_exited and (self._restart_pending or in_vain)
 
-    def started(self) -> None:
+    def mark_restarted(self) -> None:
         """Another task runs it from now on."""
-        self._again, self._lacked = False, -math.inf
+        self._restart_pending, self._first_synced_at = False, -math.inf
 
-    def bring(self, due: Due) -> None:
+    def start_sync(self, due: PendingSync) -> None:
         if not (due.files or due.restart):
-            self.had = due.until
+            self.synced_sequence = due.until
             return
-        self._thread = Thread(target=self._bring, args=(due,), daemon=True)
+        self._thread = Thread(target=self._sync_with_limit, args=(due,), daemon=True)
         self._thread.start()
 
-    def _bring(self, due: Due) -> None:
-        with _AT_ONCE:
-            self._do(due)
+    def _sync_with_limit(self, due: PendingSync) -> None:
+        with _SYNC_SEMAPHORE:
+            self._apply_changes(due)
 
-    def _do(self, due: Due) -> None:
+    def _apply_changes(self, due: PendingSync) -> None:
         try:
-            self._sync(due.files, due.tops)
+            self._sync_files(due.files, due.tops)
             done = [f"{len(due.files)} file{'s' * (len(due.files) != 1)} synced"] if due.files else []
-            if self.had == NOTHING and due.files:
-                self._lacked = time.monotonic()
-            if self.seen.ended:
-                self._again = self._again or due.restart
-            elif (state := self._state()) == "exited" or (state == "created" and due.commands):
-                self._later()  # its task will say so; commands need a program that runs
+            if self.synced_sequence == NEVER_SYNCED and due.files:
+                self._first_synced_at = time.monotonic()
+            if self.target.has_exited:
+                self._restart_pending = self._restart_pending or due.restart
+            elif (state := self._fetch_container_state()) == "exited" or (state == "created" and due.commands):
+                self._schedule_retry()  # its task will say so; commands need a program that runs
                 return
             elif state != "created":  # else it finds the files as they are now
-                done += self._tell(due)
-            self.had = self.begun = due.until
-            self.trouble = ""
-            self._pauses.reset()
+                done += self._run_post_sync_actions(due)
+            self.synced_sequence = self.start_sequence = due.until
+            self.error = ""
+            self._backoff.reset()
             if done:
-                self._say(f"{self._name}: {', '.join(done)}")
+                self._report(f"{self._name}: {', '.join(done)}")
         except CliError as error:
-            self._failed(error.message)
+            self._record_failure(error.message)
 
-    def _failed(self, trouble: str) -> None:
-        if trouble != self.trouble:
-            self._say(f"{self._name}: {trouble}")
-        self.trouble = trouble
-        self._later()
+    def _record_failure(self, trouble: str) -> None:
+        if trouble != self.error:
+            self._report(f"{self._name}: {trouble}")
+        self.error = trouble
+        self._schedule_retry()
 
-    def _later(self) -> None:
-        self._next = time.monotonic() + self._pauses.grow()
+    def _schedule_retry(self) -> None:
+        self._retry_at = time.monotonic() + self._backoff.next_delay()
 
-    def _sync(self, files: Mapping[str, str], tops: Collection[str]) -> None:
-        kept, gone = _sorted(files, tops)
-        where = item("containers", self._id, "archive")
+    def _sync_files(self, files: Mapping[str, str], tops: Collection[str]) -> None:
+        kept, gone = _split_uploads_and_removals(files, tops)
+        where = object_path("containers", self._id, "archive")
         try:
             if gone:
                 self._client.post(f"{where}/remove", {"Paths": gone})
         except ApiError as error:
             if error.status >= 500:
                 raise
-            self._say(f"{self._name}: what is gone here stays there: {error.reason}")
+            self._report(f"{self._name}: what is gone here stays there: {error.reason}")
         if kept:
             query = {"path": "/", "copyUIDGID": True, "keepLinks": True}
-            self._client.stream("PUT", where, query=query, body=_archive(kept), kind="application/x-tar").close()
+            self._client.stream("PUT", where, query=query, body=_pack_files(kept), kind="application/x-tar").close()
 
-    def _state(self) -> str:
-        return str(self._client.get(item("containers", self._id, "json"))["State"]["Status"])
+    def _fetch_container_state(self) -> str:
+        return str(self._client.get(object_path("containers", self._id, "json"))["State"]["Status"])
 
-    def _tell(self, due: Due) -> Iterator[str]:
+    def _run_post_sync_actions(self, due: PendingSync) -> Iterator[str]:
         """Restart the program that runs, or run the commands; what was done."""
         if due.restart:
-            self._client.post(item("containers", self._id, "restart"))
+            self._client.post(object_path("containers", self._id, "restart"))
             yield "restarted"
-        self.had = self.begun = due.until  # a command that fails would do so again
+        self.synced_sequence = self.start_sequence = due.until  # a command that fails would do so again
         for hook in due.commands:
-            self._run(hook)
+            self._run_hook(hook)
             yield f"ran {' '.join(hook['Command'])}"
 
-    def _run(self, hook: Hook) -> None:
+    def _run_hook(self, hook: ExecHook) -> None:
         """Its output is shown. Raises CliError where the command fails."""
         words = {"Cmd" if name == "Command" else name: value for name, value in hook.items()}
         made = self._client.post(
-            item("containers", self._id, "exec"), {**words, "AttachStdout": True, "AttachStderr": True}
+            object_path("containers", self._id, "exec"), {**words, "AttachStdout": True, "AttachStderr": True}
         )["Id"]
-        output, splitter = b"", Splitter()
-        with self._client.hijack(item("exec", made, "start"), {"Detach": False, "Tty": False}) as connection:
-            while data := connection.some():
+        output, splitter = b"", FrameDecoder()
+        with self._client.hijack(object_path("exec", made, "start"), {"Detach": False, "Tty": False}) as connection:
+            while data := connection.read_some():
                 output += b"".join(payload for _, payload in splitter.feed(data))
         for line in output.decode(errors="replace").splitlines():
-            self._say(f"{self._name}: {line}")
-        if code := exit_code(self._client, made):
+            self._report(f"{self._name}: {line}")
+        if code := wait_exec_exit_code(self._client, made):
             raise CliError(f"the command {' '.join(hook['Command'])[:200]!r} ended with exit code {code}")
 
 
-def _sorted(files: Mapping[str, str], tops: Collection[str]) -> tuple[dict[str, str], list[str]]:
+def _split_uploads_and_removals(files: Mapping[str, str], tops: Collection[str]) -> tuple[dict[str, str], list[str]]:
     """What a container gets, and what it has to remove first: not what goes by itself when a file or a link takes its folder's place."""
-    gone = {target for target, path in files.items() if _is_gone(path, tops)}
+    gone = {target for target, path in files.items() if _is_deleted(path, tops)}
     kept = {target: path for target, path in sorted(files.items()) if target not in gone}
     flat = {target for target, path in kept.items() if os.path.islink(path) or not os.path.isdir(path)}
-    return kept, [target for target in _outermost(gone) if flat.isdisjoint(map(str, PurePosixPath(target).parents))]
+    return kept, [
+        target for target in _outermost_paths(gone) if flat.isdisjoint(map(str, PurePosixPath(target).parents))
+    ]
 
 
-def _is_gone(path: str, tops: Collection[str]) -> bool:
+def _is_deleted(path: str, tops: Collection[str]) -> bool:
     """One that cannot be looked at may be there. What a link in the place of its folder leads to is another file."""
     folder = path
     while folder not in tops:
@@ -165,7 +167,7 @@ def _is_gone(path: str, tops: Collection[str]) -> bool:
     return False
 
 
-def _outermost(paths: Iterable[str]) -> Iterator[str]:
+def _outermost_paths(paths: Iterable[str]) -> Iterator[str]:
     """Without what lies in others."""
     last = ""
     for path in sorted(paths, key=lambda path: path.split("/")):
@@ -174,11 +176,11 @@ def _outermost(paths: Iterable[str]) -> Iterator[str]:
             yield path
 
 
-def _archive(files: Mapping[str, str]) -> Iterator[bytes]:
+def _pack_files(files: Mapping[str, str]) -> Iterator[bytes]:
     with tarfile.TarFile(fileobj=io.BytesIO(), mode="w") as archive:
         for target, path in files.items():
             try:
-                yield from member(archive, path, target, owner=False)
+                yield from tar_member(archive, path, target, owner=False)
             except FileNotFoundError:
                 continue  # the next look tells of that
             except OSError as error:

@@ -7,36 +7,36 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 
-from cli.build.folder import IGNORE, read_ignore
-from cli.compose.find import FILES, Project
-from cli.compose.refusal import INVALID, told
+from cli.build.folder import DOCKERIGNORE, read_dockerignore
+from cli.compose.find import COMPOSE_FILE_NAMES, Project
+from cli.compose.refusal import EXIT_INVALID_COMPOSE, reporting_compose_errors
 from cli.flags import grammar
-from cli.stack.recipe import Build, to_build
-from common.compose.develop import REBUILD, SYNC_EXEC, Trigger, triggers
-from common.compose.faults import Fault
-from common.compose.mounts import long_form
-from common.compose.values import entries, text
+from cli.stack.recipe import ServiceBuild, plan_builds
+from common.compose.develop import REBUILD, SYNC_EXEC, WatchRule, parse_watch_rules
+from common.compose.faults import ComposeError
+from common.compose.mounts import expand_mount
+from common.compose.values import as_list, as_str
 from common.composefile.load import Compose
-from common.dockerignore import Ignore, read_lines
+from common.dockerignore import IgnoreMatcher, parse_dockerignore
 
 # What editors write beside a file while it is being saved, as docker compose knows it, and their folders and git's.
-_PASSING = re.compile(r"4913|.*~|\.#.*|\..*\.sw[nopx]|.*___jb_(old|tmp)___|\.git|\.idea")
+_TEMPORARY_FILE_PATTERN = re.compile(r"4913|.*~|\.#.*|\..*\.sw[nopx]|.*___jb_(old|tmp)___|\.git|\.idea")
 
 
 class Rule(NamedTuple):
     """`top`: the folder or file that is followed; `files`: what counts there; `built`: the service's image is made with it."""
 
     service: str
-    trigger: Trigger
+    trigger: WatchRule
     top: str
-    files: Files
+    files: FileFilter
     built: bool
 
     @property
     def action(self) -> str:
         return self.trigger.action
 
-    def inside(self, path: str) -> str:
+    def container_path(self, path: str) -> str:
         """Where a file belongs in the container, without the first slash."""
         target = self.trigger.target
         if path == self.top and target.endswith("/"):
@@ -44,108 +44,118 @@ class Rule(NamedTuple):
         return os.path.normpath(f"/{target}/{path[len(self.top) :]}").strip("/")
 
 
-def rules_of(project: Project, *, builds: bool = True) -> list[Rule]:
+def load_watch_rules(project: Project, *, builds: bool = True) -> list[Rule]:
     """Of the services that are meant. `builds`: images may be built. Raises CliError."""
-    compose, contexts = project.compose, to_build(project)
-    with told(INVALID, compose):
+    compose, contexts = project.compose, plan_builds(project)
+    with reporting_compose_errors(EXIT_INVALID_COMPOSE, compose):
         found = [
             rule
             for name, service in compose["services"].items()
             if not project.only or name in project.only
-            for trigger in triggers(service.get("develop"), f"services.{name}.develop")
-            for rule in _rule(trigger, name, compose, contexts.get(name), builds=builds)
+            for trigger in parse_watch_rules(service.get("develop"), f"services.{name}.develop")
+            for rule in _resolve_trigger(trigger, name, compose, contexts.get(name), builds=builds)
         ]
         if not found:
-            raise Fault("services", "none has a key develop.watch, which says what is to be done when files change")
+            raise ComposeError(
+                "services", "none has a key develop.watch, which says what is to be done when files change"
+            )
     return found
 
 
-def _rule(trigger: Trigger, name: str, compose: Compose, build: Build | None, *, builds: bool) -> Iterator[Rule]:
+def _resolve_trigger(
+    trigger: WatchRule, name: str, compose: Compose, build: ServiceBuild | None, *, builds: bool
+) -> Iterator[Rule]:
     """Nothing where the container sees the folder itself. Raises Fault."""
-    _check(trigger, build, builds=builds)
-    top = os.path.realpath(compose.path(trigger.path))
-    if trigger.syncs and any(_below(top, folder) for folder in _bound(compose["services"][name], compose, name)):
+    _check_trigger(trigger, build, builds=builds)
+    top = os.path.realpath(compose.resolve_path(trigger.path))
+    if trigger.syncs and any(
+        _is_within(top, folder) for folder in _bind_mount_sources(compose["services"][name], compose, name)
+    ):
         grammar.echo(f"Ignoring {trigger.where}: {trigger.path} is a volume of the container already", err=True)
         return
     context = os.path.realpath(build.sources.place) if build and os.path.isdir(build.sources.place) else ""
     dockerfile = build.sources.dockerfile if build else ""
-    left_out = [Patterns(top, "\n".join(trigger.ignore))]
+    left_out = [PathPatterns(top, "\n".join(trigger.ignore))]
     if context:
         dockerfile = dockerfile or os.path.join(context, "Dockerfile")
-        left_out.append(Patterns(context, read_ignore(context, dockerfile)))
-    never = _of_the_project(compose, context, dockerfile) - {top} if trigger.syncs else ()
-    included = Patterns(top, "\n".join(trigger.include)) if trigger.include else None
-    yield Rule(name, trigger, top, Files(left_out, included, never), bool(context) and _below(top, context))
+        left_out.append(PathPatterns(context, read_dockerignore(context, dockerfile)))
+    never = _project_definition_files(compose, context, dockerfile) - {top} if trigger.syncs else ()
+    included = PathPatterns(top, "\n".join(trigger.include)) if trigger.include else None
+    yield Rule(name, trigger, top, FileFilter(left_out, included, never), bool(context) and _is_within(top, context))
 
 
-def _check(trigger: Trigger, build: Build | None, *, builds: bool) -> None:
+def _check_trigger(trigger: WatchRule, build: ServiceBuild | None, *, builds: bool) -> None:
     """What a deploy alone need not know. Raises Fault."""
     if trigger.action == REBUILD and not build:
-        raise Fault(f"{trigger.where}.action", "there is nothing to rebuild: the service has no build")
+        raise ComposeError(f"{trigger.where}.action", "there is nothing to rebuild: the service has no build")
     if trigger.action == REBUILD and not builds:
-        raise Fault(f"{trigger.where}.action", "--no-build excludes rebuild")
+        raise ComposeError(f"{trigger.where}.action", "--no-build excludes rebuild")
     if trigger.syncs and not trigger.target:
-        raise Fault(trigger.where, f"{trigger.action} needs a target: the path in the container")
+        raise ComposeError(trigger.where, f"{trigger.action} needs a target: the path in the container")
     if trigger.action == SYNC_EXEC and not trigger.command:
-        raise Fault(trigger.where, f"{SYNC_EXEC} needs exec with a command")
+        raise ComposeError(trigger.where, f"{SYNC_EXEC} needs exec with a command")
 
 
-def _of_the_project(compose: Compose, context: str, dockerfile: str) -> set[str]:
+def _project_definition_files(compose: Compose, context: str, dockerfile: str) -> set[str]:
     """Files that say how containers are made, and belong in none. Secrets have their own way to those that may have them."""
-    files = [os.path.join(compose.folder, name) for name in FILES]
-    secrets = [compose.path(str(secret["file"])) for secret in compose["secrets"].values() if secret.get("file")]
-    given = (*files, *secrets, dockerfile, os.path.join(context, IGNORE))
+    files = [os.path.join(compose.directory, name) for name in COMPOSE_FILE_NAMES]
+    secrets = [
+        compose.resolve_path(str(secret["file"])) for secret in compose["secrets"].values() if secret.get("file")
+    ]
+    given = (*files, *secrets, dockerfile, os.path.join(context, DOCKERIGNORE))
     return compose.files | {os.path.realpath(path) for path in given if path}
 
 
-def _bound(service: dict[str, Any], compose: Compose, name: str) -> Iterator[str]:
+def _bind_mount_sources(service: dict[str, Any], compose: Compose, name: str) -> Iterator[str]:
     where = f"services.{name}.volumes"
-    for volume in entries(service.get("volumes"), where):
-        given = long_form(volume, where)
+    for volume in as_list(service.get("volumes"), where):
+        given = expand_mount(volume, where)
         if given.get("type") == "bind" and given.get("source"):
-            yield os.path.realpath(compose.path(text(given["source"], where)))
+            yield os.path.realpath(compose.resolve_path(as_str(given["source"], where)))
 
 
-def _below(path: str, folder: str) -> bool:
+def _is_within(path: str, folder: str) -> bool:
     return path == folder or path.startswith(folder.rstrip("/") + "/")
 
 
-class Patterns:
+class PathPatterns:
     """Those of a .dockerignore, for the paths below `folder`. Raises InvalidArgument."""
 
     def __init__(self, folder: str, text: str) -> None:
-        self._above = folder.rstrip("/") + "/"
-        self._ignore = Ignore(read_lines(text))
+        self._root_prefix = folder.rstrip("/") + "/"
+        self._ignore = IgnoreMatcher(parse_dockerignore(text))
 
-    def fit(self, path: str) -> bool:
-        return path.startswith(self._above) and self._ignore.excludes(path[len(self._above) :])
+    def matches(self, path: str) -> bool:
+        return path.startswith(self._root_prefix) and self._ignore.excludes(path[len(self._root_prefix) :])
 
-    def take_back_below(self, folder: str) -> bool:
-        return self._ignore.may_take_back_below(folder[len(self._above) :])
+    def may_reinclude_below(self, folder: str) -> bool:
+        return self._ignore.may_include_below(folder[len(self._root_prefix) :])
 
 
-class Files:
+class FileFilter:
     """Which files below a folder are followed: not what editors and git write for themselves, nor what the project leaves out.
 
     `left_out`: whoever fits one of these is out. `included`: where there is one, only what fits it counts. `never`: paths.
     """
 
     def __init__(
-        self, left_out: Sequence[Patterns] = (), included: Patterns | None = None, never: Iterable[str] = ()
+        self, left_out: Sequence[PathPatterns] = (), included: PathPatterns | None = None, never: Iterable[str] = ()
     ) -> None:
-        self._left_out = left_out
-        self._included = included
-        self._never = frozenset(never)
+        self._exclude_patterns = left_out
+        self._include_patterns = included
+        self._excluded_paths = frozenset(never)
 
-    def count(self, path: str) -> bool:
-        return self.looked_at(path, folder=False) and self.included(path)
+    def is_watched(self, path: str) -> bool:
+        return self.should_scan(path, folder=False) and self.is_included(path)
 
-    def included(self, path: str) -> bool:
+    def is_included(self, path: str) -> bool:
         """Whether a file counts that is looked at."""
-        return self._included is None or self._included.fit(path)
+        return self._include_patterns is None or self._include_patterns.matches(path)
 
-    def looked_at(self, path: str, *, folder: bool) -> bool:
+    def should_scan(self, path: str, *, folder: bool) -> bool:
         """Whether the file counts by its name, or the folder may have such files."""
-        if path in self._never or _PASSING.fullmatch(path.rpartition("/")[2]):
+        if path in self._excluded_paths or _TEMPORARY_FILE_PATTERN.fullmatch(path.rpartition("/")[2]):
             return False
-        return not any(out.fit(path) and not (folder and out.take_back_below(path)) for out in self._left_out)
+        return not any(
+            out.matches(path) and not (folder and out.may_reinclude_below(path)) for out in self._exclude_patterns
+        )

@@ -10,122 +10,124 @@ from types import TracebackType
 
 from cli.api.client import Client
 from cli.api.errors import ApiError, CliError, ConnectError
-from cli.api.urls import item
+from cli.api.urls import object_path
 from cli.compose.find import Project
-from cli.compose.refusal import INVALID
-from cli.develop.changes import NOTHING, Changes
-from cli.develop.notices import Notices
-from cli.develop.present import Place, Present, present
-from cli.develop.replaced import Replaced
-from cli.develop.replica import Replica
-from cli.develop.rules import rules_of
-from cli.develop.tree import MOST, TooMany, Tree
-from cli.service.health import look
-from cli.show.lines import Lines
-from cli.show.tasks import Names
-from cli.stack.building import build_all
-from cli.stack.node import Node
+from cli.compose.refusal import EXIT_INVALID_COMPOSE
+from cli.develop.changes import NEVER_SYNCED, ChangeLog
+from cli.develop.notices import DirectoryWatcher
+from cli.develop.present import SyncTarget, TaskLocation, find_sync_targets
+from cli.develop.replaced import ImagePruner
+from cli.develop.replica import ContainerSyncer
+from cli.develop.rules import load_watch_rules
+from cli.develop.tree import MAX_WATCHED_FILES, FileTree, TooManyFiles
+from cli.service.health import fetch_service_health
+from cli.show.lines import StatusLines
+from cli.show.tasks import NameResolver
+from cli.stack.building import build_project_images
+from cli.stack.node import DeployNode
 from cli.stack.plan import Plan
-from cli.stack.request import deploy, deployment
+from cli.stack.request import build_deployment, send_deployment
 from cli.stack.shared_images import find_image_builders
-from cli.stack.watching import Watch
-from cli.visible import visible_lines
+from cli.stack.watching import DeploymentMonitor
+from cli.visible import escape_multiline
 from common.compose.develop import REBUILD
-from common.compose.names import NAMESPACE
+from common.compose.names import STACK_LABEL
 
-PERIOD = 1.0  # seconds between two looks at what tasks there are
-QUIET = 0.3  # seconds without a change after which a batch of changes is complete
-LONGEST = 5.0  # seconds that a batch takes at most: some programs write all the time
+TASK_POLL_INTERVAL = 1.0  # seconds between two looks at what tasks there are
+DEBOUNCE_DELAY = 0.3  # seconds without a change after which a batch of changes is complete
+MAX_BATCH_DURATION = 5.0  # seconds that a batch takes at most: some programs write all the time
 
 
-class Develop:
+class WatchSession:
     """Begin it before images are built: what changes from then on is in no image. Raises CliError for what is wrong in the file."""
 
     def __init__(
         self, client: Client, project: Project, *, builds: bool = True, quiet: bool = False, prune: bool = False
     ) -> None:
-        self._client, self._project, self._quiet = client, project, quiet
-        self._rules = rules_of(project, builds=builds)
-        self._notices = Notices(_say)
-        self._trees = [Tree(rule.top, rule.files, self._notices.watch) for rule in self._rules]
-        self._changes = {rule.service: Changes(self._rules) for rule in self._rules}
-        self._names = Names(client)
-        self._replicas: dict[str, Replica] = {}  # by container
-        self._left: dict[Place, int] = {}  # the last change that programs find there which were started again
-        self._update: Watch | None = None
-        self._said: dict[str, str] = {}
-        self._gone = False
-        self._replaced = Replaced(client) if prune else None
-        self._look(None)
+        self._client, self._project, self._hide_progress = client, project, quiet
+        self._rules = load_watch_rules(project, builds=builds)
+        self._watcher = DirectoryWatcher(_print_status)
+        self._trees = [FileTree(rule.top, rule.files, self._watcher.watch) for rule in self._rules]
+        self._change_logs = {rule.service: ChangeLog(self._rules) for rule in self._rules}
+        self._names = NameResolver(client)
+        self._syncers: dict[str, ContainerSyncer] = {}  # by container
+        self._inherited_sequences: dict[
+            TaskLocation, int
+        ] = {}  # the last change that programs find there which were started again
+        self._deploy_monitor: DeploymentMonitor | None = None
+        self._last_messages: dict[str, str] = {}
+        self._stack_removed = False
+        self._pruner = ImagePruner(client) if prune else None
+        self._scan_trees(None)
         for number, (rule, tree) in enumerate(zip(self._rules, self._trees, strict=True)):
             if rule.trigger.syncs and rule.trigger.initial_sync:
-                self._changes[rule.service].begin(number, tree.all())
+                self._change_logs[rule.service].add_initial_files(number, tree.all_paths())
             if not os.path.exists(rule.top):
-                _say(f"{rule.trigger.where}.path: {rule.trigger.path} is not there yet")
+                _print_status(f"{rule.trigger.where}.path: {rule.trigger.path} is not there yet")
 
-    def __enter__(self) -> Develop:
+    def __enter__(self) -> WatchSession:
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        self._notices.close()
+        self._watcher.close()
 
-    def built(self, images: Mapping[str, tuple[str, str]]) -> None:
+    def record_build(self, images: Mapping[str, tuple[str, str]]) -> None:
         """(name, digest) by service: those that it had before are to go."""
-        if self._replaced:
-            self._replaced.built(images)
+        if self._pruner:
+            self._pruner.record_build(images)
 
-    def follow(self, plan: Plan | None = None) -> None:
+    def run(self, plan: Plan | None = None) -> None:
         """Until the stack is gone. `plan`: of a deploy that is under way."""
-        self._update = Watch(self._client, plan) if plan else None
-        _say(f"Watching the files of {', '.join(sorted(self._changes))}")
+        self._deploy_monitor = DeploymentMonitor(self._client, plan) if plan else None
+        _print_status(f"Watching the files of {', '.join(sorted(self._change_logs))}")
         asked = 0.0
-        while not self._gone:
-            self._take(self._batch())
-            if time.monotonic() - asked >= PERIOD:
+        while not self._stack_removed:
+            self._handle_changes(self._collect_changes())
+            if time.monotonic() - asked >= TASK_POLL_INTERVAL:
                 try:
-                    self._start_again()
-                    self._ask()
+                    self._restart_exited_services()
+                    self._poll_tasks()
                 except (ApiError, ConnectError) as error:
-                    self._tell("", error.message)
+                    self._report_if_changed("", error.message)
                 asked = time.monotonic()
-            self._bring()
+            self._start_syncs()
 
-    def _batch(self) -> dict[int, set[str]]:
+    def _collect_changes(self) -> dict[int, set[str]]:
         """Paths by rule, once nothing more changes for a moment."""
         found: dict[int, set[str]] = {}
-        news, end = self._look(self._notices.wait(PERIOD)), time.monotonic() + LONGEST
+        news, end = self._scan_trees(self._watcher.wait(TASK_POLL_INTERVAL)), time.monotonic() + MAX_BATCH_DURATION
         while news:
             for number, paths in news.items():
                 found.setdefault(number, set()).update(paths)
-            news = self._look(self._notices.wait(QUIET)) if time.monotonic() < end else {}
+            news = self._scan_trees(self._watcher.wait(DEBOUNCE_DELAY)) if time.monotonic() < end else {}
         return found
 
-    def _look(self, folders: Collection[str] | None) -> dict[int, list[str]]:
+    def _scan_trees(self, folders: Collection[str] | None) -> dict[int, list[str]]:
         begun, found = time.monotonic(), {}
         for number, tree in enumerate(self._trees):
             try:
-                found[number] = tree.look(folders)
-            except TooMany:
+                found[number] = tree.scan_changes(folders)
+            except TooManyFiles:
                 where = self._rules[number].trigger.where
                 raise CliError(
-                    f"{self._project.compose.place(where)}: {where}: there are more than {MOST:,} files: name a smaller folder, or what "
+                    f"{self._project.compose.location(where)}: {where}: there are more than {MAX_WATCHED_FILES:,} files: name a smaller folder, or what "
                     "need not be followed under ignore",
-                    INVALID,
+                    EXIT_INVALID_COMPOSE,
                 ) from None
         if folders is None:
-            self._notices.cost = time.monotonic() - begun
+            self._watcher.scan_duration = time.monotonic() - begun
         return {number: paths for number, paths in found.items() if paths}
 
-    def _take(self, batch: dict[int, set[str]]) -> None:
+    def _handle_changes(self, batch: dict[int, set[str]]) -> None:
         rebuilt = dict[str, None]()
         for number, paths in batch.items():
             rule = self._rules[number]
             if rule.action == REBUILD:
                 rebuilt[rule.service] = None
             else:
-                self._changes[rule.service].add(number, paths)
+                self._change_logs[rule.service].record_changes(number, paths)
         if rebuilt:
             self._rebuild([*rebuilt])
 
@@ -133,74 +135,79 @@ class Develop:
         """New tasks take the place of the old ones by the service's update_config, as after `shoal up`."""
         consumers = [name for name, builder in find_image_builders(self._project).items() if builder in names]
         project, client = self._project._replace(only=[*names, *consumers]), self._client
-        node = Node(client)
-        until = {name: self._changes[name].last for name in names}
-        self._left.clear()  # they get other images
-        _say(f"Building {', '.join(names)}")
+        node = DeployNode(client)
+        until = {name: self._change_logs[name].last_sequence for name in names}
+        self._inherited_sequences.clear()  # they get other images
+        _print_status(f"Building {', '.join(names)}")
         try:
-            built = build_all(node, project, Lines(names, quiet=self._quiet, live=False))
-            plan = deploy(node, project, deployment(node, project, built))
+            built = build_project_images(node, project, StatusLines(names, quiet=self._hide_progress, live=False))
+            plan = send_deployment(node, project, build_deployment(node, project, built))
         except CliError as error:
-            _say(error.message)
+            _print_status(error.message)
             return
-        self.built(built)
+        self.record_build(built)
         for name in names:
-            self._changes[name].built(until[name])
-        self._update = Watch(client, plan)
+            self._change_logs[name].record_build(until[name])
+        self._deploy_monitor = DeploymentMonitor(client, plan)
 
-    def _ask(self) -> None:
+    def _poll_tasks(self) -> None:
         """What tasks there are now, and how the last update goes."""
-        label = {"label": [f"{NAMESPACE}={self._project.name}"]}
+        label = {"label": [f"{STACK_LABEL}={self._project.name}"]}
         tasks = self._client.get("/tasks", filters=label)
-        self._gone = not tasks and not self._client.get("/services", filters=label)
-        seen = [one for one in present(self._project.name, tasks) if one.place.service in self._changes]
-        self._replicas = {one.container: self._replica(one) for one in seen}
-        self._tell("", "")
-        if self._update is not None:
-            states = self._update.look()
+        self._stack_removed = not tasks and not self._client.get("/services", filters=label)
+        seen = [one for one in find_sync_targets(self._project.name, tasks) if one.place.service in self._change_logs]
+        self._syncers = {one.container: self._get_syncer(one) for one in seen}
+        self._report_if_changed("", "")
+        if self._deploy_monitor is not None:
+            states = self._deploy_monitor.poll_health()
             for name, state in states.items():
-                self._tell(name, state.failure or (state.text if state.well else ""))
-            if all(state.well or state.failure for state in states.values()):
-                self._update = None
-                if self._replaced:
-                    self._replaced.sweep()
+                self._report_if_changed(name, state.failure or (state.summary if state.is_healthy else ""))
+            if all(state.is_healthy or state.failure for state in states.values()):
+                self._deploy_monitor = None
+                if self._pruner:
+                    self._pruner.prune()
 
-    def _replica(self, seen: Present) -> Replica:
-        found = self._replicas.get(seen.container)
+    def _get_syncer(self, seen: SyncTarget) -> ContainerSyncer:
+        found = self._syncers.get(seen.container)
         if found is None:
-            had, begun = self._left.pop(seen.place, NOTHING), self._changes[seen.place.service].last
+            had, begun = (
+                self._inherited_sequences.pop(seen.place, NEVER_SYNCED),
+                self._change_logs[seen.place.service].last_sequence,
+            )
             service, slot, node = seen.place
-            name = f"{service}.{self._names.node(node) if slot == node else slot}"
-            return Replica(self._client, seen, name, had, begun, _say)
-        found.seen = seen
+            name = f"{service}.{self._names.node_name(node) if slot == node else slot}"
+            return ContainerSyncer(self._client, seen, name, had, begun, _print_status)
+        found.target = seen
         return found
 
-    def _start_again(self) -> None:
+    def _restart_exited_services(self) -> None:
         """Programs that had ended: all of a service start together, so all have their files before."""
-        for id, name in {(one.seen.service, one.seen.place.service) for one in self._replicas.values() if one.waits}:
-            ended = [one for one in self._replicas.values() if one.seen.ended and one.seen.service == id]
-            if any(one.had < self._changes[name].last and not one.trouble for one in ended):
+        for id, name in {
+            (one.target.service, one.target.place.service) for one in self._syncers.values() if one.needs_restart
+        }:
+            ended = [one for one in self._syncers.values() if one.target.has_exited and one.target.service == id]
+            if any(one.synced_sequence < self._change_logs[name].last_sequence and not one.error for one in ended):
                 continue
-            if any(now.wanted for _, now in look(self._client, id=[id])):  # nobody has stopped it
-                self._left |= {one.seen.place: one.had for one in ended if not one.trouble}
-                self._client.post(f"/shoal/v1/cluster{item('services', id, 'start')}")
-                _say(f"{name}: starts again")
+            if any(now.wanted for _, now in fetch_service_health(self._client, id=[id])):  # nobody has stopped it
+                self._inherited_sequences |= {one.target.place: one.synced_sequence for one in ended if not one.error}
+                self._client.post(f"/shoal/v1/cluster{object_path('services', id, 'start')}")
+                _print_status(f"{name}: starts again")
             for one in ended:
-                one.started()
+                one.mark_restarted()
 
-    def _tell(self, name: str, text: str) -> None:
-        if text and text != self._said.get(name):
-            _say(f"{name}: {text}" if name else text)
-        self._said[name] = text
+    def _report_if_changed(self, name: str, text: str) -> None:
+        if text and text != self._last_messages.get(name):
+            _print_status(f"{name}: {text}" if name else text)
+        self._last_messages[name] = text
 
-    def _bring(self) -> None:
-        for replica in self._replicas.values():
-            changes = self._changes[replica.seen.place.service]
-            if replica.had < changes.last and replica.ready:
-                replica.bring(changes.since(replica.had, replica.begun))
+    def _start_syncs(self) -> None:
+        for replica in self._syncers.values():
+            changes = self._change_logs[replica.target.place.service]
+            if replica.synced_sequence < changes.last_sequence and replica.can_sync:
+                replica.start_sync(changes.pending_since(replica.synced_sequence, replica.start_sequence))
 
 
-def _say(text: str) -> None:
+def _print_status(text: str) -> None:
     """As one piece: logs are written meanwhile."""
-    sys.stderr.write(f"{visible_lines(text)}\n")
+    sys.stderr.write(f"{escape_multiline(text)}\n")
     sys.stderr.flush()

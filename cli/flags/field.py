@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from cli.flags.grammar import Parameter, declare
+from cli.flags.grammar import Parameter, declare_parameter
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -14,22 +14,22 @@ if TYPE_CHECKING:
     Body = dict[str, Any]
 
 
-def field(to: str, *names: str, shape: Callable[[Any], Any] | None = None, **attrs: Any) -> Decorator:
+def field_option(to: str, *names: str, shape: Callable[[Any], Any] | None = None, **attrs: Any) -> Decorator:
     """An option whose value goes to `to`, a dotted path as "HostConfig.Memory"; `shape` changes it on its way."""
     if attrs.get("is_flag"):
         attrs.setdefault("default", None)
-    return declare(Parameter(names, attrs, to, shape))
+    return declare_parameter(Parameter(names, attrs, to, shape))
 
 
-def switch(to: str, *names: str, **attrs: Any) -> Decorator:
-    return field(to, *names, is_flag=True, **attrs)
+def field_flag(to: str, *names: str, **attrs: Any) -> Decorator:
+    return field_option(to, *names, is_flag=True, **attrs)
 
 
-def many(to: str, *names: str, shape: Callable[[Any], Any] = list, **attrs: Any) -> Decorator:
-    return field(to, *names, multiple=True, shape=shape, **attrs)
+def field_list(to: str, *names: str, shape: Callable[[Any], Any] = list, **attrs: Any) -> Decorator:
+    return field_option(to, *names, multiple=True, shape=shape, **attrs)
 
 
-def together(*decorators: Decorator) -> Decorator:
+def option_group(*decorators: Decorator) -> Decorator:
     """One decorator of many, in the order in which the help shows them."""
 
     def decorate(function: Function) -> Function:
@@ -40,17 +40,17 @@ def together(*decorators: Decorator) -> Decorator:
     return decorate
 
 
-def body(ctx: Context) -> Body:
+def build_request_body(ctx: Context) -> Body:
     """The request's body that the fields given on this command line make up."""
     result: Body = {}
     for parameter in ctx.command.parameters:
         value = ctx.params.get(parameter.name) if parameter.to else None
         if value is not None and value != ():
-            put(result, parameter.to, parameter.shape(value) if parameter.shape else value)
+            set_path(result, parameter.to, parameter.shape(value) if parameter.shape else value)
     return result
 
 
-def put(into: Body, path: str, value: Any) -> None:
+def set_path(into: Body, path: str, value: Any) -> None:
     """Set the value at a dotted path, making the objects on the way; a map is merged into one that is there."""
     *parents, last = path.split(".")
     for name in parents:
@@ -63,5 +63,5 @@ def put(into: Body, path: str, value: Any) -> None:
         into[last] = value
 
 
-def pairs(values: Iterable[tuple[str, Any]]) -> dict[str, Any]:
+def pairs_to_dict(values: Iterable[tuple[str, Any]]) -> dict[str, Any]:
     return dict(values)

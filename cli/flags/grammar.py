@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import sys
 
-from cli.visible import visible_lines
+from cli.visible import escape_multiline
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -43,21 +43,21 @@ class Parameter:
     def __init__(
         self, words: Sequence[str], attrs: dict[str, Any], to: str = "", shape: Callable[[Any], Any] | None = None
     ) -> None:
-        self.words, self.attrs, self.to, self.shape = words, attrs, to, shape
+        self.declarations, self.attrs, self.to, self.shape = words, attrs, to, shape
         self.names = [word for word in words if word.startswith("-")]
         chosen = [word for word in words if not word.startswith("-")]
         first = next((name for name in self.names if name.startswith("--")), self.names[0] if self.names else "")
         self.name = chosen[0] if chosen else first.lstrip("-").replace("-", "_").lower()
         self.is_flag = bool(attrs.get("is_flag"))
-        self.many = bool(attrs.get("multiple")) or attrs.get("nargs") == -1
-        self.required = bool(attrs.get("required", not self.names and not self.many and "default" not in attrs))
+        self.is_multiple = bool(attrs.get("multiple")) or attrs.get("nargs") == -1
+        self.required = bool(attrs.get("required", not self.names and not self.is_multiple and "default" not in attrs))
 
     @property
     def default(self) -> Any:
         """The value where nothing was given."""
         if "default" in self.attrs:
             return self.attrs["default"]
-        return () if self.many else False if self.is_flag else None
+        return () if self.is_multiple else False if self.is_flag else None
 
 
 class Choice:
@@ -72,7 +72,7 @@ class Choice:
         return text
 
 
-class Between:
+class FloatRange:
     """A decimal number, both ends included."""
 
     def __init__(self, low: float, high: float) -> None:
@@ -120,7 +120,7 @@ class Command:
 _context: Context | None = None
 
 
-def current() -> Context:
+def current_invocation() -> Context:
     """The command that runs."""
     assert _context is not None
     return _context
@@ -135,14 +135,14 @@ def command(
 
 def option(*words: str, **attrs: Any) -> Decorator:
     """Declare an option: its names, another name for the function's parameter where that is needed, and click's attributes."""
-    return declare(Parameter(words, attrs))
+    return declare_parameter(Parameter(words, attrs))
 
 
 def argument(name: str, **attrs: Any) -> Decorator:
-    return declare(Parameter((name,), attrs))
+    return declare_parameter(Parameter((name,), attrs))
 
 
-def declare(parameter: Parameter) -> Decorator:
+def declare_parameter(parameter: Parameter) -> Decorator:
     def decorate(function: Function) -> Function:
         function.__dict__.setdefault("parameters", []).append(parameter)
         return function
@@ -161,7 +161,7 @@ def pass_context(function: Function) -> Function:
     return function
 
 
-def words(name: str = "words") -> Decorator:
+def trailing_args(name: str = "words") -> Decorator:
     """The rest of the line, untouched: a command and its arguments."""
     return argument(name, nargs=-1)
 
@@ -169,7 +169,7 @@ def words(name: str = "words") -> Decorator:
 def echo(text: str, *, err: bool = False) -> None:
     """Print a line at once, on stderr behind what stdout has so far."""
     sys.stdout.flush()
-    print(visible_lines(text), file=sys.stderr if err else sys.stdout, flush=True)
+    print(escape_multiline(text), file=sys.stderr if err else sys.stdout, flush=True)
 
 
 class as_usage_error:  # noqa: N801 (a context manager reads as a verb)

@@ -4,39 +4,44 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 
-from cli.catalog import ROOT, Entry, load
+from cli.catalog import ROOT, CommandEntry, load_command
 from cli.flags.grammar import Command
-from common.meant import meant
+from common.meant import closest_match
 
-_PROGRAMS = ("compose", "docker", "docker-compose", "shoal")  # typed before the command by habit
-_ALSO = {"list": "ls", "remove": "rm", "delete": "rm"}
-_OTHERWISE = {
+_PROGRAM_NAMES = ("compose", "docker", "docker-compose", "shoal")  # typed before the command by habit
+_COMMAND_ALIASES = {"list": "ls", "remove": "rm", "delete": "rm"}
+_ALTERNATIVE_COMMANDS = {
     "shoal ls": ["shoal ps", "shoal service ls", "shoal images"],
     "shoal service restart": ["shoal service update --force SERVICE"],
     "shoal service start": ["shoal service scale SERVICE=1"],
     "shoal service stop": ["shoal service scale SERVICE=0"],
 }
-_OPTIONS = {"--port": "--publish", "--environment": "--env", "--background": "--detach", "--scale": "--replicas"}
-_MOST = 3  # commands that a sentence names
+_OPTION_SYNONYMS = {
+    "--port": "--publish",
+    "--environment": "--env",
+    "--background": "--detach",
+    "--scale": "--replicas",
+}
+_MAX_SUGGESTIONS = 3  # commands that a sentence names
 
 
-def command(path: str, table: Mapping[str, Entry], args: Sequence[str]) -> str:
+def unknown_command_message(path: str, table: Mapping[str, CommandEntry], args: Sequence[str]) -> str:
     """The sentence about args[0], which is no command of `table`."""
-    name = _ALSO.get(args[0], args[0])
-    if table is ROOT and name in _PROGRAMS and args[1:] and (found := _whole(args[1])):
+    name = _COMMAND_ALIASES.get(args[0], args[0])
+    if table is ROOT and name in _PROGRAM_NAMES and args[1:] and (found := _matching_commands(args[1])):
         return f"there is no `{path} {name}`: write `{found[0]}`"
-    found = _OTHERWISE.get(f"{path} {name}") or ([f"{path} {name}"] if name in table else [])
+    found = _ALTERNATIVE_COMMANDS.get(f"{path} {name}") or ([f"{path} {name}"] if name in table else [])
     if table is ROOT:
-        found = found or _whole(name)
-    if 0 < len(found) <= _MOST:
+        found = found or _matching_commands(name)
+    if 0 < len(found) <= _MAX_SUGGESTIONS:
         return f"unknown command: {path} {args[0]}: write {' or '.join(f'`{one}`' for one in found)}"
-    near = meant(name, table)
+    near = closest_match(name, table)
     return f"unknown command: {path} {name}" + (f". Did you mean {near!r}?" if near else "")
 
 
-def _whole(name: str) -> list[str]:
+def _matching_commands(name: str) -> list[str]:
     """The commands that a word can mean, each as it is typed; the short one alone where there is one."""
-    name = _ALSO.get(name, name)
+    name = _COMMAND_ALIASES.get(name, name)
     if name in ROOT:
         return [f"shoal {name}"]
     groups = {group: entry.target for group, entry in ROOT.items() if isinstance(entry.target, dict)}
@@ -45,16 +50,16 @@ def _whole(name: str) -> list[str]:
     return [f"shoal {group} {name}" for group, table in groups.items() if name in table and table[name].section]
 
 
-def option(name: str, known: Collection[str]) -> str:
+def closest_option(name: str, known: Collection[str]) -> str:
     """The option of a command that was meant; "" where none is near."""
     if not name.startswith("--"):
         return ""
-    also = {word: other for word, other in _OPTIONS.items() if other in known}
-    near = meant(name, [*also, *(one for one in known if one.startswith("--"))])
+    also = {word: other for word, other in _OPTION_SYNONYMS.items() if other in known}
+    near = closest_match(name, [*also, *(one for one in known if one.startswith("--"))])
     return also.get(near, near)
 
 
-def surplus(path: str, declared: Command, words: Sequence[str]) -> str:
+def extra_arguments_message(path: str, declared: Command, words: Sequence[str]) -> str:
     """The sentence about arguments of which a command takes none, or fewer."""
     if any(not parameter.names for parameter in declared.parameters):
         return f"too many arguments: {' '.join(words)}. Write `{path} {declared.usage}`"
@@ -64,9 +69,9 @@ def surplus(path: str, declared: Command, words: Sequence[str]) -> str:
     )
 
 
-def later(name: str, args: Sequence[str]) -> str:
+def command_for_misplaced_option(name: str, args: Sequence[str]) -> str:
     """The command in the line that has an option which was written before it."""
     word = next((word for word in args if word in ROOT), "")
     if not word or isinstance(ROOT[word].target, dict):
         return ""
-    return word if any(name in parameter.names for parameter in load(ROOT[word]).parameters) else ""
+    return word if any(name in parameter.names for parameter in load_command(ROOT[word]).parameters) else ""

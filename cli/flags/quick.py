@@ -14,23 +14,23 @@ if TYPE_CHECKING:
     from cli.flags.grammar import Command, Parameter
     from cli.session import Session
 
-WORDS = {"1": True, "t": True, "true": True, "0": False, "f": False, "false": False}
+BOOLEAN_VALUES = {"1": True, "t": True, "true": True, "0": False, "f": False, "false": False}
 
 
-class Unsure(Exception):
+class FallbackToClick(Exception):
     """The line is not as it should be, or asks for what is not here."""
 
 
-def read(command: Command, args: list[str], session: Session | None, path: str) -> Context:
+def parse_command(command: Command, args: list[str], session: Session | None, path: str) -> Context:
     """Raises Unsure."""
-    given, rest = split(command, args)
-    _arguments(command, given, rest)
+    given, rest = split_options(command, args)
+    _assign_arguments(command, given, rest)
     context = Context(command, {}, session, path)
-    fill(command, given, context)
+    fill_params(command, given, context)
     return context
 
 
-def split(command: Command, args: list[str]) -> tuple[dict[Parameter, list[Any]], list[str]]:
+def split_options(command: Command, args: list[str]) -> tuple[dict[Parameter, list[Any]], list[str]]:
     """(the options with their values as texts, in order; what is none). Raises Unsure."""
     options = {name: parameter for parameter in command.parameters for name in parameter.names}
     given: dict[Parameter, list[Any]] = {}
@@ -41,7 +41,7 @@ def split(command: Command, args: list[str]) -> tuple[dict[Parameter, list[Any]]
         if arg == "--":
             return given, [*rest, *reversed(left)]
         if arg.startswith("-") and arg != "-":
-            for parameter, value in _option(arg, left, options):
+            for parameter, value in _parse_option(arg, left, options):
                 given.setdefault(parameter, []).append(value)
         elif command.interspersed:
             rest.append(arg)
@@ -50,68 +50,68 @@ def split(command: Command, args: list[str]) -> tuple[dict[Parameter, list[Any]]
     return given, rest
 
 
-def _option(arg: str, left: list[str], options: dict[str, Parameter]) -> list[tuple[Parameter, Any]]:
+def _parse_option(arg: str, left: list[str], options: dict[str, Parameter]) -> list[tuple[Parameter, Any]]:
     """--name VALUE, --name=VALUE, --switch[=false], -n VALUE, -nVALUE, -abc."""
     name, equals, text = arg.partition("=")
     found = options.get(name)
     if found is not None and found.is_flag:
-        if equals and text.lower() not in WORDS:
-            raise Unsure
-        return [(found, WORDS[text.lower()] if equals else True)]
+        if equals and text.lower() not in BOOLEAN_VALUES:
+            raise FallbackToClick
+        return [(found, BOOLEAN_VALUES[text.lower()] if equals else True)]
     if arg.startswith("--"):
         if found is None or not (equals or left):
-            raise Unsure
+            raise FallbackToClick
         return [(found, text if equals else left.pop())]
     switches: list[tuple[Parameter, Any]] = []
     for position, letter in enumerate(arg[1:], 2):
         found = options.get(f"-{letter}")
         if found is None:
-            raise Unsure
+            raise FallbackToClick
         if not found.is_flag:
             if position == len(arg) and not left:
-                raise Unsure
+                raise FallbackToClick
             return [*switches, (found, arg[position:] or left.pop())]
         switches.append((found, True))
     return switches
 
 
-def _arguments(command: Command, given: dict[Parameter, list[Any]], rest: list[str]) -> None:
+def _assign_arguments(command: Command, given: dict[Parameter, list[Any]], rest: list[str]) -> None:
     """Deal out what is no option; one argument may take any number."""
     arguments = [parameter for parameter in command.parameters if not parameter.names]
     for number, parameter in enumerate(arguments):
         behind = len(arguments) - number - 1
-        count = max(len(rest) - behind, 0) if parameter.many else min(len(rest), 1)
+        count = max(len(rest) - behind, 0) if parameter.is_multiple else min(len(rest), 1)
         if count:
             given[parameter] = rest[:count]
             del rest[:count]
         elif parameter.required:
-            raise Unsure
+            raise FallbackToClick
     if rest:
-        raise Unsure
+        raise FallbackToClick
 
 
-def fill(command: Command, given: dict[Parameter, list[Any]], context: Context) -> None:
+def fill_params(command: Command, given: dict[Parameter, list[Any]], context: Context) -> None:
     """Set the context's params: the defaults, then what was given, in its order. Raises Unsure."""
     for parameter in (*(p for p in command.parameters if p not in given), *given):
         if parameter.required and parameter not in given:
-            raise Unsure
-        value = _value(parameter, given[parameter]) if parameter in given else _default(parameter)
+            raise FallbackToClick
+        value = _convert_value(parameter, given[parameter]) if parameter in given else _default_value(parameter)
         if callback := parameter.attrs.get("callback"):
             try:
                 value = callback(context, parameter, value)
             except BadParameter:
-                raise Unsure from None
+                raise FallbackToClick from None
         if parameter.attrs.get("expose_value", True):
             context.params[parameter.name] = value
 
 
-def _default(parameter: Parameter) -> Any:
+def _default_value(parameter: Parameter) -> Any:
     """One that is written as a user would write it is read as that."""
     default = parameter.default
-    return _value(parameter, [default]) if isinstance(default, str) and "type" in parameter.attrs else default
+    return _convert_value(parameter, [default]) if isinstance(default, str) and "type" in parameter.attrs else default
 
 
-def _value(parameter: Parameter, texts: list[Any]) -> Any:
+def _convert_value(parameter: Parameter, texts: list[Any]) -> Any:
     if parameter.is_flag:
         return texts[-1]
     kind = parameter.attrs.get("type", type(parameter.default) if isinstance(parameter.default, int) else str)
@@ -119,5 +119,5 @@ def _value(parameter: Parameter, texts: list[Any]) -> Any:
     try:
         found = [read(text) for text in texts]
     except ValueError:
-        raise Unsure from None
-    return tuple(found) if parameter.many else found[-1]
+        raise FallbackToClick from None
+    return tuple(found) if parameter.is_multiple else found[-1]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from cli.flags import grammar
-from cli.flags.field import together
+from cli.flags.field import option_group
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -14,24 +14,28 @@ if TYPE_CHECKING:
 _FORMAT_HELP = "Print by a Go template: 'json', 'table {{.A}}\\t{{.B}}' or '{{.A}}' (see docs/command-line.md)"
 
 
-def _json(ctx: grammar.Context, _: grammar.Parameter, asked: bool) -> None:
+def _set_json_format(ctx: grammar.Context, _: grammar.Parameter, asked: bool) -> None:
     if asked:
         ctx.params["form"] = "json"
 
 
-format_option = together(
+format_option = option_group(
     grammar.option("-f", "--format", "form", default="", metavar="TEMPLATE", help=_FORMAT_HELP),
-    grammar.option("--json", is_flag=True, expose_value=False, callback=_json, help="Short for --format json"),
+    grammar.option(
+        "--json", is_flag=True, expose_value=False, callback=_set_json_format, help="Short for --format json"
+    ),
 )
-list_format_option = together(
+list_format_option = option_group(
     grammar.option("--format", "form", default="", metavar="TEMPLATE", help=_FORMAT_HELP),
-    grammar.option("--json", is_flag=True, expose_value=False, callback=_json, help="Short for --format json"),
+    grammar.option(
+        "--json", is_flag=True, expose_value=False, callback=_set_json_format, help="Short for --format json"
+    ),
 )
 quiet_option = grammar.option("-q", "--quiet", is_flag=True, help="Show ids only")
-silent_option = grammar.option("-q", "--quiet", is_flag=True, help="Do not show progress")
+no_progress_option = grammar.option("-q", "--quiet", is_flag=True, help="Do not show progress")
 detach_option = grammar.option("-d", "--detach", is_flag=True, help="Do not wait until the service has converged")
 no_trunc_option = grammar.option("--no-trunc", is_flag=True, help="Do not shorten the output")
-tasks_options = together(
+task_list_options = option_group(
     list_format_option,
     grammar.option("--no-resolve", is_flag=True, help="Show ids instead of names"),
     no_trunc_option,
@@ -40,7 +44,7 @@ tasks_options = together(
 force_option = grammar.option("-f", "--force", is_flag=True, help="Do not ask for confirmation")
 
 
-def _filters(ctx: grammar.Context, param: grammar.Parameter, values: tuple[str, ...]) -> dict[str, list[str]]:
+def _parse_filters(ctx: grammar.Context, param: grammar.Parameter, values: tuple[str, ...]) -> dict[str, list[str]]:
     filters: dict[str, list[str]] = {}
     for text in values:
         name, equals, value = text.partition("=")
@@ -56,16 +60,16 @@ def filter_option(example: str, *names: str) -> Decorator:
         *(names or ("-f", "--filter")),
         "filters",
         multiple=True,
-        callback=_filters,
+        callback=_parse_filters,
         metavar="NAME=VALUE",
         help=f"Only what matches, as {example}",
     )
 
 
-def names(metavar: str, *, required: bool = True) -> Decorator:
+def names_argument(metavar: str, *, required: bool = True) -> Decorator:
     """One or more names of objects, as the parameter `names`."""
     return grammar.argument("names", nargs=-1, required=required, metavar=f"{metavar} [{metavar}...]")
 
 
-def name(metavar: str, parameter: str = "name", **attrs: Any) -> Decorator:
+def name_argument(metavar: str, parameter: str = "name", **attrs: Any) -> Decorator:
     return grammar.argument(parameter, metavar=metavar, **attrs)

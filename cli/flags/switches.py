@@ -9,10 +9,10 @@ from collections.abc import Sequence
 
 import click
 
-_WORDS = {"1": True, "t": True, "true": True, "0": False, "f": False, "false": False}
+_BOOLEAN_VALUES = {"1": True, "t": True, "true": True, "0": False, "f": False, "false": False}
 
 
-def take(
+def extract_bool_flags(
     args: Sequence[str], params: Sequence[click.Parameter], interspersed: bool
 ) -> tuple[list[str], dict[str, bool]]:
     """Split `args` into what click is to parse and the switches that came with a value, by parameter name."""
@@ -26,23 +26,23 @@ def take(
         if arg == "--" or not (arg.startswith("-") or interspersed):
             return [*rest, arg, *remaining], given
         if option is not None and option.is_flag and "=" in arg:
-            given[option.name or ""] = _word(arg, option)
+            given[option.name or ""] = _parse_bool_value(arg, option)
             continue
         rest.append(arg)
-        if remaining and _wants_value(arg, option, options):
+        if remaining and _consumes_next_arg(arg, option, options):
             rest.append(remaining.pop(0))
     return rest, given
 
 
-def _word(arg: str, option: click.Option) -> bool:
+def _parse_bool_value(arg: str, option: click.Option) -> bool:
     name, _, text = arg.partition("=")
-    value = _WORDS.get(text.lower())
+    value = _BOOLEAN_VALUES.get(text.lower())
     if value is None:
         raise click.BadOptionUsage(name, f"invalid value {text!r} of {name}: true or false is needed")
     return value
 
 
-def _wants_value(arg: str, option: click.Option | None, options: dict[str, click.Option]) -> bool:
+def _consumes_next_arg(arg: str, option: click.Option | None, options: dict[str, click.Option]) -> bool:
     """True where the next argument is this one's value: --name, -n, or the last letter of -itn."""
     if arg.startswith("--") or option is not None:
         return option is not None and "=" not in arg and not option.is_flag and not option.count

@@ -10,19 +10,19 @@ if TYPE_CHECKING:
     from typing import Any
 
 
-class Parsed:
+class ValueType:
     """A value read by `read`; `name` is what the help calls it."""
 
     def __init__(self, name: str, read: Callable[[str], Any]) -> None:
         self.name, self.read = name, read
 
 
-AUTOSCALE = Parsed("rule", autoscale.parse_autoscale)
-BYTES = Parsed("bytes", units.parse_bytes)
-DURATION = Parsed("duration", units.parse_duration)
-NANO_CPUS = Parsed("decimal", units.parse_cpus)
-UINT = Parsed("uint", units.parse_uint)
-PAIR = Parsed("key=value", pairs.parse_pair)
-LABEL = Parsed("label", pairs.parse_label)
-THEN = Parsed("approve|duration", rollouts.parse_then)
-MOMENT = Parsed("timestamp", times.parse_moment)
+AUTOSCALE = ValueType("rule", autoscale.parse_autoscale)
+BYTES = ValueType("bytes", units.parse_bytes)
+DURATION = ValueType("duration", units.parse_duration)
+NANO_CPUS = ValueType("decimal", units.parse_cpus)
+UINT = ValueType("uint", units.parse_uint)
+PAIR = ValueType("key=value", pairs.parse_pair)
+LABEL = ValueType("label", pairs.parse_label)
+APPROVE_OR_DURATION = ValueType("approve|duration", rollouts.parse_canary_wait)
+TIMESTAMP = ValueType("timestamp", times.parse_time_flag)

@@ -7,115 +7,115 @@ from collections.abc import Container, Iterable, Iterator
 
 from cli.api.client import Client
 from cli.api.errors import CliError
-from cli.api.urls import item
-from cli.names.containers import container_id, running
-from cli.names.meaning import Service, stack_of
-from cli.service.health import look
-from cli.service.progress import LIVE, newest
-from common.compose.names import NAMESPACE
+from cli.api.urls import object_path
+from cli.names.containers import running_tasks, task_container_id
+from cli.names.meaning import Service, service_stack_name
+from cli.service.health import fetch_service_health
+from cli.service.progress import LIVE_STATES, current_tasks
+from common.compose.names import STACK_LABEL
 
-POLL = 0.3  # seconds
-PATH = "/shoal/v1/cluster"
+POLL_INTERVAL = 0.3  # seconds
+CLUSTER_PATH = "/shoal/v1/cluster"
 
 
-def stop(client: Client, services: Iterable[Service], timeout: int | None) -> None:
+def stop_in_order(client: Client, services: Iterable[Service], timeout: int | None) -> None:
     """One after another, those first that depend on others. `timeout`: seconds before the tasks are killed, instead of their own."""
-    for service in reversed(ordered(services)):
-        tasks, begun = running(client, service), time.monotonic()
-        client.post(PATH + item("services", service["ID"], "stop"))
-        while not look(client, id=[service["ID"]])[0][1].well:
+    for service in reversed(sort_by_dependencies(services)):
+        tasks, begun = running_tasks(client, service), time.monotonic()
+        client.post(CLUSTER_PATH + object_path("services", service["ID"], "stop"))
+        while not fetch_service_health(client, id=[service["ID"]])[0][1].is_healthy:
             if timeout is not None and 0 <= timeout < time.monotonic() - begun:
-                kill(client, tasks, "KILL")
+                kill_tasks(client, tasks, "KILL")
                 timeout = None
-            time.sleep(POLL)
+            time.sleep(POLL_INTERVAL)
 
 
-def start(client: Client, services: Iterable[Service]) -> None:
+def start_and_wait(client: Client, services: Iterable[Service]) -> None:
     """All of them, then wait: their managers keep the order. Raises CliError with why one does not run."""
-    services = ordered(services)
+    services = sort_by_dependencies(services)
     for service in services:
-        client.post(PATH + item("services", service["ID"], "start"))
+        client.post(CLUSTER_PATH + object_path("services", service["ID"], "start"))
     for service in services:
         while True:
-            now = look(client, id=[service["ID"]])[0][1]
-            if now.well:
+            now = fetch_service_health(client, id=[service["ID"]])[0][1]
+            if now.is_healthy:
                 break
             if now.state != "changing":
                 raise CliError(f"service {service['Spec']['Name']} is started, but does not run: {now.why}")
-            time.sleep(POLL)
+            time.sleep(POLL_INTERVAL)
 
 
-def restart(client: Client, services: Iterable[Service], timeout: int | None, signal: str | None) -> None:
+def restart_in_order(client: Client, services: Iterable[Service], timeout: int | None, signal: str | None) -> None:
     """The programs in their containers, one after another. The next one follows when the last one is healthy. What has ended runs again."""
-    for service in ordered(_with_followers(client, services)):
-        tasks = running(client, service)
+    for service in sort_by_dependencies(_with_restart_dependents(client, services)):
+        tasks = running_tasks(client, service)
         for task in tasks:
-            container = container_id(task)
-            client.post(item("containers", container, "restart"), t=timeout, signal=signal)
-            _healthy(client, service, container)
+            container = task_container_id(task)
+            client.post(object_path("containers", container, "restart"), t=timeout, signal=signal)
+            _wait_until_healthy(client, service, container)
         if tasks:
-            client.post(PATH + item("services", service["ID"], "start"))
+            client.post(CLUSTER_PATH + object_path("services", service["ID"], "start"))
         else:
-            start(client, [service])
+            start_and_wait(client, [service])
 
 
-def _with_followers(client: Client, services: Iterable[Service]) -> list[Service]:
+def _with_restart_dependents(client: Client, services: Iterable[Service]) -> list[Service]:
     """Also those of their stacks that depend on one of them with `restart`."""
     found = {service["Spec"]["Name"]: service for service in services}
-    for stack in {stack_of(service) for service in found.values()} - {""}:
-        others = client.get("/services", filters={"label": [f"{NAMESPACE}={stack}"]})
+    for stack in {service_stack_name(service) for service in found.values()} - {""}:
+        others = client.get("/services", filters={"label": [f"{STACK_LABEL}={stack}"]})
         for _ in others:  # each may lead to another one
-            found |= {other["Spec"]["Name"]: other for other in others if _follows(other, stack, found)}
+            found |= {other["Spec"]["Name"]: other for other in others if _is_restart_dependent(other, stack, found)}
     return [*found.values()]
 
 
-def _follows(service: Service, stack: str, restarted: Container[str]) -> bool:
+def _is_restart_dependent(service: Service, stack: str, restarted: Container[str]) -> bool:
     wishes = service["Spec"].get("DependsOn") or ()
     return any(wish.get("Restart") and f"{stack}_{wish['Service']}" in restarted for wish in wishes)
 
 
-def exit_codes(client: Client, services: Iterable[Service]) -> Iterator[int]:
+def wait_task_exit_codes(client: Client, services: Iterable[Service]) -> Iterator[int]:
     """Of each task that the services have now, in the order of their slots, once it has ended. Raises CliError for one that never began."""
     for service in services:
-        for task in newest(client, service["ID"]):
-            while (status := task["Status"])["State"] in LIVE:
-                time.sleep(POLL)
-                task = client.get(item("tasks", task["ID"]))
+        for task in current_tasks(client, service["ID"]):
+            while (status := task["Status"])["State"] in LIVE_STATES:
+                time.sleep(POLL_INTERVAL)
+                task = client.get(object_path("tasks", task["ID"]))
             code = (status.get("ContainerStatus") or {}).get("ExitCode", 0)
             if not code and status["State"] in ("failed", "rejected"):
                 raise CliError(f"a task of {service['Spec']['Name']} could not start: {status.get('Err')}")
             yield code
 
 
-def kill(client: Client, tasks: Iterable[dict[str, object]], signal: str | None) -> None:
+def kill_tasks(client: Client, tasks: Iterable[dict[str, object]], signal: str | None) -> None:
     for task in tasks:
-        client.post(item("containers", container_id(task), "kill"), signal=signal)
+        client.post(object_path("containers", task_container_id(task), "kill"), signal=signal)
 
 
-def ordered(services: Iterable[Service]) -> list[Service]:
+def sort_by_dependencies(services: Iterable[Service]) -> list[Service]:
     """Those first that others depend on."""
     by_name = {service["Spec"]["Name"]: service for service in services}
     found: dict[str, Service] = {}
     seen: set[str] = set()
 
-    def take(name: str) -> None:
+    def visit(name: str) -> None:
         if name not in by_name or name in seen:
             return
         seen.add(name)
         service = by_name[name]
         for dependency in service["Spec"].get("DependsOn") or ():
-            take(f"{stack_of(service)}_{dependency['Service']}")
+            visit(f"{service_stack_name(service)}_{dependency['Service']}")
         found[name] = service
 
     for name in sorted(by_name):
-        take(name)
+        visit(name)
     return [*found.values()]
 
 
-def _healthy(client: Client, service: Service, container: str) -> None:
+def _wait_until_healthy(client: Client, service: Service, container: str) -> None:
     """Wait for the container's health check, where it has one."""
     while True:
-        state = client.get(item("containers", container, "json"))["State"]
+        state = client.get(object_path("containers", container, "json"))["State"]
         health = (state.get("Health") or {}).get("Status", "healthy")
         if health not in ("starting", "unhealthy"):
             return
@@ -123,4 +123,4 @@ def _healthy(client: Client, service: Service, container: str) -> None:
             raise CliError(
                 f"a task of {service['Spec']['Name']} is unhealthy after its restart: the others were left alone"
             )
-        time.sleep(POLL)
+        time.sleep(POLL_INTERVAL)

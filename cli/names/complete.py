@@ -8,40 +8,40 @@ from typing import Any
 
 from cli.api.client import Client
 from cli.api.errors import CliError
-from cli.names.meaning import short, stack_of
+from cli.names.meaning import service_stack_name, short_container_name
 from cli.session import Session
 
-_PATHS = {"NODE": "/nodes", "SECRET": "/secrets", "CONFIG": "/configs", "SERVICE": "/services"}
+_LIST_PATHS = {"NODE": "/nodes", "SECRET": "/secrets", "CONFIG": "/configs", "SERVICE": "/services"}
 
 
-def names(session: Session, metavar: str, begin: str) -> list[str]:
+def complete_names(session: Session, metavar: str, begin: str) -> list[str]:
     """`metavar`: "CONTAINER|SERVICE", as the argument is called in the help. Empty where nobody answers."""
     found: set[str] = set()
     for kind in metavar.partition(" ")[0].split("|"):
         try:
-            found.update(_of(session.client, kind))
+            found.update(_list_names(session.client, kind))
         except CliError:  # no daemon, no cluster, or no right to see them
             continue
     return sorted(name for name in found if name.startswith(begin))
 
 
-def _of(client: Client, kind: str) -> Iterator[str]:
+def _list_names(client: Client, kind: str) -> Iterator[str]:
     if kind == "CONTAINER":
         for container in client.get("/containers/json", all=True):
-            yield from map(short, container.get("Names") or ())
+            yield from map(short_container_name, container.get("Names") or ())
     elif kind == "STACK":
-        yield from filter(None, map(stack_of, client.get("/services")))
+        yield from filter(None, map(service_stack_name, client.get("/services")))
     elif kind == "NETWORK":
         yield from (network["Name"] for network in client.get("/networks"))
     elif kind == "VOLUME":
         yield from (volume["Name"] for volume in client.get("/volumes").get("Volumes") or ())
     elif kind == "IMAGE":
         yield from (tag for image in client.get("/images/json") for tag in image.get("RepoTags") or ())
-    elif kind in _PATHS:
-        found = client.get(_PATHS[kind])
-        known = Counter(map(_name, found))  # nodes may share one
-        yield from (name if known[name] == 1 else one["ID"] for one in found if (name := _name(one)))
+    elif kind in _LIST_PATHS:
+        found = client.get(_LIST_PATHS[kind])
+        known = Counter(map(_object_name, found))  # nodes may share one
+        yield from (name if known[name] == 1 else one["ID"] for one in found if (name := _object_name(one)))
 
 
-def _name(found: dict[str, Any]) -> str:
+def _object_name(found: dict[str, Any]) -> str:
     return str(found["Spec"].get("Name") or (found.get("Description") or {}).get("Hostname") or "")

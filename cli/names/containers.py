@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 
 from cli.api.errors import ApiError, CliError
-from cli.api.urls import item
+from cli.api.urls import object_path
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -13,91 +13,93 @@ if TYPE_CHECKING:
     from typing import Any, TypeVar
 
     from cli.api.client import Client
-    from cli.names.meaning import Meaning, Service
+    from cli.names.meaning import Service, ServiceMatch
 
     T = TypeVar("T")
 
-SHORT_ID = 12  # characters, as ids are shown
-_HEX = frozenset("0123456789abcdef")
+SHORT_ID_LENGTH = 12  # characters, as ids are shown
+_HEX_DIGITS = frozenset("0123456789abcdef")
 
 
-def called(client: Client, name: str, container: Callable[[str], T], others: Callable[[Meaning], T]) -> T:
+def resolve_name(client: Client, name: str, container: Callable[[str], T], others: Callable[[ServiceMatch], T]) -> T:
     """What `container` makes of the container of that name or, where there is none, `others` of the services. Raises ApiError, CliError."""
     try:
-        _check_called(client, name)
+        _reject_id_prefix_match(client, name)
         return container(name)
     except ApiError as error:
-        from cli.names.meaning import meaning
+        from cli.names.meaning import resolve_service_or_stack
 
-        found = meaning(client, name, error)
+        found = resolve_service_or_stack(client, name, error)
     return others(found)
 
 
-def in_container(client: Client, name: str, action: Callable[[str], T]) -> T:
+def apply_to_container(client: Client, name: str, action: Callable[[str], T]) -> T:
     """What `action` makes of a container: that of the name, or one of the service's tasks. Raises ApiError, CliError."""
-    return called(client, name, action, lambda found: action(_task_of(client, found)))
+    return resolve_name(client, name, action, lambda found: action(_pick_task_container(client, found)))
 
 
-def _check_called(client: Client, name: str) -> None:
+def _reject_id_prefix_match(client: Client, name: str) -> None:
     """A service of the name goes before containers whose id only begins so, as with db or cafe: raises ApiError, as if there were none."""
-    if len(name) >= SHORT_ID or not _HEX.issuperset(name):
+    if len(name) >= SHORT_ID_LENGTH or not _HEX_DIGITS.issuperset(name):
         return
-    from cli.names.meaning import named
+    from cli.names.meaning import find_service_or_stack
 
     missing = ApiError(404, f"No such container: {name}")
     try:
-        found = client.get(item("containers", name, "json"))["Name"] != f"/{name}" and named(client, name, missing)
+        found = client.get(object_path("containers", name, "json"))["Name"] != f"/{name}" and find_service_or_stack(
+            client, name, missing
+        )
     except ApiError:
         return
     if found:
         raise missing
 
 
-def container_of(client: Client, name: str) -> str:
+def resolve_container_id(client: Client, name: str) -> str:
     """For what cannot be tried twice: the name itself, or the id of a container of that service."""
-    found: str = in_container(client, name, lambda n: client.get(item("containers", n, "json"))["Id"])
+    found: str = apply_to_container(client, name, lambda n: client.get(object_path("containers", n, "json"))["Id"])
     return found
 
 
-def containers_of(client: Client, name: str) -> list[str]:
+def resolve_container_ids(client: Client, name: str) -> list[str]:
     """All that the name means."""
 
-    def itself(name: str) -> list[str]:
-        return [client.get(item("containers", name, "json"))["Id"]]
+    def container_ids(name: str) -> list[str]:
+        return [client.get(object_path("containers", name, "json"))["Id"]]
 
-    def of_services(found: Meaning) -> list[str]:
-        return [container_id(task) for service in found.services for task in running(client, service)]
+    def task_container_ids(found: ServiceMatch) -> list[str]:
+        return [task_container_id(task) for service in found.services for task in running_tasks(client, service)]
 
-    return called(client, name, itself, of_services)
+    return resolve_name(client, name, container_ids, task_container_ids)
 
 
-def services_of(client: Client, name: str) -> list[Service]:
+def resolve_services(client: Client, name: str) -> list[Service]:
     """Those that the name means, whatever containers are called so."""
-    from cli.names.meaning import meaning
+    from cli.names.meaning import resolve_service_or_stack
 
     try:
-        return meaning(client, name, ApiError(404, f"No such container: {name}")).services
+        return resolve_service_or_stack(client, name, ApiError(404, f"No such container: {name}")).services
     except ApiError as error:
         raise ApiError(error.status, error.reason.replace("container", "service or stack", 1)) from None
 
 
-def running(client: Client, service: Service) -> list[dict[str, Any]]:
+def running_tasks(client: Client, service: Service) -> list[dict[str, Any]]:
     """The service's tasks that run, by their slots."""
     tasks = client.get("/tasks", filters={"service": [service["ID"]], "desired-state": ["running"]})
     up = [task for task in tasks if task["Status"]["State"] == "running"]
     return sorted(up, key=lambda task: (task.get("Slot") or 0, task["ID"]))
 
 
-def container_id(task: dict[str, Any]) -> str:
+def task_container_id(task: dict[str, Any]) -> str:
     return str(task["Status"]["ContainerStatus"]["ContainerID"])
 
 
-def _task_of(client: Client, found: Meaning) -> str:
-    service = found.one
-    full, tasks = service["Spec"]["Name"], running(client, service)
+def _pick_task_container(client: Client, found: ServiceMatch) -> str:
+    service = found.single_service
+    full, tasks = service["Spec"]["Name"], running_tasks(client, service)
     if not tasks:
         raise CliError(f"no task of service {full} runs: `shoal service ps {full}` says why")
     if len(tasks) > 1:
         slot = tasks[0].get("Slot") or tasks[0].get("NodeID")
         print(f"service {full} has {len(tasks)} tasks: this is {full}.{slot}", file=sys.stderr, flush=True)
-    return container_id(tasks[0])
+    return task_container_id(tasks[0])

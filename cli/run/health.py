@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from cli.flags import grammar
-from cli.flags.field import field, many, pairs, put, together
+from cli.flags.field import field_list, field_option, option_group, pairs_to_dict, set_path
 from cli.flags.types import DURATION, PAIR
 from common.notation.policies import health_test
 
@@ -14,38 +14,40 @@ if TYPE_CHECKING:
     from cli.flags.grammar import Decorator
 
 
-def health(base: str) -> Decorator:
+def healthcheck_options(base: str) -> Decorator:
     """The health check's flags, with fields below `base` ("Healthcheck")."""
-    return together(
+    return option_group(
         grammar.option("--health-cmd", help="Command that checks the container's health"),
-        field(f"{base}.Interval", "--health-interval", type=DURATION, help="Time between checks, as 30s"),
-        field(
+        field_option(f"{base}.Interval", "--health-interval", type=DURATION, help="Time between checks, as 30s"),
+        field_option(
             f"{base}.Retries",
             "--health-retries",
             type=int,
             help="Number of consecutive failures after which the container is unhealthy",
         ),
-        field(
+        field_option(
             f"{base}.StartInterval",
             "--health-start-interval",
             type=DURATION,
             help="Time between checks during the start period",
         ),
-        field(
+        field_option(
             f"{base}.StartPeriod",
             "--health-start-period",
             type=DURATION,
             help="Time after the start in which failures do not count",
         ),
-        field(f"{base}.Timeout", "--health-timeout", type=DURATION, help="Time limit for one check"),
+        field_option(f"{base}.Timeout", "--health-timeout", type=DURATION, help="Time limit for one check"),
         grammar.option("--no-healthcheck", is_flag=True, help="Disable the image's health check"),
     )
 
 
-options = together(
-    health("Healthcheck"),
-    field("HostConfig.LogConfig.Type", "--log-driver", help="Log driver"),
-    many("HostConfig.LogConfig.Config", "--log-opt", type=PAIR, shape=pairs, help="Option of the log driver"),
+options = option_group(
+    healthcheck_options("Healthcheck"),
+    field_option("HostConfig.LogConfig.Type", "--log-driver", help="Log driver"),
+    field_list(
+        "HostConfig.LogConfig.Config", "--log-opt", type=PAIR, shape=pairs_to_dict, help="Option of the log driver"
+    ),
 )
 
 
@@ -56,4 +58,4 @@ def fill(params: dict[str, Any], body: dict[str, Any], path: str = "Healthcheck"
     if params["no_healthcheck"] and others:
         raise ValueError("conflicting options: --no-healthcheck and --health-… flags")
     if test is not None:
-        put(body, f"{path}.Test", test)
+        set_path(body, f"{path}.Test", test)

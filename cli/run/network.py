@@ -3,33 +3,35 @@
 from __future__ import annotations
 
 from cli.flags import grammar
-from cli.flags.field import many, put, switch, together
-from cli.flags.types import Parsed
-from common.notation.networks import address, parse_host, parse_network
-from common.notation.ports import bindings, parse_exposed, parse_published
+from cli.flags.field import field_flag, field_list, option_group, set_path
+from cli.flags.types import ValueType
+from common.notation.networks import parse_host, parse_network, set_endpoint_address
+from common.notation.ports import parse_exposed, parse_published, port_bindings
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
-options = together(
-    many("HostConfig.ExtraHosts", "--add-host", type=Parsed("host", parse_host), help="Name and address, NAME:ADDRESS"),
-    many("HostConfig.Dns", "--dns", help="DNS server"),
-    many("HostConfig.DnsOptions", "--dns-option", "--dns-opt", help="DNS option"),
-    many("HostConfig.DnsSearch", "--dns-search", help="DNS search domain"),
+options = option_group(
+    field_list(
+        "HostConfig.ExtraHosts", "--add-host", type=ValueType("host", parse_host), help="Name and address, NAME:ADDRESS"
+    ),
+    field_list("HostConfig.Dns", "--dns", help="DNS server"),
+    field_list("HostConfig.DnsOptions", "--dns-option", "--dns-opt", help="DNS option"),
+    field_list("HostConfig.DnsSearch", "--dns-search", help="DNS search domain"),
     grammar.option(
-        "--expose", multiple=True, type=Parsed("port", parse_exposed), help="Port that the container listens on"
+        "--expose", multiple=True, type=ValueType("port", parse_exposed), help="Port that the container listens on"
     ),
     grammar.option("--ip", help="IPv4 address"),
     grammar.option("--ip6", help="IPv6 address"),
-    many("HostConfig.Links", "--link", help="Link to another container"),
+    field_list("HostConfig.Links", "--link", help="Link to another container"),
     grammar.option("--link-local-ip", multiple=True, help="Link-local address"),
     grammar.option("--mac-address", help="MAC address"),
     grammar.option(
         "--network",
         "--net",
         multiple=True,
-        type=Parsed("network", parse_network),
+        type=ValueType("network", parse_network),
         help="Network to connect to: NAME, name=NAME,alias=A,ip=…, host, none, container:NAME",
     ),
     grammar.option("--network-alias", "--net-alias", multiple=True, help="Additional name in the first network"),
@@ -37,45 +39,45 @@ options = together(
         "-p",
         "--publish",
         multiple=True,
-        type=Parsed("port", parse_published),
+        type=ValueType("port", parse_published),
         help="Publish [IP:][HOST:]PORT[/PROTOCOL]",
     ),
-    switch("HostConfig.PublishAllPorts", "-P", "--publish-all", help="Publish all exposed ports on free ones"),
+    field_flag("HostConfig.PublishAllPorts", "-P", "--publish-all", help="Publish all exposed ports on free ones"),
 )
 
 
 def fill(params: dict[str, Any], body: dict[str, Any]) -> None:
-    _ports(params, body)
+    _fill_ports(params, body)
     attachments = list(params["network"])
-    own = _own_settings(params)
+    own = _first_network_settings(params)
     if own:
         name, settings = attachments.pop(0) if attachments else ("default", {})
-        _check_twice(name, settings, own)
+        _check_duplicate_settings(name, settings, own)
         attachments.insert(0, (name, {**settings, **own}))
     if attachments:
-        put(body, "HostConfig.NetworkMode", attachments[0][0])
+        set_path(body, "HostConfig.NetworkMode", attachments[0][0])
     endpoints = {name: settings for name, settings in attachments if settings or len(attachments) > 1}
     if endpoints:
-        put(body, "NetworkingConfig.EndpointsConfig", endpoints)
+        set_path(body, "NetworkingConfig.EndpointsConfig", endpoints)
 
 
-def _ports(params: dict[str, Any], body: dict[str, Any]) -> None:
+def _fill_ports(params: dict[str, Any], body: dict[str, Any]) -> None:
     published = [port for ports in params["publish"] for port in ports]
     exposed = [key for keys in params["expose"] for key in keys] + [port.key for port in published]
     if exposed:
         body["ExposedPorts"] = {key: {} for key in exposed}
     if published:
-        put(body, "HostConfig.PortBindings", bindings(published))
+        set_path(body, "HostConfig.PortBindings", port_bindings(published))
 
 
-def _own_settings(params: dict[str, Any]) -> dict[str, Any]:
+def _first_network_settings(params: dict[str, Any]) -> dict[str, Any]:
     """EndpointSettings of the flags that mean the first network."""
     settings: dict[str, Any] = {}
     for name in ("ip", "ip6"):
         if params[name]:
-            address(settings, name, params[name])
+            set_endpoint_address(settings, name, params[name])
     for value in params["link_local_ip"]:
-        address(settings, "link-local-ip", value)
+        set_endpoint_address(settings, "link-local-ip", value)
     if params["network_alias"]:
         settings["Aliases"] = list(params["network_alias"])
     if params["mac_address"]:
@@ -83,7 +85,7 @@ def _own_settings(params: dict[str, Any]) -> dict[str, Any]:
     return settings
 
 
-def _check_twice(name: str, settings: dict[str, Any], own: dict[str, Any]) -> None:
+def _check_duplicate_settings(name: str, settings: dict[str, Any], own: dict[str, Any]) -> None:
     twice = sorted(settings.keys() & own.keys())
     if twice:
         raise ValueError(f"conflicting options: {', '.join(twice)} of network {name} are given twice")

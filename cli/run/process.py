@@ -5,24 +5,26 @@ from __future__ import annotations
 import os
 
 from cli.flags import grammar
-from cli.flags.field import field, many, pairs, put, switch, together
+from cli.flags.field import field_flag, field_list, field_option, option_group, pairs_to_dict, set_path
 from cli.flags.types import LABEL, PAIR
-from common.notation.pairs import environment, labels
+from common.notation.pairs import collect_environment, collect_labels
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
-options = together(
-    many("HostConfig.Annotations", "--annotation", type=PAIR, shape=pairs, help="Annotation for the OCI runtime"),
+options = option_group(
+    field_list(
+        "HostConfig.Annotations", "--annotation", type=PAIR, shape=pairs_to_dict, help="Annotation for the OCI runtime"
+    ),
     grammar.option("-a", "--attach", multiple=True, help="Attach to stdin, stdout or stderr only"),
-    field("Domainname", "--domainname", help="Domain name"),
+    field_option("Domainname", "--domainname", help="Domain name"),
     grammar.option("--entrypoint", help="Replace the image's ENTRYPOINT"),
     grammar.option("-e", "--env", multiple=True, metavar="NAME[=VALUE]", help="Environment variable"),
     grammar.option("--env-file", multiple=True, metavar="FILE", help="File of environment variables"),
-    many("HostConfig.GroupAdd", "--group-add", help="Additional group of the user"),
-    field("Hostname", "-h", "--hostname", help="Host name"),
-    switch(
+    field_list("HostConfig.GroupAdd", "--group-add", help="Additional group of the user"),
+    field_option("Hostname", "-h", "--hostname", help="Host name"),
+    field_flag(
         "HostConfig.Init",
         "--init",
         help="Run an init process in the container, which forwards signals and reaps processes",
@@ -30,29 +32,31 @@ options = together(
     grammar.option("-i", "--interactive", is_flag=True, help="Keep standard input open"),
     grammar.option("-l", "--label", multiple=True, type=LABEL, help="Label, key=value"),
     grammar.option("--label-file", multiple=True, metavar="FILE", help="File of labels"),
-    field("StopSignal", "--stop-signal", help="Signal that stops the container"),
-    field("StopTimeout", "--stop-timeout", type=int, help="Seconds for a clean stop before the container is killed"),
+    field_option("StopSignal", "--stop-signal", help="Signal that stops the container"),
+    field_option(
+        "StopTimeout", "--stop-timeout", type=int, help="Seconds for a clean stop before the container is killed"
+    ),
     grammar.option("-t", "--tty", is_flag=True, help="Allocate a terminal"),
-    field("User", "-u", "--user", metavar="NAME|UID[:GROUP|GID]", help="User and group"),
-    field("WorkingDir", "-w", "--workdir", help="Working directory in the container"),
+    field_option("User", "-u", "--user", metavar="NAME|UID[:GROUP|GID]", help="User and group"),
+    field_option("WorkingDir", "-w", "--workdir", help="Working directory in the container"),
 )
 
 
 def fill(params: dict[str, Any], body: dict[str, Any]) -> None:
-    variables = environment(params["env_file"], params["env"], os.environ)
+    variables = collect_environment(params["env_file"], params["env"], os.environ)
     if variables:
         body["Env"] = variables
-    found = labels(params["label_file"], params["label"])
+    found = collect_labels(params["label_file"], params["label"])
     if found:
         body["Labels"] = found
     if params["entrypoint"] is not None:
         body["Entrypoint"] = [params["entrypoint"]]
     if params["words"]:
         body["Cmd"] = list(params["words"])
-    _streams(params, body)
+    _fill_streams(params, body)
 
 
-def _streams(params: dict[str, Any], body: dict[str, Any]) -> None:
+def _fill_streams(params: dict[str, Any], body: dict[str, Any]) -> None:
     wanted = {name.lower() for name in params["attach"]}
     if wanted - {"stdin", "stdout", "stderr"}:
         raise ValueError(f"invalid streams to attach: {', '.join(sorted(wanted))}: known are stdin, stdout, stderr")
@@ -65,4 +69,4 @@ def _streams(params: dict[str, Any], body: dict[str, Any]) -> None:
         body[f"Attach{name.capitalize()}"] = name in wanted
     body.update(Tty=params["tty"], OpenStdin=params["interactive"])
     if params["interactive"] and "stdin" in wanted:
-        put(body, "StdinOnce", True)
+        set_path(body, "StdinOnce", True)

@@ -8,7 +8,7 @@ import sys
 from cli.api.client import Client
 from cli.api.errors import EXIT_DAEMON, ApiError, CliError
 from cli.flags import grammar
-from cli.flags.field import body, put, together
+from cli.flags.field import build_request_body, option_group, set_path
 from cli.flags.grammar import as_usage_error
 from cli.run import health, isolation, network, process, resources, storage
 
@@ -18,9 +18,9 @@ if TYPE_CHECKING:
 
     from cli.flags.grammar import Decorator
 
-_CONCEPTS = (process, network, storage, isolation, health)
+_OPTION_MODULES = (process, network, storage, isolation, health)
 
-create_options: Decorator = together(
+create_options: Decorator = option_group(
     grammar.option("--cidfile", metavar="FILE", help="Write the container's id to this file; the file must not exist"),
     grammar.option("--name", help="Name of the container"),
     grammar.option("--platform", help="Platform of the image, as linux/amd64"),
@@ -43,18 +43,18 @@ create_options: Decorator = together(
 def create_body(ctx: grammar.Context) -> dict[str, Any]:
     """The request's body. Raises grammar.UsageError where the flags contradict each other."""
     params = ctx.params
-    result = body(ctx)
+    result = build_request_body(ctx)
     result["Image"] = params["image"]
     with as_usage_error():
-        for concept in _CONCEPTS:
+        for concept in _OPTION_MODULES:
             concept.fill(params, result)
         if params["remove"]:
-            put(result, "HostConfig.AutoRemove", True)
-            _check_restart(result)
+            set_path(result, "HostConfig.AutoRemove", True)
+            _check_no_restart_policy(result)
     return result
 
 
-def _check_restart(result: dict[str, Any]) -> None:
+def _check_no_restart_policy(result: dict[str, Any]) -> None:
     if result["HostConfig"].get("RestartPolicy", {}).get("Name", "no") != "no":
         raise ValueError("conflicting options: --rm and --restart")
 
@@ -68,7 +68,7 @@ def create_container(client: Client, ctx: grammar.Context, request: dict[str, An
             f"container ID file found, make sure the other container isn't running or delete {cidfile}", EXIT_DAEMON
         )
     try:
-        created = _create(client, params, request)
+        created = _create_with_pull(client, params, request)
     except ApiError as error:
         raise ApiError(error.status, error.reason, EXIT_DAEMON) from None
     for warning in created.get("Warnings") or []:
@@ -78,34 +78,34 @@ def create_container(client: Client, ctx: grammar.Context, request: dict[str, An
     return str(created["Id"])
 
 
-def _create(client: Client, params: dict[str, Any], request: dict[str, Any]) -> Any:
+def _create_with_pull(client: Client, params: dict[str, Any], request: dict[str, Any]) -> Any:
     """Create it, pulling its image before as --pull says."""
 
     def create() -> Any:
         return client.post("/containers/create", request, name=params["name"], platform=params["platform"])
 
     if params["pull"] == "always":
-        _pull(client, params)
+        _pull_to_stderr(client, params)
     try:
         return create()
     except ApiError as error:
         if params["pull"] != "missing" or error.status != 404 or "No such image" not in error.reason:
             raise
     grammar.echo(f"Unable to find image '{params['image']}' locally", err=True)
-    _pull(client, params)
+    _pull_to_stderr(client, params)
     return create()
 
 
-def _pull(client: Client, params: dict[str, Any]) -> None:
+def _pull_to_stderr(client: Client, params: dict[str, Any]) -> None:
     """Its messages go to stderr: stdout is the container's."""
     from contextlib import redirect_stdout
 
-    from cli.fetch import fetch
+    from cli.fetch import pull_image
     from common.notation.references import split_reference
 
     repository, tag = split_reference(params["image"])
     with redirect_stdout(sys.stderr):
-        fetch(client, repository, tag or "latest", platform=params["platform"])
+        pull_image(client, repository, tag or "latest", platform=params["platform"])
 
 
 def _write_cidfile(path: str, container_id: str) -> None:

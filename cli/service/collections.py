@@ -9,14 +9,14 @@ from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
 from cli.flags import grammar
-from cli.flags.field import put, together
-from cli.flags.types import Parsed
-from cli.service.scalars import CONTAINER
+from cli.flags.field import option_group, set_path
+from cli.flags.types import ValueType
+from cli.service.scalars import CONTAINER_SPEC
 from common.notation import service as parsers
 from common.notation.devices import parse_ulimit
 from common.notation.mounts import parse_mount
 from common.notation.pairs import parse_label, parse_pair
-from common.notation.web import parse_web
+from common.notation.web import parse_web_flag
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 Item = Any
 
 
-class Collection(NamedTuple):
+class ListOption(NamedTuple):
     """`parse` gives the items of one text; `key` tells two items apart; `matches(item, text)` is what --X-rm asks."""
 
     flag: str
@@ -42,14 +42,14 @@ class Collection(NamedTuple):
 
     def change(self, spec: dict[str, Any], added: Sequence[Sequence[Item]], removed: Sequence[str] = ()) -> None:
         """Remove, then add, in place."""
-        kept = [i for i in get(spec, self.path) or [] if not any(self.matches(i, text) for text in removed)]
+        kept = [i for i in get_path(spec, self.path) or [] if not any(self.matches(i, text) for text in removed)]
         new = {self.key(item): item for items in added for item in items}
         items = [i for i in kept if self.key(i) not in new] + list(new.values())
         if added or removed:
-            put(spec, self.path, items)
+            set_path(spec, self.path, items)
 
 
-def get(spec: dict[str, Any], path: str) -> Any:
+def get_path(spec: dict[str, Any], path: str) -> Any:
     """What lies at a dotted path, None where anything on the way is absent."""
     found: Any = spec
     for name in path.split("."):
@@ -57,8 +57,10 @@ def get(spec: dict[str, Any], path: str) -> Any:
     return found
 
 
-def _strings(flag: str, path: str, help: str, parse: Callable[[str], str] = str, short: str = "") -> Collection:
-    return Collection(flag, path, lambda text: [parse(text)], str, lambda item, text: item == text, help, short)
+def _string_list_option(
+    flag: str, path: str, help: str, parse: Callable[[str], str] = str, short: str = ""
+) -> ListOption:
+    return ListOption(flag, path, lambda text: [parse(text)], str, lambda item, text: item == text, help, short)
 
 
 def _variable_name(item: str) -> str:
@@ -86,16 +88,16 @@ def _resource_kind(item: dict[str, Any]) -> str:
     return str(next(iter(item.values()))["Kind"])
 
 
-def _reference(flag: str, kind: str) -> Collection:
+def _file_reference_option(flag: str, kind: str) -> ListOption:
     """Secrets and configs: the id is filled in later, by service/references.py."""
 
     def parse(text: str) -> list[Item]:
-        found = parsers.parse_file(text)
+        found = parsers.parse_file_reference(text)
         return [{f"{kind}Name": found["Name"], "File": found["File"]}]
 
-    return Collection(
+    return ListOption(
         flag,
-        f"{CONTAINER}.{kind}s",
+        f"{CONTAINER_SPEC}.{kind}s",
         parse,
         lambda item: (item.get("File") or {}).get("Name") or item[f"{kind}Name"],
         lambda item, text: item[f"{kind}Name"] == text,
@@ -103,22 +105,24 @@ def _reference(flag: str, kind: str) -> Collection:
     )
 
 
-COLLECTIONS = (
-    _reference("config", "Config"),
-    _strings("constraint", "TaskTemplate.Placement.Constraints", "Nodes that it may run on, as node.labels.zone==a"),
-    _strings("dns", f"{CONTAINER}.DNSConfig.Nameservers", "DNS server"),
-    _strings("dns-option", f"{CONTAINER}.DNSConfig.Options", "DNS option"),
-    _strings("dns-search", f"{CONTAINER}.DNSConfig.Search", "DNS search domain"),
-    Collection(
+LIST_OPTIONS = (
+    _file_reference_option("config", "Config"),
+    _string_list_option(
+        "constraint", "TaskTemplate.Placement.Constraints", "Nodes that it may run on, as node.labels.zone==a"
+    ),
+    _string_list_option("dns", f"{CONTAINER_SPEC}.DNSConfig.Nameservers", "DNS server"),
+    _string_list_option("dns-option", f"{CONTAINER_SPEC}.DNSConfig.Options", "DNS option"),
+    _string_list_option("dns-search", f"{CONTAINER_SPEC}.DNSConfig.Search", "DNS search domain"),
+    ListOption(
         "env",
-        f"{CONTAINER}.Env",
+        f"{CONTAINER_SPEC}.Env",
         lambda text: [text],
         _variable_name,
         lambda item, text: _variable_name(item) == text,
         "Environment variable, NAME[=VALUE]",
         "-e",
     ),
-    Collection(
+    ListOption(
         "generic-resource",
         "TaskTemplate.Resources.Reservations.GenericResources",
         lambda text: [parsers.parse_resource(text)],
@@ -126,24 +130,24 @@ COLLECTIONS = (
         lambda item, text: _resource_kind(item) == text,
         "Resource that a node must have free, name=count",
     ),
-    _strings("group", f"{CONTAINER}.Groups", "Additional group of the user"),
-    Collection(
+    _string_list_option("group", f"{CONTAINER_SPEC}.Groups", "Additional group of the user"),
+    ListOption(
         "host",
-        f"{CONTAINER}.Hosts",
+        f"{CONTAINER_SPEC}.Hosts",
         lambda text: [parsers.parse_service_host(text)],
         str,
         _host_matches,
         "Name and address, NAME:ADDRESS",
     ),
-    Collection(
+    ListOption(
         "mount",
-        f"{CONTAINER}.Mounts",
+        f"{CONTAINER_SPEC}.Mounts",
         lambda text: [parse_mount(text)],
         lambda item: str(item["Target"]),
         lambda item, text: item["Target"] == text,
         "type=volume,source=data,target=/data",
     ),
-    Collection(
+    ListOption(
         "network",
         "TaskTemplate.Networks",
         lambda text: [parsers.parse_service_network(text)],
@@ -151,7 +155,7 @@ COLLECTIONS = (
         lambda item, text: item["Target"] == text,
         "Network to connect to: NAME, or name=NAME,alias=A",
     ),
-    Collection(
+    ListOption(
         "placement-pref",
         "TaskTemplate.Placement.Preferences",
         lambda text: [parsers.parse_preference(text)],
@@ -159,7 +163,7 @@ COLLECTIONS = (
         lambda item, text: f"spread={item['Spread']['SpreadDescriptor']}" == text,
         "How to spread it, as spread=node.labels.zone",
     ),
-    Collection(
+    ListOption(
         "publish",
         "EndpointSpec.Ports",
         parsers.parse_service_ports,
@@ -168,19 +172,19 @@ COLLECTIONS = (
         "Publish PORT:TARGET, or published=8080,target=80,mode=host (or policy=local, proxy-protocol=v2)",
         "-p",
     ),
-    _reference("secret", "Secret"),
-    Collection(
+    _file_reference_option("secret", "Secret"),
+    ListOption(
         "ulimit",
-        f"{CONTAINER}.Ulimits",
+        f"{CONTAINER_SPEC}.Ulimits",
         lambda text: [parse_ulimit(text)],
         lambda item: str(item["Name"]),
         lambda item, text: item["Name"] == text,
         "Limit of its processes, name=soft:hard",
     ),
-    Collection(
+    ListOption(
         "web",
         "Web",
-        lambda text: [parse_web(text)],
+        lambda text: [parse_web_flag(text)],
         lambda item: f"{item['Host']}{item.get('Path', '')}",
         lambda item, text: f"{item['Host']}{item.get('Path', '')}" == text,
         "Web address, HOST[:PORT][/PATH] with the tasks' port, or address=HOST,port=PORT,strip",
@@ -188,7 +192,7 @@ COLLECTIONS = (
 )
 
 
-class Table(NamedTuple):
+class MapOption(NamedTuple):
     """The same for maps: labels and kernel settings."""
 
     flag: str
@@ -202,31 +206,31 @@ class Table(NamedTuple):
         return self.flag.replace("-", "_")
 
     def change(self, spec: dict[str, Any], added: Sequence[tuple[str, str]], removed: Sequence[str] = ()) -> None:
-        found = {k: v for k, v in (get(spec, self.path) or {}).items() if k not in removed}
+        found = {k: v for k, v in (get_path(spec, self.path) or {}).items() if k not in removed}
         if added or removed:
-            put(spec, self.path, None)
-            put(spec, self.path, {**found, **dict(added)})
+            set_path(spec, self.path, None)
+            set_path(spec, self.path, {**found, **dict(added)})
 
 
-TABLES = (
-    Table("container-label", f"{CONTAINER}.Labels", parse_label, "Label of its containers, key=value"),
-    Table("label", "Labels", parse_label, "Label, key=value", "-l"),
-    Table("sysctl", f"{CONTAINER}.Sysctls", parse_pair, "Kernel parameter in the container, name=value"),
+MAP_OPTIONS = (
+    MapOption("container-label", f"{CONTAINER_SPEC}.Labels", parse_label, "Label of its containers, key=value"),
+    MapOption("label", "Labels", parse_label, "Label, key=value", "-l"),
+    MapOption("sysctl", f"{CONTAINER_SPEC}.Sysctls", parse_pair, "Kernel parameter in the container, name=value"),
 )
 
 
-def _create(entry: Collection | Table) -> Decorator:
+def _declare_create_option(entry: ListOption | MapOption) -> Decorator:
     names = (entry.short, f"--{entry.flag}") if entry.short else (f"--{entry.flag}",)
-    return grammar.option(*names, entry.name, multiple=True, type=Parsed(entry.flag, entry.parse), help=entry.help)
+    return grammar.option(*names, entry.name, multiple=True, type=ValueType(entry.flag, entry.parse), help=entry.help)
 
 
-def _update(entry: Collection | Table) -> Decorator:
-    added = Parsed(entry.flag, entry.parse)
-    return together(
+def _declare_update_options(entry: ListOption | MapOption) -> Decorator:
+    added = ValueType(entry.flag, entry.parse)
+    return option_group(
         grammar.option(f"--{entry.flag}-add", multiple=True, type=added, help=f"Add or replace: {entry.help}"),
         grammar.option(f"--{entry.flag}-rm", multiple=True, help=f"Remove what --{entry.flag}-add added"),
     )
 
 
-create_options: Decorator = together(*(_create(entry) for entry in (*COLLECTIONS, *TABLES)))
-update_options: Decorator = together(*(_update(entry) for entry in (*COLLECTIONS, *TABLES)))
+create_options: Decorator = option_group(*(_declare_create_option(entry) for entry in (*LIST_OPTIONS, *MAP_OPTIONS)))
+update_options: Decorator = option_group(*(_declare_update_options(entry) for entry in (*LIST_OPTIONS, *MAP_OPTIONS)))

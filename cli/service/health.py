@@ -7,13 +7,13 @@ from typing import Any, NamedTuple
 
 from cli.api.client import Client
 from cli.api.errors import CliError
-from cli.service.progress import newest
+from cli.service.progress import current_tasks
 
 Service = dict[str, Any]
-MONITOR = 5.0  # seconds that all tasks must stay up, where nobody says another time
+DEFAULT_MONITOR_PERIOD = 5.0  # seconds that all tasks must stay up, where nobody says another time
 
 
-class Health(NamedTuple):
+class ServiceHealth(NamedTuple):
     """`state`: well, changing, troubled, failing or failed; `why`: the reason. Of the `wanted` tasks `ready` ones are as they should be,
     and of these `done` ones have ended well for good. `running` ones run, well or not. `started`: all its containers have been.
     A manager one release older does not say these two."""
@@ -27,18 +27,18 @@ class Health(NamedTuple):
     started: bool = True
 
     @property
-    def well(self) -> bool:
+    def is_healthy(self) -> bool:
         return self.state == "well"
 
     @property
-    def over(self) -> bool:
+    def is_complete(self) -> bool:
         """Nothing of it is left to run."""
-        return self.well and self.done == self.wanted
+        return self.is_healthy and self.done == self.wanted
 
     @property
-    def ended(self) -> bool:
+    def has_ended(self) -> bool:
         """Nothing of it runs or will run by itself, whether it went well or not."""
-        return self.over or (self.state == "failed" and not self.running)
+        return self.is_complete or (self.state == "failed" and not self.running)
 
     @property
     def failure(self) -> str:
@@ -46,41 +46,43 @@ class Health(NamedTuple):
         return self.why if self.state in ("failing", "failed") else ""
 
     @property
-    def text(self) -> str:
+    def summary(self) -> str:
         word = "complete" if self.done and self.done == self.ready else "running"
         return f"{self.ready}/{self.wanted} {word}" + (f": {self.why}" if self.why else "")
 
 
-def look(client: Client, **filters: list[str]) -> list[tuple[Service, Health]]:
+def fetch_service_health(client: Client, **filters: list[str]) -> list[tuple[Service, ServiceHealth]]:
     found = client.get("/services", filters=filters, status=True)
-    return [(service, _health(client, service)) for service in found]
+    return [(service, _service_health(client, service)) for service in found]
 
 
-def _health(client: Client, service: Service) -> Health:
+def _service_health(client: Client, service: Service) -> ServiceHealth:
     if told := service.get("Health"):
-        return Health(**{name: told[name.capitalize()] for name in Health._fields if name.capitalize() in told})
+        return ServiceHealth(
+            **{name: told[name.capitalize()] for name in ServiceHealth._fields if name.capitalize() in told}
+        )
     # A manager one release older does not judge.
     mode, status, update = service["Spec"]["Mode"], service["ServiceStatus"], service.get("UpdateStatus") or {}
-    tasks = newest(client, service["ID"])
+    tasks = current_tasks(client, service["ID"])
     done = sum(task["Status"]["State"] == "complete" for task in tasks)
     ready = done + sum(task["Status"]["State"] == task["DesiredState"] == "running" for task in tasks)
     wanted = (mode.get("ReplicatedJob") or {}).get("TotalCompletions")
     wanted = wanted or status["DesiredTasks"] + status["CompletedTasks"]
     if update.get("State", "").endswith("paused"):
-        return Health("failed", update["Message"], wanted, ready, done)
+        return ServiceHealth("failed", update["Message"], wanted, ready, done)
     changing = ready != wanted or update.get("State") in ("updating", "rollback_started")
-    return Health("changing" if changing else "well", "", wanted, ready, done)
+    return ServiceHealth("changing" if changing else "well", "", wanted, ready, done)
 
 
-def patience(service: Service, now: Health) -> float:
+def monitor_period(service: Service, now: ServiceHealth) -> float:
     """Seconds that all tasks must stay up before the service runs well: SHOAL_SERVICE_MONITOR, or else its own. 0 where an update has
     seen to that, also one that waits for approval, or all tasks are done."""
     update = (service.get("UpdateStatus") or {}).get("State")
-    if now.over or update in ("completed", "rollback_completed") or (now.well and update == "paused"):
+    if now.is_complete or update in ("completed", "rollback_completed") or (now.is_healthy and update == "paused"):
         return 0
     given = (service["Spec"].get("UpdateConfig") or {}).get("Monitor")
     text = os.environ.get("SHOAL_SERVICE_MONITOR", "")
     try:
-        return float(text) if text else given / 1e9 if given else MONITOR
+        return float(text) if text else given / 1e9 if given else DEFAULT_MONITOR_PERIOD
     except ValueError:
         raise CliError(f"invalid SHOAL_SERVICE_MONITOR {text!r}: a number of seconds is needed") from None

@@ -7,46 +7,46 @@ from typing import Any
 from cli.api.client import Client
 from cli.api.errors import ApiError
 from cli.api.urls import quote
-from cli.credentials import image_headers
+from cli.credentials import image_auth_headers
 from cli.flags import grammar
-from cli.flags.field import put
-from cli.service.collections import get
-from cli.service.scalars import CONTAINER
-from common.compose.images import pinned
+from cli.flags.field import set_path
+from cli.service.collections import get_path
+from cli.service.scalars import CONTAINER_SPEC
+from common.compose.images import pin_from_distribution
 from common.errors import InvalidArgument
 from common.reference import parse_reference
 
 
-def pin(client: Client, spec: dict[str, Any]) -> None:
+def pin_image(client: Client, spec: dict[str, Any]) -> None:
     """Name the image as it is stored, with its tag, and the digest and the platforms that this means now; warn where nobody tells them."""
-    given = get(spec, f"{CONTAINER}.Image") or ""
+    given = get_path(spec, f"{CONTAINER_SPEC}.Image") or ""
     try:
-        reference = parse_reference(given).tagged()
+        reference = parse_reference(given).with_default_tag()
     except InvalidArgument:
         return  # the manager says what is wrong with it
     image = reference.familiar
-    put(spec, f"{CONTAINER}.Image", image)
+    set_path(spec, f"{CONTAINER_SPEC}.Image", image)
     if reference.digest or given.startswith("sha256:"):
         return
-    if found := meaning(client, image):
-        put(spec, f"{CONTAINER}.Image", f"{image}@{found['Digest']}")
+    if found := resolve_image_digest(client, image):
+        set_path(spec, f"{CONTAINER_SPEC}.Image", f"{image}@{found['Digest']}")
         if found["Platforms"]:
-            put(spec, "TaskTemplate.Placement.Platforms", found["Platforms"])
+            set_path(spec, "TaskTemplate.Placement.Platforms", found["Platforms"])
     else:
-        warn(image)
+        warn_unpinned_image(image)
 
 
-def meaning(client: Client, image: str) -> dict[str, Any]:
+def resolve_image_digest(client: Client, image: str) -> dict[str, Any]:
     """A PinnedImage, as the daemon finds it for stacks, too; nothing where the image's registry does not tell."""
     try:
         path = f"/distribution/{quote(image, b'/:')}/json"
-        with client.stream("GET", path, headers=image_headers(image)) as response:
-            return pinned(response.json())
+        with client.stream("GET", path, headers=image_auth_headers(image)) as response:
+            return pin_from_distribution(response.json())
     except ApiError:
         return {}
 
 
-def warn(image: str) -> None:
+def warn_unpinned_image(image: str) -> None:
     grammar.echo(
         f"image {image} could not be accessed on a registry to record its digest. Each node will access {image} "
         "independently, possibly leading to different nodes running different versions of the image.",
@@ -54,6 +54,6 @@ def warn(image: str) -> None:
     )
 
 
-def account_headers(spec: dict[str, Any]) -> dict[str, str]:
+def service_auth_headers(spec: dict[str, Any]) -> dict[str, str]:
     """The headers by which the managers get the account for the registry of a service's image."""
-    return image_headers(get(spec, f"{CONTAINER}.Image") or "")
+    return image_auth_headers(get_path(spec, f"{CONTAINER_SPEC}.Image") or "")

@@ -6,22 +6,22 @@ from typing import Any
 
 from cli.api.client import Client
 from cli.api.errors import CliError
-from cli.api.urls import item
-from cli.service.collections import get
-from cli.service.scalars import CONTAINER
+from cli.api.urls import object_path
+from cli.service.collections import get_path
+from cli.service.scalars import CONTAINER_SPEC
 
 
-def resolve(client: Client, spec: dict[str, Any]) -> None:
+def resolve_references(client: Client, spec: dict[str, Any]) -> None:
     """Fill in missing ids, in place. Raises CliError naming what does not exist."""
     for kind in ("Secret", "Config"):
-        missing = [r for r in get(spec, f"{CONTAINER}.{kind}s") or [] if not r.get(f"{kind}ID")]
+        missing = [r for r in get_path(spec, f"{CONTAINER_SPEC}.{kind}s") or [] if not r.get(f"{kind}ID")]
         if missing:
-            _fill(client, kind, missing)
-    for network in get(spec, "TaskTemplate.Networks") or []:
-        network["Target"] = network_id(client, network["Target"])
+            _fill_ids(client, kind, missing)
+    for network in get_path(spec, "TaskTemplate.Networks") or []:
+        network["Target"] = resolve_network_id(client, network["Target"])
 
 
-def _fill(client: Client, kind: str, references: list[dict[str, Any]]) -> None:
+def _fill_ids(client: Client, kind: str, references: list[dict[str, Any]]) -> None:
     names = [reference[f"{kind}Name"] for reference in references]
     found = client.get(f"/{kind.lower()}s", filters={"name": names})
     ids = {entry["Spec"]["Name"]: entry["ID"] for entry in found}
@@ -32,6 +32,6 @@ def _fill(client: Client, kind: str, references: list[dict[str, Any]]) -> None:
         reference[f"{kind}ID"] = ids[name]
 
 
-def network_id(client: Client, name: str) -> str:
+def resolve_network_id(client: Client, name: str) -> str:
     """Of a network of the cluster: its host and bridge stand for those that every node has of its own."""
-    return str(client.get(item("networks", name), scope="swarm")["Id"])
+    return str(client.get(object_path("networks", name), scope="swarm")["Id"])

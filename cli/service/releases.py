@@ -7,22 +7,22 @@ from typing import Any
 
 from cli.api.client import Client
 from cli.api.errors import CliError
-from cli.api.urls import item
+from cli.api.urls import object_path
 
-LATER = {  # by the spec's fields: what nodes say that know it (common/model/beyond.py), and what users call it
+GATED_FIELDS = {  # by the spec's fields: what nodes say that know it (common/model/beyond.py), and what users call it
     "Schedule": ("schedules", "schedules"),
     "Autoscale": ("autoscale", "services that follow the load"),
     "Canary": ("canary", "updates with a canary"),
 }
 
 
-def check_daemon(client: Client, spec: dict[str, Any], before: dict[str, Any] | None = None) -> None:
+def check_daemon_features(client: Client, spec: dict[str, Any], before: dict[str, Any] | None = None) -> None:
     """Raises CliError where the daemon would leave out some of what is new in `spec`."""
-    new = [LATER[field] for field in LATER if spec.get(field) and not (before or {}).get(field)]
+    new = [GATED_FIELDS[field] for field in GATED_FIELDS if spec.get(field) and not (before or {}).get(field)]
     node_id = client.get("/info")["Swarm"].get("NodeID") if new else ""
     if not node_id:
         return
-    node = client.get(item("nodes", node_id))["Description"]
+    node = client.get(object_path("nodes", node_id))["Description"]
     for known, what in new if node["Engine"].get("EngineVersion") else ():  # else it has only just come
         if known not in node.get("TaskFields", ()):
             raise CliError(

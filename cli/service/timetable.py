@@ -5,11 +5,11 @@ from __future__ import annotations
 import time
 from typing import Any
 
-from cli.show.units import span
-from common.notation.times import seconds
+from cli.show.units import humanize_duration
+from common.notation.times import timestamp_seconds
 
 
-def next_run(service: dict[str, Any]) -> str:
+def format_next_run(service: dict[str, Any]) -> str:
     """ "in 3 hours"; "" where no schedule says when."""
-    at = seconds((service.get("JobStatus") or {}).get("NextRun"))
-    return f"in {span(max(at - time.time(), 0)).lower()}" if at and not service.get("Stopped") else ""
+    at = timestamp_seconds((service.get("JobStatus") or {}).get("NextRun"))
+    return f"in {humanize_duration(max(at - time.time(), 0)).lower()}" if at and not service.get("Stopped") else ""

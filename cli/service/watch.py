@@ -8,17 +8,17 @@ import time
 
 from cli.api.client import Client
 from cli.api.errors import CliError
-from cli.service.health import look, patience
-from cli.service.progress import MAX_LINES, bars, newest
-from cli.service.timetable import next_run
-from cli.show.lines import Area
-from common.givenup import reason
+from cli.service.health import fetch_service_health, monitor_period
+from cli.service.progress import MAX_PROGRESS_BARS, current_tasks, format_task_bars
+from cli.service.timetable import format_next_run
+from cli.show.lines import StatusArea
+from common.givenup import summarize_update_failure
 
-POLL = 0.2  # seconds
-UNDER_WAY = ("updating", "rollback_started")  # what becomes of failures is the update's to say
+POLL_INTERVAL = 0.2  # seconds
+UPDATING_STATES = ("updating", "rollback_started")  # what becomes of failures is the update's to say
 
 
-class Watcher:
+class ConvergenceWatcher:
     """One service, from now until it converged. `run` returns, or raises CliError with why it will not.
 
     `rollback`: going back is what the user asked for, so that it happens is no failure.
@@ -27,49 +27,53 @@ class Watcher:
     def __init__(self, client: Client, service_id: str, *, quiet: bool = False, rollback: bool = False) -> None:
         self._client = client
         self._id = service_id
-        self._area = Area(sys.stdout, quiet=quiet)
-        self._since = math.inf  # when all tasks came up
+        self._area = StatusArea(sys.stdout, quiet=quiet)
+        self._healthy_since = math.inf  # when all tasks came up
         self._rollback = rollback
 
     def run(self) -> None:
         try:
             with self._area:
-                while not self._step():
-                    time.sleep(POLL)
+                while not self._poll():
+                    time.sleep(POLL_INTERVAL)
         except KeyboardInterrupt:
             print(f"Operation continuing in background.\nUse `shoal service ps {self._id}` to check progress.")
 
-    def _step(self) -> bool:
+    def _poll(self) -> bool:
         """Look once; True when there is nothing more to wait for."""
-        found = look(self._client, id=[self._id])
+        found = fetch_service_health(self._client, id=[self._id])
         if not found:
             raise CliError(f"service {self._id} was removed")
         service, now = found[0]
         update = service.get("UpdateStatus") or {}
-        if now.failure and update.get("State") not in UNDER_WAY:
+        if now.failure and update.get("State") not in UPDATING_STATES:
             raise CliError(f"service {service['Spec']['Name']}: {now.failure}")
         if update.get("State") == "rollback_completed" and not self._rollback:
-            raise CliError(f"service {service['Spec']['Name']}: {reason(update['Message'])}")
-        if (later := next_run(service)) and not now.wanted:
-            self._area.show([f"next run: {later}"])
+            raise CliError(f"service {service['Spec']['Name']}: {summarize_update_failure(update['Message'])}")
+        if (later := format_next_run(service)) and not now.wanted:
+            self._area.update([f"next run: {later}"])
             return True
-        self._since = min(self._since, time.monotonic()) if now.well else math.inf
-        left = (wanted := patience(service, now)) and wanted - (time.monotonic() - self._since)
+        self._healthy_since = min(self._healthy_since, time.monotonic()) if now.is_healthy else math.inf
+        left = (wanted := monitor_period(service, now)) and wanted - (time.monotonic() - self._healthy_since)
         if left <= 0:
-            converged = now.well and update.get("State") != "paused"
+            converged = now.is_healthy and update.get("State") != "paused"
             note = f"verify: Service {self._id} converged" if converged else f"verify: {update['Message']}"
         else:
             note = (
-                f"verify: Waiting {math.ceil(left)} seconds to verify that tasks are stable..." if now.well else now.why
+                f"verify: Waiting {math.ceil(left)} seconds to verify that tasks are stable..."
+                if now.is_healthy
+                else now.why
             )
         lines = [f"overall progress: {now.ready} out of {now.wanted} tasks"]
-        if self._area.live and now.wanted <= MAX_LINES:
-            lines += bars(newest(self._client, self._id), now.wanted)
-        self._area.show([*lines, note] if note else lines)
+        if self._area.live and now.wanted <= MAX_PROGRESS_BARS:
+            lines += format_task_bars(current_tasks(self._client, self._id), now.wanted)
+        self._area.update([*lines, note] if note else lines)
         return left <= 0
 
 
-def converge(client: Client, service_id: str, *, detach: bool, quiet: bool = False, rollback: bool = False) -> None:
+def wait_for_service(
+    client: Client, service_id: str, *, detach: bool, quiet: bool = False, rollback: bool = False
+) -> None:
     """Wait for a service, unless `detach`."""
     if not detach:
-        Watcher(client, service_id, quiet=quiet, rollback=rollback).run()
+        ConvergenceWatcher(client, service_id, quiet=quiet, rollback=rollback).run()

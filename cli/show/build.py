@@ -9,45 +9,45 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, TextIO
 
-from cli.show.lines import Area, fit, plain, width
-from cli.show.progress import bar
-from cli.show.style import coloured, on_terminal, paint
+from cli.show.lines import StatusArea, display_width, strip_colors, truncate_to_width
+from cli.show.progress import format_progress_bar
+from cli.show.style import colorize, is_ansi_terminal, should_use_color
 
-_TAIL = 6  # lines of output below a step at work
-_KEPT = 40  # lines of output shown of a step that failed
-_INTERVAL = 0.1  # seconds between two drawings
+_LIVE_TAIL_LINES = 6  # lines of output below a step at work
+_FAILURE_TAIL_LINES = 40  # lines of output shown of a step that failed
+_REDRAW_INTERVAL = 0.1  # seconds between two drawings
 Event = dict[str, Any]
 
 
-class Work:
+class StepProgress:
     """One step as far as it is known."""
 
     def __init__(self, step: dict[str, Any], number: int) -> None:
-        self.name = name_of(step)
+        self.name = step_title(step)
         self.number = number
-        self.begun = time.monotonic()
+        self.started_at = time.monotonic()
         self.cached = False
         self.lines: list[str] = []
-        self.parts: dict[str, str] = {}
-        self._rest = b""
+        self.transfers: dict[str, str] = {}
+        self._partial_line = b""
 
     @property
-    def seconds(self) -> float:
-        return time.monotonic() - self.begun
+    def elapsed(self) -> float:
+        return time.monotonic() - self.started_at
 
-    def output(self, data: bytes) -> list[str]:
+    def append_output(self, data: bytes) -> list[str]:
         """The lines that this piece completes; a carriage return begins a line anew."""
-        *whole, self._rest = (self._rest + data).split(b"\n")
+        *whole, self._partial_line = (self._partial_line + data).split(b"\n")
         fresh = [line.decode(errors="replace").rstrip("\r").rpartition("\r")[2] for line in whole]
-        self.lines = (self.lines + fresh)[-_KEPT:]
+        self.lines = (self.lines + fresh)[-_FAILURE_TAIL_LINES:]
         return fresh
 
-    def last_line(self) -> list[str]:
+    def flush_output(self) -> list[str]:
         """What came behind the last end of a line."""
-        return self.output(b"\n") if self._rest else []
+        return self.append_output(b"\n") if self._partial_line else []
 
 
-def name_of(step: dict[str, Any]) -> str:
+def step_title(step: dict[str, Any]) -> str:
     """ "[build 2/5] RUN make", or the work's own name."""
     if not step.get("stage_total"):
         return str(step["text"])
@@ -55,179 +55,179 @@ def name_of(step: dict[str, Any]) -> str:
     return f"[{stage}{step['stage_number']}/{step['stage_total']}] {step['text']}"
 
 
-class Board:
+class BuildDisplay:
     """Follows a build's events; what is to be seen of each is a subclass's."""
 
     def __init__(self, out: TextIO) -> None:
         self.out = out
-        self.works: dict[str, Work] = {}  # those begun and not yet ended
-        self.count = 0
-        self.failed: Work | None = None
+        self.running_steps: dict[str, StepProgress] = {}  # those begun and not yet ended
+        self.step_count = 0
+        self.failed_step: StepProgress | None = None
 
-    def take(self, event: Event) -> None:
+    def handle_event(self, event: Event) -> None:
         step = event.get("step")
         if step is None:
-            self._aside(event)
+            self._handle_global_event(event)
             return
-        work = self.works.get(step["id"]) or self._begin(step)
+        work = self.running_steps.get(step["id"]) or self._start_step(step)
         match event["type"]:
             case "Cached":
                 work.cached = True
             case "Log":
-                self.output(work, work.output(_bytes(event["data"])))
+                self.on_step_output(work, work.append_output(_decode_base64(event["data"])))
             case "Transfer":
-                work.parts[event["name"]] = _part(event)
+                work.transfers[event["name"]] = _format_transfer(event)
             case "Done" | "Failed":
-                self.output(work, work.last_line())
-                del self.works[step["id"]]
-                self.failed = work if event["type"] == "Failed" else self.failed
-                self.ended(work, event.get("message") or "")
+                self.on_step_output(work, work.flush_output())
+                del self.running_steps[step["id"]]
+                self.failed_step = work if event["type"] == "Failed" else self.failed_step
+                self.on_step_end(work, event.get("message") or "")
 
-    def _aside(self, event: Event) -> None:
+    def _handle_global_event(self, event: Event) -> None:
         """What is of no step; also all that an engine says which knows no events."""
         if event.get("type") == "Warned":
-            self.warned(event["message"], event.get("line") or 0)
+            self.on_warning(event["message"], event.get("line") or 0)
         elif event.get("stream"):
-            self.said(event["stream"])
+            self.on_message(event["stream"])
 
-    def _begin(self, step: dict[str, Any]) -> Work:
-        self.count += 1
-        work = self.works[step["id"]] = Work(step, self.count)
-        self.begun(work)
+    def _start_step(self, step: dict[str, Any]) -> StepProgress:
+        self.step_count += 1
+        work = self.running_steps[step["id"]] = StepProgress(step, self.step_count)
+        self.on_step_start(work)
         return work
 
-    def begun(self, work: Work) -> None: ...
+    def on_step_start(self, work: StepProgress) -> None: ...
 
-    def output(self, work: Work, lines: list[str]) -> None: ...
+    def on_step_output(self, work: StepProgress, lines: list[str]) -> None: ...
 
-    def ended(self, work: Work, failure: str) -> None: ...
+    def on_step_end(self, work: StepProgress, failure: str) -> None: ...
 
-    def said(self, text: str) -> None:
-        self.say(text.rstrip("\n"))
+    def on_message(self, text: str) -> None:
+        self.print_line(text.rstrip("\n"))
 
-    def warned(self, message: str, line: int) -> None:
+    def on_warning(self, message: str, line: int) -> None:
         where = f" (line {line})" if line else ""
-        self.say(f"WARNING: {message}{where}")
+        self.print_line(f"WARNING: {message}{where}")
 
-    def say(self, line: str) -> None:
+    def print_line(self, line: str) -> None:
         self.out.write(f"{line}\n")
         self.out.flush()
 
     @contextmanager
-    def shown(self) -> Iterator[None]:
+    def activate(self) -> Iterator[None]:
         yield
 
 
-class Plain(Board):
+class PlainBuildDisplay(BuildDisplay):
     """Each change is one line, with the step's number before it."""
 
-    def begun(self, work: Work) -> None:
-        self.say(f"#{work.number} {work.name}")
+    def on_step_start(self, work: StepProgress) -> None:
+        self.print_line(f"#{work.number} {work.name}")
 
-    def output(self, work: Work, lines: list[str]) -> None:
+    def on_step_output(self, work: StepProgress, lines: list[str]) -> None:
         if lines:
-            head = f"#{work.number} {work.seconds:.3f}"
-            self.say("\n".join(f"{head} {line}" for line in lines))
+            head = f"#{work.number} {work.elapsed:.3f}"
+            self.print_line("\n".join(f"{head} {line}" for line in lines))
 
-    def ended(self, work: Work, failure: str) -> None:
-        end = f"ERROR: {failure}" if failure else "CACHED" if work.cached else f"DONE {work.seconds:.1f}s"
-        self.say(f"#{work.number} {end}")
+    def on_step_end(self, work: StepProgress, failure: str) -> None:
+        end = f"ERROR: {failure}" if failure else "CACHED" if work.cached else f"DONE {work.elapsed:.1f}s"
+        self.print_line(f"#{work.number} {end}")
 
 
-class Quiet(Board):
+class QuietBuildDisplay(BuildDisplay):
     """Nothing, but warnings and what a step that failed had said."""
 
-    def said(self, text: str) -> None: ...
+    def on_message(self, text: str) -> None: ...
 
-    def ended(self, work: Work, failure: str) -> None:
+    def on_step_end(self, work: StepProgress, failure: str) -> None:
         if failure:
-            _tell_failure(self, work)
+            _print_step_failure(self, work)
 
 
-class Live(Board):
+class LiveBuildDisplay(BuildDisplay):
     """For a terminal: steps that have ended scroll away above those at work, which show their last lines."""
 
     def __init__(self, out: TextIO) -> None:
         super().__init__(out)
-        self._area = Area(out, live=True)
-        self._colours = coloured(out)
+        self._area = StatusArea(out, live=True)
+        self._use_color = should_use_color(out)
         self._lock = threading.RLock()
-        self._over = threading.Event()
+        self._stopped = threading.Event()
 
-    def take(self, event: Event) -> None:
+    def handle_event(self, event: Event) -> None:
         with self._lock:
-            super().take(event)
+            super().handle_event(event)
 
-    def ended(self, work: Work, failure: str) -> None:
+    def on_step_end(self, work: StepProgress, failure: str) -> None:
         mark, colour = ("✘", "red") if failure else ("✔", "green")
-        time_text = "CACHED" if work.cached and not failure else f"{work.seconds:.1f}s"
-        self.say(self._row(self._paint(mark, colour), work.name, time_text))
+        time_text = "CACHED" if work.cached and not failure else f"{work.elapsed:.1f}s"
+        self.print_line(self._format_row(self._colorize(mark, colour), work.name, time_text))
         if failure:
-            _tell_failure(self, work)
+            _print_step_failure(self, work)
 
-    def say(self, line: str) -> None:
+    def print_line(self, line: str) -> None:
         with self._lock:
             self._draw()
-            self._area.say(line)
+            self._area.print_above(line)
 
     @contextmanager
-    def shown(self) -> Iterator[None]:
+    def activate(self) -> Iterator[None]:
         """Draw while the block lasts, also when nothing comes: the clock goes on."""
-        thread = threading.Thread(target=self._redraw, daemon=True)
+        thread = threading.Thread(target=self._redraw_loop, daemon=True)
         thread.start()
         try:
             yield
         finally:
-            self._over.set()
+            self._stopped.set()
             thread.join()
-            self._area.show(())
+            self._area.update(())
 
-    def _redraw(self) -> None:
-        while not self._over.wait(_INTERVAL):
+    def _redraw_loop(self) -> None:
+        while not self._stopped.wait(_REDRAW_INTERVAL):
             with self._lock:
                 self._draw()
 
     def _draw(self) -> None:
         lines: list[str] = []
-        for work in self.works.values():
-            lines.append(self._row("⋯", work.name, f"{work.seconds:.1f}s"))
-            tail = [*work.parts.values(), *work.lines][-_TAIL:]
-            lines += [self._paint(f"  │ {plain(line)}", "dim") for line in tail]
-        self._area.show(lines)
+        for work in self.running_steps.values():
+            lines.append(self._format_row("⋯", work.name, f"{work.elapsed:.1f}s"))
+            tail = [*work.transfers.values(), *work.lines][-_LIVE_TAIL_LINES:]
+            lines += [self._colorize(f"  │ {strip_colors(line)}", "dim") for line in tail]
+        self._area.update(lines)
 
-    def _row(self, mark: str, name: str, end: str) -> str:
+    def _format_row(self, mark: str, name: str, end: str) -> str:
         room = max(self._area.size[0] - len(end) - 4, 8)
-        shown = fit(name, room)
-        return f"{mark} {shown}{' ' * (room - width(shown))} {end}"
+        shown = truncate_to_width(name, room)
+        return f"{mark} {shown}{' ' * (room - display_width(shown))} {end}"
 
-    def _paint(self, text: str, colour: str) -> str:
-        return paint(text, colour) if self._colours else text
+    def _colorize(self, text: str, colour: str) -> str:
+        return colorize(text, colour) if self._use_color else text
 
 
-def _tell_failure(board: Board, work: Work) -> None:
-    board.say("------")
-    board.say(f" > {work.name}:")
+def _print_step_failure(board: BuildDisplay, work: StepProgress) -> None:
+    board.print_line("------")
+    board.print_line(f" > {work.name}:")
     for line in work.lines:
-        board.say(line)
-    board.say("------")
+        board.print_line(line)
+    board.print_line("------")
 
 
-def choose_board(progress: str, *, quiet: bool = False) -> Board:
+def create_build_display(progress: str, *, quiet: bool = False) -> BuildDisplay:
     """By --progress: auto, plain, tty or quiet. All of them write to standard error."""
     if quiet or progress == "quiet":
-        return Quiet(sys.stderr)
-    if progress == "tty" or (progress == "auto" and on_terminal(sys.stderr)):
-        return Live(sys.stderr)
-    return Plain(sys.stderr)
+        return QuietBuildDisplay(sys.stderr)
+    if progress == "tty" or (progress == "auto" and is_ansi_terminal(sys.stderr)):
+        return LiveBuildDisplay(sys.stderr)
+    return PlainBuildDisplay(sys.stderr)
 
 
-def _bytes(text: str) -> bytes:
+def _decode_base64(text: str) -> bytes:
     import base64
 
     return base64.b64decode(text)
 
 
-def _part(event: Event) -> str:
+def _format_transfer(event: Event) -> str:
     done, total = event.get("current") or 0, event.get("total") or 0
-    figure = f" {bar(done, total)}" if done or total else ""
+    figure = f" {format_progress_bar(done, total)}" if done or total else ""
     return f"{event['status']} {event['name']}{figure}"

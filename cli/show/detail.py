@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 
 from cli.api.errors import ApiError, CliError, ConnectError
-from cli.visible import show, visible_lines
+from cli.visible import escape_multiline, print_escaped
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -22,7 +22,7 @@ def print_objects(
     """Fetch and print each, as lines of a `summary` where one is wanted; those that fail are named on stderr at the end and make the
     exit code 1."""
     if summary is not None:
-        each(names, lambda name: show(summary(fetch(name))), None)
+        for_each_name(names, lambda name: print_escaped(summary(fetch(name))), None)
         return
     found, errors = [], []
     for name in names:
@@ -31,22 +31,22 @@ def print_objects(
         except ApiError as error:
             errors.append(error.message)
     _print_all(found, form)
-    _report(errors)
+    _raise_errors(errors)
 
 
 def print_object(value: Any, form: str) -> None:
     """Print one object by a template, or as JSON on one line for "json"."""
-    print(render(value, form))
+    print(render_object(value, form))
 
 
-def render(value: Any, form: str) -> str:
+def render_object(value: Any, form: str) -> str:
     if form == "json":
         import json
 
         return json.dumps(value, ensure_ascii=False)
-    from cli.show.form import renderer
+    from cli.show.form import compile_template
 
-    return renderer(form)(value)
+    return compile_template(form)(value)
 
 
 def _print_all(found: list[Any], form: str) -> None:
@@ -58,7 +58,7 @@ def _print_all(found: list[Any], form: str) -> None:
         print_object(value, form)
 
 
-def each(names: Iterable[str], action: Callable[[str], Any], say: Callable[[str], str] | None = str) -> None:
+def for_each_name(names: Iterable[str], action: Callable[[str], Any], say: Callable[[str], str] | None = str) -> None:
     """Do `action` for each name and print what `say` makes of it; failures do not stop the others, and make the exit code 1."""
     errors = []
     for name in names:
@@ -71,26 +71,26 @@ def each(names: Iterable[str], action: Callable[[str], Any], say: Callable[[str]
             continue
         if say is not None:
             print(say(name))
-    _report(errors)
+    _raise_errors(errors)
 
 
-def each_unless_missing(names: Iterable[str], remove: Callable[[str], Any], force: bool) -> None:
+def remove_each(names: Iterable[str], remove: Callable[[str], Any], force: bool) -> None:
     """Remove each and print its name; with `force` one that does not exist is only mentioned."""
 
-    def removed(name: str) -> None:
+    def remove_one(name: str) -> None:
         try:
             remove(name)
         except ApiError as error:
             if not force or error.status != 404:
                 raise
-            print(visible_lines(error.message), file=sys.stderr)
+            print(escape_multiline(error.message), file=sys.stderr)
         else:
             print(name)
 
-    each(names, removed, None)
+    for_each_name(names, remove_one, None)
 
 
-def _report(errors: list[str]) -> None:
+def _raise_errors(errors: list[str]) -> None:
     if errors:
         sys.stdout.flush()
         raise CliError("\n".join(errors))

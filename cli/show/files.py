@@ -10,9 +10,9 @@ from typing import BinaryIO
 
 from cli.api.errors import CliError
 from cli.api.response import Response
-from common.textfiles import decode
+from common.textfiles import decode_text
 
-PIECE = 256 * 1024
+CHUNK_SIZE = 256 * 1024
 
 
 def save_stream(fetch: Callable[[], Response], output: str) -> None:
@@ -21,22 +21,22 @@ def save_stream(fetch: Callable[[], Response], output: str) -> None:
         if sys.stdout.isatty():
             raise CliError("cowardly refusing to save to a terminal. Use the -o flag or redirect")
         with fetch() as response:
-            _copy(response.chunks(), sys.stdout.buffer)
+            _write_chunks(response.chunks(), sys.stdout.buffer)
         return
     if os.path.isdir(output) or not os.path.isdir(os.path.dirname(output) or "."):
         raise CliError(f"invalid output path {output!r}: the name of a file in an existing folder is needed")
     if os.path.exists(output) and not os.path.isfile(output):
         with fetch() as response, open(output, "wb") as file:
-            _copy(response.chunks(), file)
+            _write_chunks(response.chunks(), file)
         return
-    _save_aside(fetch, output)
+    _save_atomically(fetch, output)
 
 
-def _save_aside(fetch: Callable[[], Response], output: str) -> None:
+def _save_atomically(fetch: Callable[[], Response], output: str) -> None:
     aside = f"{output}.{os.getpid()}.part"
     try:
         with fetch() as response, open(aside, "wb") as file:
-            _copy(response.chunks(), file)
+            _write_chunks(response.chunks(), file)
         os.replace(aside, output)
     except OSError as error:
         raise CliError(f"cannot write {output}: {error.strerror or error}") from None
@@ -45,9 +45,9 @@ def _save_aside(fetch: Callable[[], Response], output: str) -> None:
             os.unlink(aside)
 
 
-def pieces(file: BinaryIO) -> Iterator[bytes]:
+def read_chunks(file: BinaryIO) -> Iterator[bytes]:
     """The rest of a file, piece by piece."""
-    return iter(lambda: file.read(PIECE), b"")
+    return iter(lambda: file.read(CHUNK_SIZE), b"")
 
 
 def open_input(path: str, what: str) -> BinaryIO:
@@ -62,25 +62,25 @@ def open_input(path: str, what: str) -> BinaryIO:
         raise CliError(f"cannot open {path}: {error.strerror or error}") from None
 
 
-def text_of(path: str, what: str) -> str:
+def read_input_text(path: str, what: str) -> str:
     """What the file says, without the end of its last line. Raises CliError."""
     with open_input(path, what) as file:
         data = file.read()
     try:
-        return decode(data).rstrip("\n")
+        return decode_text(data).rstrip("\n")
     except ValueError as error:
         raise CliError(f"cannot read {what}: {error}") from None
 
 
-def typed_input() -> str:
+def read_stdin_text() -> str:
     """The text at standard input. Raises CliError."""
     try:
-        return decode(sys.stdin.buffer.read())
+        return decode_text(sys.stdin.buffer.read())
     except ValueError as error:
         raise CliError(f"cannot read standard input: {error}") from None
 
 
-def _copy(chunks: Iterator[bytes], file: BinaryIO) -> None:
+def _write_chunks(chunks: Iterator[bytes], file: BinaryIO) -> None:
     for chunk in chunks:
         file.write(chunk)
     file.flush()

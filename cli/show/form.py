@@ -13,25 +13,25 @@ if TYPE_CHECKING:
     from cli.show.listing import Columns
 
 
-def unescaped(form: str) -> str:
+def expand_escapes(form: str) -> str:
     return form.replace("\\t", "\t").replace("\\n", "\n")
 
 
 @contextmanager
-def _told() -> Iterator[None]:
+def _reporting_template_errors() -> Iterator[None]:
     try:
         yield
     except TemplateError as error:
         raise CliError(error.message) from None
 
 
-@_told()
-def renderer(form: str) -> Callable[[Any], str]:
+@_reporting_template_errors()
+def compile_template(form: str) -> Callable[[Any], str]:
     """What makes a value's text by a template. Both raise CliError."""
-    return _told()(Template(unescaped(form)).render)
+    return _reporting_template_errors()(Template(expand_escapes(form)).render)
 
 
-class Row(Mapping[str, Any]):
+class TemplateRow(Mapping[str, Any]):
     """An object as its columns, each computed when it is asked for; `.Label "key"` gives one label."""
 
     def __init__(self, columns: Columns, item: Any) -> None:

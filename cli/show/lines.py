@@ -9,51 +9,51 @@ from collections.abc import Iterable
 from typing import TextIO
 from unicodedata import category, east_asian_width
 
-from cli.show.style import coloured, on_terminal, paint
-from cli.visible import visible
+from cli.show.style import colorize, is_ansi_terminal, should_use_color
+from cli.visible import escape_controls
 
-_COLOUR = re.compile(r"(\033\[[\d;]*m)")
-_PIECE = re.compile(rf"{_COLOUR.pattern[1:-1]}|.", re.DOTALL)
-_PLAIN = "\033[0m"
+_COLOR_PATTERN = re.compile(r"(\033\[[\d;]*m)")
+_COLOR_OR_CHAR_PATTERN = re.compile(rf"{_COLOR_PATTERN.pattern[1:-1]}|.", re.DOTALL)
+_COLOR_RESET = "\033[0m"
 _WRAP_OFF, _WRAP_ON = "\033[?7l", "\033[?7h"  # terminals differ in how wide some characters are
 
 
-class Area:
+class StatusArea:
     """The last lines of `out`. `live`: drawn anew, while nobody else writes there (default: on a terminal). They stay where it ends."""
 
     def __init__(self, out: TextIO, *, live: bool | None = None, quiet: bool = False) -> None:
         """`quiet`: only what is said."""
-        self.live = (on_terminal(out) if live is None else live) and not quiet
-        self._quiet = quiet
+        self.live = (is_ansi_terminal(out) if live is None else live) and not quiet
+        self._hide_status = quiet
         self._out = out
         self._lines: list[str] = []
         self._drawn: list[str] = []  # as they stand above the cursor
 
-    def __enter__(self) -> Area:
+    def __enter__(self) -> StatusArea:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self.end()
+        self.finish()
 
-    def show(self, lines: Iterable[str]) -> None:
+    def update(self, lines: Iterable[str]) -> None:
         """These in place of the last."""
         before, self._lines = self._lines, [*lines]
         if self.live:
             self._draw()
-        elif not self._quiet:
+        elif not self._hide_status:
             self._write("".join(f"{line}\n" for line in self._lines if line not in before))
 
-    def say(self, text: str) -> None:
+    def print_above(self, text: str) -> None:
         """What stays, above them."""
         if self.live:
             self._draw(above=f"{text}\n")
         else:
             self._write(f"{text}\n")
 
-    def end(self) -> None:
+    def finish(self) -> None:
         """They stay, with all that was cut; what comes next is written below."""
         if self._drawn:
-            self._write(self._back() + "".join(f"{_clean(line)}\n" for line in self._lines))
+            self._write(self._erase_sequence() + "".join(f"{_sanitize_line(line)}\n" for line in self._lines))
             self._lines, self._drawn = [], []
 
     @property
@@ -67,15 +67,15 @@ class Area:
 
     def _draw(self, above: str = "") -> None:
         columns, rows = self.size
-        lines = [fit(_clean(line), columns) for line in self._lines[-max(rows - 1, 1) :]]
+        lines = [truncate_to_width(_sanitize_line(line), columns) for line in self._lines[-max(rows - 1, 1) :]]
         if above or lines != self._drawn:
             body = "".join(f"{line}\n" for line in lines)
-            self._write(f"{self._back()}{above}{_WRAP_OFF}{body}{_WRAP_ON}")
+            self._write(f"{self._erase_sequence()}{above}{_WRAP_OFF}{body}{_WRAP_ON}")
             self._drawn = lines
 
-    def _back(self) -> str:
+    def _erase_sequence(self) -> str:
         """To the first of them; a terminal that became narrower has wrapped those that were longer."""
-        rows = sum(max(-(-width(line) // self.size[0]), 1) for line in self._drawn)
+        rows = sum(max(-(-display_width(line) // self.size[0]), 1) for line in self._drawn)
         return f"\033[{rows}A\r\033[J" if rows else ""
 
     def _write(self, text: str) -> None:
@@ -84,51 +84,53 @@ class Area:
         self._out.flush()
 
 
-class Lines(Area):
+class StatusLines(StatusArea):
     """A line for each of some names, on standard error."""
 
     def __init__(self, names: Iterable[str], *, quiet: bool = False, live: bool | None = None) -> None:
         super().__init__(sys.stderr, live=live, quiet=quiet)
-        self._texts = dict.fromkeys(names, ("", ""))
-        self._width = max(map(len, self._texts), default=0)
-        self._colours = coloured(sys.stderr)
+        self._statuses = dict.fromkeys(names, ("", ""))
+        self._name_width = max(map(len, self._statuses), default=0)
+        self._use_color = should_use_color(sys.stderr)
 
-    def set(self, name: str, text: str, colour: str = "", *, passing: bool = False) -> None:
+    def set_status(self, name: str, text: str, colour: str = "", *, passing: bool = False) -> None:
         """`passing`: of interest for a moment only, so shown nowhere but on a terminal."""
         if self.live or not passing:
-            self._texts[name] = visible(text.replace("\n", " ")), colour if self._colours else ""
-            self.show(f"{name:<{self._width}}  {paint(*shown)}" for name, shown in self._texts.items() if shown[0])
+            self._statuses[name] = escape_controls(text.replace("\n", " ")), colour if self._use_color else ""
+            self.update(
+                f"{name:<{self._name_width}}  {colorize(*shown)}" for name, shown in self._statuses.items() if shown[0]
+            )
 
 
-def plain(text: str) -> str:
+def strip_colors(text: str) -> str:
     """Without colours."""
-    return _COLOUR.sub("", text)
+    return _COLOR_PATTERN.sub("", text)
 
 
-def width(text: str) -> int:
+def display_width(text: str) -> int:
     """The columns that a terminal needs for it."""
-    text = plain(text)
-    return len(text) if text.isascii() else sum(map(_columns, text))
+    text = strip_colors(text)
+    return len(text) if text.isascii() else sum(map(_char_width, text))
 
 
-def fit(text: str, room: int) -> str:
+def truncate_to_width(text: str, room: int) -> str:
     """As much as so many columns hold, with … where something was cut."""
-    if width(text) <= room:
+    if display_width(text) <= room:
         return text
     kept, room = "", room - 1
-    for piece in _PIECE.findall(text):
-        room -= width(piece)
+    for piece in _COLOR_OR_CHAR_PATTERN.findall(text):
+        room -= display_width(piece)
         if room < 0:
             break
         kept += piece
-    return f"{kept}…{_PLAIN if _COLOUR.search(kept) else ''}"
+    return f"{kept}…{_COLOR_RESET if _COLOR_PATTERN.search(kept) else ''}"
 
 
-def _columns(char: str) -> int:
+def _char_width(char: str) -> int:
     return 0 if category(char) in ("Mn", "Me", "Cf") else 2 if east_asian_width(char) in "WF" else 1
 
 
-def _clean(line: str) -> str:
+def _sanitize_line(line: str) -> str:
     """Others' texts move no cursor."""
-    parts = _COLOUR.split(line.expandtabs())
-    return "".join(part if _COLOUR.fullmatch(part) else visible(part) for part in parts)
+    parts = _COLOR_PATTERN.split(line.expandtabs())
+    return "".join(part if _COLOR_PATTERN.fullmatch(part) else escape_controls(part) for part in parts)

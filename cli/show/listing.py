@@ -7,7 +7,7 @@ their names; the table shows the default ones.
 from __future__ import annotations
 
 from cli.show import table
-from cli.visible import visible
+from cli.visible import escape_controls
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -34,8 +34,8 @@ def print_list(
         for item in items:
             print(columns[quiet][1](item))
     elif form in ("", "table"):
-        rows = [[visible(columns[name][1](item)) for name in default] for item in items]
-        table.show([[columns[name][0] for name in default], *rows], trunc=trunc)
+        rows = [[escape_controls(columns[name][1](item)) for name in default] for item in items]
+        table.print_table([[columns[name][0] for name in default], *rows], trunc=trunc)
     elif form == "json":
         import json
 
@@ -49,23 +49,23 @@ def _label_title(key: str) -> str:
     return key.rpartition(".")[2].replace("-", " ").replace("_", " ")
 
 
-def labels_text(labels: Mapping[str, str] | None) -> str:
+def format_labels(labels: Mapping[str, str] | None) -> str:
     """Labels in one line: "a=1,b=2"."""
     return ",".join(f"{key}={value}" for key, value in sorted((labels or {}).items()))
 
 
 def _print_template(items: Sequence[Item], columns: Columns, form: str, trunc: bool) -> None:
-    from cli.show.form import Row, renderer, unescaped
+    from cli.show.form import TemplateRow, compile_template, expand_escapes
 
-    rows = [Row(columns, item) for item in items]
+    rows = [TemplateRow(columns, item) for item in items]
     if not form.startswith("table "):
-        render = renderer(form)
+        render = compile_template(form)
         for row in rows:
             print(render(row))
         return
-    render = renderer(unescaped(form).removeprefix("table ").strip())
+    render = compile_template(expand_escapes(form).removeprefix("table ").strip())
     titles = {name: title for name, (title, _) in columns.items()}
     header = render({**titles, "Label": _label_title})
     lines = [header.split("\t"), *(render(row).split("\t") for row in rows)]
     longest = max(len(line) for line in lines)
-    table.show([[*line, *[""] * (longest - len(line))] for line in lines], trunc=trunc)
+    table.print_table([[*line, *[""] * (longest - len(line))] for line in lines], trunc=trunc)

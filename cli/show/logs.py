@@ -6,90 +6,90 @@ from typing import Any
 
 from cli.api.client import Client
 from cli.api.errors import ApiError
-from cli.show.details import parse_details
-from cli.show.tasks import Names
+from cli.show.details import parse_log_details
+from cli.show.tasks import NameResolver
 from cli.show.units import short_id
-from cli.terminal.frames import STDOUT, Splitter, write_frame
+from cli.terminal.frames import STDOUT, FrameDecoder, write_frame
 
-CONTEXT = "com.docker.swarm."
+SWARM_DETAIL_PREFIX = "com.docker.swarm."
 
 
-def follow(
-    client: Client, path: str, query: dict[str, Any], naming: Naming | None, *, details: bool, tty: bool = False
+def stream_logs(
+    client: Client, path: str, query: dict[str, Any], naming: LogPrefixer | None, *, details: bool, tty: bool = False
 ) -> None:
     """Show the logs at `path` to their end, each line with its writer as `naming` says. `tty`: they come as a terminal had them."""
     with client.stream("GET", path, query=query) as response:
-        writer, splitter = Writer(naming, details=details, timestamps=bool(query.get("timestamps"))), Splitter()
+        writer, splitter = LogWriter(naming, details=details, timestamps=bool(query.get("timestamps"))), FrameDecoder()
         for chunk in response.chunks():
             for stream, payload in [(STDOUT, chunk)] if tty else splitter.feed(chunk):
                 writer.write(stream, payload)
         writer.flush()
 
 
-class Naming:
+class LogPrefixer:
     """Who wrote a line, from the details that the daemon sends with it: "web.1.abc123@node1"."""
 
-    def __init__(self, names: Names, task_ids: bool, trunc: bool) -> None:
+    def __init__(self, names: NameResolver, task_ids: bool, trunc: bool) -> None:
         self._names = names
-        self._task_ids = task_ids
+        self._show_task_ids = task_ids
         self._trunc = trunc
-        self._slots: dict[str, str] = {}
+        self._task_names: dict[str, str] = {}
         self.width = 0
 
     def prefix(self, details: dict[str, str]) -> str:
-        task = details.get(f"{CONTEXT}task.id", "")
-        name = self._slot(details, task)
-        if self._task_ids and task:
+        task = details.get(f"{SWARM_DETAIL_PREFIX}task.id", "")
+        name = self._task_name(details, task)
+        if self._show_task_ids and task:
             name += f".{short_id(task) if self._trunc else task}"
-        text = f"{name}@{self._names.node(details.get(f'{CONTEXT}node.id', ''))}"
-        return f"{self.padded(text)}    | "
+        text = f"{name}@{self._names.node_name(details.get(f'{SWARM_DETAIL_PREFIX}node.id', ''))}"
+        return f"{self.pad(text)}    | "
 
-    def padded(self, text: str) -> str:
+    def pad(self, text: str) -> str:
         self.width = max(self.width, len(text))
         return f"{text:<{self.width}}"
 
-    def _slot(self, details: dict[str, str], task: str) -> str:
-        if task not in self._slots:
-            service = self._names.service(details.get(f"{CONTEXT}service.id", ""))
+    def _task_name(self, details: dict[str, str], task: str) -> str:
+        if task not in self._task_names:
+            service = self._names.service_name(details.get(f"{SWARM_DETAIL_PREFIX}service.id", ""))
             try:
-                self._slots[task] = self._names.task(self._names.find_task(task))
+                self._task_names[task] = self._names.task_name(self._names.fetch_task(task))
             except ApiError:
-                self._slots[task] = service
-        return self._slots[task]
+                self._task_names[task] = service
+        return self._task_names[task]
 
 
-class Writer:
+class LogWriter:
     """Puts each line's writer before it. A line is [TIMESTAMP ]DETAILS TEXT, the details key=value with commas between."""
 
-    def __init__(self, naming: Naming | None, *, details: bool, timestamps: bool) -> None:
-        self._naming = naming
+    def __init__(self, naming: LogPrefixer | None, *, details: bool, timestamps: bool) -> None:
+        self._prefixer = naming
         self._details = details
         self._timestamps = timestamps
-        self._partial: dict[int, bytes] = {}
+        self._partial_lines: dict[int, bytes] = {}
 
     def write(self, stream: int, payload: bytes) -> None:
-        if self._naming is None:
+        if self._prefixer is None:
             write_frame(stream, payload)
             return
-        *lines, rest = (self._partial.pop(stream, b"") + payload).split(b"\n")
+        *lines, rest = (self._partial_lines.pop(stream, b"") + payload).split(b"\n")
         for line in lines:
-            write_frame(stream, self._named(line) + b"\n")
+            write_frame(stream, self._add_prefix(line) + b"\n")
         if rest:
-            self._partial[stream] = rest
+            self._partial_lines[stream] = rest
 
     def flush(self) -> None:
-        for stream, rest in self._partial.items():
-            write_frame(stream or STDOUT, self._named(rest) + b"\n")
-        self._partial.clear()
+        for stream, rest in self._partial_lines.items():
+            write_frame(stream or STDOUT, self._add_prefix(rest) + b"\n")
+        self._partial_lines.clear()
 
-    def _named(self, line: bytes) -> bytes:
-        assert self._naming is not None
+    def _add_prefix(self, line: bytes) -> bytes:
+        assert self._prefixer is not None
         moment = b""
         if self._timestamps:
             moment, _, line = line.partition(b" ")
             moment += b" "
         raw, _, text = line.partition(b" ")
-        details = parse_details(raw.decode(errors="replace"))
-        others = [f"{k}={v}" for k, v in details.items() if k and not k.startswith(CONTEXT)]
+        details = parse_log_details(raw.decode(errors="replace"))
+        others = [f"{k}={v}" for k, v in details.items() if k and not k.startswith(SWARM_DETAIL_PREFIX)]
         shown = f"{','.join(others)} ".encode() if self._details and others else b""
-        return moment + self._naming.prefix(details).encode() + shown + text
+        return moment + self._prefixer.prefix(details).encode() + shown + text

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from cli.api.errors import Silent
+from cli.api.errors import SilentExit
 from cli.flags import grammar
 
 
-def agree(force: bool, warning: str) -> None:
+def confirm(force: bool, warning: str) -> None:
     """Ask, unless `force`; raise Silent where the answer is no."""
     if force:
         return
@@ -16,4 +16,4 @@ def agree(force: bool, warning: str) -> None:
         answer = ""
     if answer.strip().lower() not in ("y", "yes"):
         grammar.echo("Nothing was removed.", err=True)
-        raise Silent(1)
+        raise SilentExit(1)

@@ -9,7 +9,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import TextIO
 
-_CODES = {
+_ANSI_CODES = {
     "red": "31",
     "green": "32",
     "yellow": "33",
@@ -20,7 +20,7 @@ _CODES = {
     "bold": "1",
 }
 
-COLOURS = (
+COLOR_PALETTE = (
     "cyan",
     "yellow",
     "green",
@@ -30,30 +30,30 @@ COLOURS = (
 )  # of things side by side, which say nothing by themselves
 
 
-def on_terminal(stream: TextIO) -> bool:
+def is_ansi_terminal(stream: TextIO) -> bool:
     """One that can do more than show text."""
     return stream.isatty() and os.environ.get("TERM") != "dumb"
 
 
-def coloured(stream: TextIO | None = None) -> bool:
-    return on_terminal(stream or sys.stdout) and not os.environ.get("NO_COLOR")
+def should_use_color(stream: TextIO | None = None) -> bool:
+    return is_ansi_terminal(stream or sys.stdout) and not os.environ.get("NO_COLOR")
 
 
-def paint(text: str, colour: str) -> str:
+def colorize(text: str, colour: str) -> str:
     """`text` in a colour of _CODES, "" for none. Ask `coloured` first."""
-    return f"\033[{_CODES[colour]}m{text}\033[0m" if colour else text
+    return f"\033[{_ANSI_CODES[colour]}m{text}\033[0m" if colour else text
 
 
-def of_state(text: str) -> str:
+def state_color(text: str) -> str:
     """The colour of a state in words: trouble is red, waiting is yellow, what runs is green."""
     words = text.lower()
-    for colour, marks in _STATES:
+    for colour, marks in _STATE_COLORS:
         if any(mark in words for mark in marks):
             return colour
     return ""
 
 
-_STATES = (
+_STATE_COLORS = (
     ("red", ("unhealthy", "dead", "failed", "rejected", "orphaned", "down", "unreachable")),
     ("yellow", ("starting", "restarting", "paused", "pending", "preparing", "drain", "pause")),
     ("green", ("healthy", "up ", "running", "ready", "active", "reachable", "leader")),

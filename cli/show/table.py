@@ -4,57 +4,61 @@ from __future__ import annotations
 
 import sys
 
-from cli.show.style import coloured, of_state, paint, terminal_size
-from cli.show.units import ellipsis
+from cli.show.style import colorize, should_use_color, state_color, terminal_size
+from cli.show.units import ellipsize
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Collection, Sequence
 
-GAP = "   "
-MIN_COLUMN = 10
-MIN_SPARE = 6  # of a column that gives way first
+COLUMN_GAP = "   "
+MIN_COLUMN_WIDTH = 10
+MIN_SPARE_WIDTH = 6  # of a column that gives way first
 _STATE_HEADERS = ("STATUS", "STATE", "CURRENT STATE", "AVAILABILITY", "MANAGER STATUS")
 
 
-def render(
+def render_table(
     rows: Sequence[Sequence[str]], width: int | None = None, colour: bool = False, spare: Collection[str] = ()
 ) -> list[str]:
     """Lines of a table whose first row is the header; `width` None leaves cells as long as they are. Columns in `spare` are cut first."""
     widths = [max(len(cell) for cell in column) for column in zip(*rows, strict=True)]
     if width is not None:
         headers = [len(title) for title in rows[0]]
-        least = [min(MIN_SPARE, size) if title in spare else size for title, size in zip(rows[0], widths, strict=True)]
-        widths = _fit(widths, width, least)
-        widths = _fit(widths, width, [min(size, max(h, MIN_COLUMN)) for h, size in zip(headers, widths, strict=True)])
+        least = [
+            min(MIN_SPARE_WIDTH, size) if title in spare else size for title, size in zip(rows[0], widths, strict=True)
+        ]
+        widths = _shrink_widths(widths, width, least)
+        widths = _shrink_widths(
+            widths, width, [min(size, max(h, MIN_COLUMN_WIDTH)) for h, size in zip(headers, widths, strict=True)]
+        )
     painted = [colour and title in _STATE_HEADERS for title in rows[0]]
-    return [_line(row, widths, painted if number else [False] * len(row)) for number, row in enumerate(rows)]
+    return [_format_row(row, widths, painted if number else [False] * len(row)) for number, row in enumerate(rows)]
 
 
-def show(
+def print_table(
     rows: Sequence[Sequence[str]], *, trunc: bool = True, spare: Collection[str] = (), below: Sequence[str] = ()
 ) -> None:
     """Print a table, fitted to the terminal where there is one and `trunc` allows. `below`: what else is to be said of each row, on a line
     of its own."""
     width = terminal_size().columns if trunc and sys.stdout.isatty() else None
-    for number, line in enumerate(render(rows, width, coloured(), spare)):
+    for number, line in enumerate(render_table(rows, width, should_use_color(), spare)):
         print(line)
         if below and below[number]:
             print(f"    {below[number]}")
 
 
-def _line(row: Sequence[str], widths: Sequence[int], painted: Sequence[bool]) -> str:
+def _format_row(row: Sequence[str], widths: Sequence[int], painted: Sequence[bool]) -> str:
     cells = []
     for number, (cell, width, colour) in enumerate(zip(row, widths, painted, strict=True)):
-        text = ellipsis(cell, width)
+        text = ellipsize(cell, width)
         pad = " " * (width - len(text)) if number < len(row) - 1 else ""
-        cells.append((paint(text, of_state(text)) if colour else text) + pad)
-    return GAP.join(cells).rstrip()
+        cells.append((colorize(text, state_color(text)) if colour else text) + pad)
+    return COLUMN_GAP.join(cells).rstrip()
 
 
-def _fit(widths: list[int], total: int, least: list[int]) -> list[int]:
+def _shrink_widths(widths: list[int], total: int, least: list[int]) -> list[int]:
     """Cut the widest columns, one character at a time, until the line fits or all are at their least."""
-    excess = sum(widths) + len(GAP) * (len(widths) - 1) - total
+    excess = sum(widths) + len(COLUMN_GAP) * (len(widths) - 1) - total
     widths = list(widths)
     while excess > 0:
         spare, column = max(

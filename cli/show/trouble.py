@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from cli.show.units import ago_text
-from cli.visible import visible
+from cli.show.units import format_timestamp_age
+from cli.visible import escape_controls
 
 
-def trouble_text(tried: Mapping[str, str]) -> str:
+def format_retry_status(tried: Mapping[str, str]) -> str:
     """ "ok", or since when it fails, and why."""
     if not tried["Trouble"]:
         return "ok"
-    return f"failing since {ago_text(tried['FailingSince'])}: {visible(tried['Trouble'])}"
+    return f"failing since {format_timestamp_age(tried['FailingSince'])}: {escape_controls(tried['Trouble'])}"

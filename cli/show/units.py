@@ -7,7 +7,7 @@ import time
 _MINUTE, _HOUR, _DAY = 60, 3600, 86400
 
 
-def span(duration: float) -> str:
+def humanize_duration(duration: float) -> str:
     """A length of time in seconds, roughly: "About a minute", "3 weeks"."""
     if duration < 1:
         return "Less than a second"
@@ -18,33 +18,33 @@ def span(duration: float) -> str:
     hours = int(duration / _HOUR + 0.5)
     if hours < 48:
         return "About an hour" if hours == 1 else f"{hours} hours"
-    return _long_span(hours, duration)
+    return _humanize_long_duration(hours, duration)
 
 
-def _long_span(hours: int, duration: float) -> str:
+def _humanize_long_duration(hours: int, duration: float) -> str:
     for limit, unit, name in ((14, 1, "days"), (60, 7, "weeks"), (730, 30, "months")):
         if hours < 24 * limit:
             return f"{hours // 24 // unit} {name}"
     return f"{int(duration // _DAY // 365)} years"
 
 
-def ago(moment: float, now: float | None = None) -> str:
+def format_age(moment: float, now: float | None = None) -> str:
     """A UNIX time as its distance: "5 minutes ago"; "N/A" for none."""
     if not moment:
         return "N/A"
-    return f"{span((time.time() if now is None else now) - moment)} ago"
+    return f"{humanize_duration((time.time() if now is None else now) - moment)} ago"
 
 
-def ago_text(timestamp: str | None) -> str:
-    from common.notation.times import seconds
+def format_timestamp_age(timestamp: str | None) -> str:
+    from common.notation.times import timestamp_seconds
 
-    return ago(seconds(timestamp))
+    return format_age(timestamp_seconds(timestamp))
 
 
 def short_id(text: str, length: int = 12) -> str:
     return text.partition(":")[2][:length] if ":" in text else text[:length]
 
 
-def ellipsis(text: str, width: int) -> str:
+def ellipsize(text: str, width: int) -> str:
     """At most `width` characters, the last one … where something was cut."""
     return text if len(text) <= width else text[: max(width - 1, 0)] + "…"

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from common.sizes import binary_size, size
-from common.stats import blocks_of, memory_of
+from common.sizes import format_binary_size, format_size
+from common.stats import block_io_bytes, memory_working_set
 
 Stats = dict[str, Any]
 
 
-class Usage(NamedTuple):
+class ContainerUsage(NamedTuple):
     """One container's figures: percentages of 100 per CPU, sizes in bytes."""
 
     name: str
@@ -29,15 +29,15 @@ class Usage(NamedTuple):
         return 100 * self.memory / self.limit if self.limit else 0.0
 
 
-def usage(stats: Stats) -> Usage:
+def usage_from_stats(stats: Stats) -> ContainerUsage:
     """The figures of one message of GET /containers/…/stats."""
     networks = (stats.get("networks") or {}).values()
-    read, written = blocks_of(stats)
-    return Usage(
+    read, written = block_io_bytes(stats)
+    return ContainerUsage(
         name=(stats.get("name") or "").removeprefix("/"),
         id=stats.get("id") or "",
         cpu=cpu_percent(stats),
-        memory=memory_of(stats.get("memory_stats") or {}),
+        memory=memory_working_set(stats.get("memory_stats") or {}),
         limit=(stats.get("memory_stats") or {}).get("limit") or 0,
         received=sum(n.get("rx_bytes", 0) for n in networks),
         sent=sum(n.get("tx_bytes", 0) for n in networks),
@@ -50,7 +50,7 @@ def usage(stats: Stats) -> Usage:
 def cpu_percent(stats: Stats) -> float:
     """CPU time since the previous sample, in percent of one CPU."""
     now, before = stats.get("cpu_stats") or {}, stats.get("precpu_stats") or {}
-    used = _total(now) - _total(before)
+    used = _total_cpu_time(now) - _total_cpu_time(before)
     passed = (now.get("system_cpu_usage") or 0) - (before.get("system_cpu_usage") or 0)
     if used <= 0 or passed <= 0:
         return 0.0
@@ -58,20 +58,20 @@ def cpu_percent(stats: Stats) -> float:
     return float(used / passed * cpus * 100)
 
 
-def _total(cpu: Stats) -> int:
+def _total_cpu_time(cpu: Stats) -> int:
     return int((cpu.get("cpu_usage") or {}).get("total_usage") or 0)
 
 
-def columns(trunc: bool) -> dict[str, tuple[str, Any]]:
+def stats_columns(trunc: bool) -> dict[str, tuple[str, Any]]:
     """The fields of `stats`."""
     return {
         "ID": ("CONTAINER ID", lambda u: u.id[:12] if trunc else u.id),
         "Container": ("CONTAINER", lambda u: u.id[:12] if trunc else u.id),
         "Name": ("NAME", lambda u: u.name or "--"),
         "CPUPerc": ("CPU %", lambda u: f"{u.cpu:.2f}%"),
-        "MemUsage": ("MEM USAGE / LIMIT", lambda u: f"{binary_size(u.memory)} / {binary_size(u.limit)}"),
+        "MemUsage": ("MEM USAGE / LIMIT", lambda u: f"{format_binary_size(u.memory)} / {format_binary_size(u.limit)}"),
         "MemPerc": ("MEM %", lambda u: f"{u.memory_share:.2f}%"),
-        "NetIO": ("NET I/O", lambda u: f"{size(u.received, 3)} / {size(u.sent, 3)}"),
-        "BlockIO": ("BLOCK I/O", lambda u: f"{size(u.read, 3)} / {size(u.written, 3)}"),
+        "NetIO": ("NET I/O", lambda u: f"{format_size(u.received, 3)} / {format_size(u.sent, 3)}"),
+        "BlockIO": ("BLOCK I/O", lambda u: f"{format_size(u.read, 3)} / {format_size(u.written, 3)}"),
         "PIDs": ("PIDS", lambda u: str(u.pids)),
     }

@@ -10,34 +10,34 @@ from typing import Any
 from cli.api.client import Client
 from cli.api.errors import ApiError
 from cli.flags import grammar
-from cli.show.ports import join_address
-from cli.stack.node import Node
-from common.compose.names import NAMESPACE
+from cli.show.ports import join_host_port
+from cli.stack.node import DeployNode
+from common.compose.names import STACK_LABEL
 
-PATIENCE = 3.0  # seconds until the managers have chosen numbers for ports that have none
-_POLL = 0.1
+PORT_ALLOCATION_TIMEOUT = 3.0  # seconds until the managers have chosen numbers for ports that have none
+_POLL_INTERVAL = 0.1
 # Ports inside of containers at which programs speak HTTP by custom. All others are shown as host:port.
-_SCHEMES = {
+_SCHEMES_BY_PORT = {
     **dict.fromkeys((443, 8443, 9443), "https"),
     **dict.fromkeys((80, 3000, 4000, 4200, 5000, 5173, 8000, 8080, 8081, 8088, 8888, 9000, 9090), "http"),
 }
-_HERE = re.compile(r"https?://([^/]*\.)?localhost(/|$)")  # such names lead to the machine that asks
+_LOCALHOST_URL = re.compile(r"https?://([^/]*\.)?localhost(/|$)")  # such names lead to the machine that asks
 Service = dict[str, Any]
 
 
-def tell_addresses(node: Node, stack: str, names: Collection[str], *, every: bool = False) -> None:
+def print_service_addresses(node: DeployNode, stack: str, names: Collection[str], *, every: bool = False) -> None:
     """A line for each of these services that publishes ports, or for `every` one, on standard error."""
-    services = _numbered(node.client, stack)
-    found = {name: [*addresses(node, one)] for name, one in services.items() if name in names}
+    services = _wait_for_ports(node.client, stack)
+    found = {name: [*service_addresses(node, one)] for name, one in services.items() if name in names}
     if any(one.get("URLs") for name, one in services.items() if name in names):
-        _wait_for_nodes(node.client)
+        _wait_for_routes(node.client)
     width = max(map(len, found), default=0)
     for name, known in found.items():
         if known or every:
             grammar.echo(f"{name:<{width}}  {'  '.join(known)}".rstrip(), err=True)
 
 
-def _wait_for_nodes(client: Client) -> None:
+def _wait_for_routes(client: Client) -> None:
     """Until they lead to the tasks that run: managers know of these first."""
     try:
         client.get("/shoal/v1/cluster/web/ready")
@@ -46,35 +46,35 @@ def _wait_for_nodes(client: Client) -> None:
             raise
 
 
-def addresses(node: Node, service: Service) -> Iterator[str]:
+def service_addresses(node: DeployNode, service: Service) -> Iterator[str]:
     """Those by name, then those by ports, in the order of the numbers."""
     for url in service.get("URLs") or ():
-        if node.client.is_local or not _HERE.match(url):
+        if node.client.is_local or not _LOCALHOST_URL.match(url):
             yield url
     known = [port for port in (service.get("Endpoint") or {}).get("Ports") or () if port.get("PublishedPort")]
     for port in sorted(known, key=lambda port: int(port["PublishedPort"])):
         number, protocol = port["PublishedPort"], port["Protocol"]
-        if port.get("PublishMode") == "host" and not node.alone:
+        if port.get("PublishMode") == "host" and not node.is_only_node:
             yield f"port {number}/{protocol} of its tasks' nodes"
             continue
         address = port.get("HostIP") or node.client.host
-        shown = join_address("localhost" if address in ("127.0.0.1", "0.0.0.0", "::") else address, str(number))
-        scheme = _SCHEMES.get(port["TargetPort"]) if protocol == "tcp" else None
+        shown = join_host_port("localhost" if address in ("127.0.0.1", "0.0.0.0", "::") else address, str(number))
+        scheme = _SCHEMES_BY_PORT.get(port["TargetPort"]) if protocol == "tcp" else None
         yield f"{scheme}://{shown}" if scheme else shown if protocol == "tcp" else f"{shown}/{protocol}"
 
 
-def _numbered(client: Client, stack: str) -> dict[str, Service]:
+def _wait_for_ports(client: Client, stack: str) -> dict[str, Service]:
     """The stack's services by their short names."""
-    end = time.monotonic() + PATIENCE
+    end = time.monotonic() + PORT_ALLOCATION_TIMEOUT
     while True:
-        found = client.get("/services", filters={"label": [f"{NAMESPACE}={stack}"]})
-        if all(map(_has_numbers, found)) or time.monotonic() > end:
+        found = client.get("/services", filters={"label": [f"{STACK_LABEL}={stack}"]})
+        if all(map(_has_allocated_ports, found)) or time.monotonic() > end:
             named = {service["Spec"]["Name"].removeprefix(f"{stack}_"): service for service in found}
             return dict(sorted(named.items()))
-        time.sleep(_POLL)
+        time.sleep(_POLL_INTERVAL)
 
 
-def _has_numbers(service: Service) -> bool:
+def _has_allocated_ports(service: Service) -> bool:
     """Numbers of ports in host mode are chosen by the tasks' nodes."""
     wanted = (service["Spec"].get("EndpointSpec") or {}).get("Ports") or []
     given = (service.get("Endpoint") or {}).get("Ports") or []

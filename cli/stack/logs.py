@@ -8,91 +8,95 @@ from collections.abc import Mapping
 
 from cli.api.client import Client
 from cli.api.errors import CliError
-from cli.api.urls import item
-from cli.names.meaning import Service, short_name
-from cli.service.health import Health
-from cli.show.logs import CONTEXT, Naming, follow
-from cli.show.style import COLOURS, coloured, paint
-from cli.show.tasks import Names
-from cli.stack.watching import POLL, Watch
+from cli.api.urls import object_path
+from cli.names.meaning import Service, compose_service_name
+from cli.service.health import ServiceHealth
+from cli.show.logs import SWARM_DETAIL_PREFIX, LogPrefixer, stream_logs
+from cli.show.style import COLOR_PALETTE, colorize, should_use_color
+from cli.show.tasks import NameResolver
+from cli.stack.watching import STACK_POLL_INTERVAL, DeploymentMonitor
 from cli.terminal.frames import STDERR, write_frame
-from common.compose.names import NAMESPACE
+from common.compose.names import STACK_LABEL
 
 
-class Logs:
+class StackLogs:
     def __init__(self, client: Client, stack: str, since: float) -> None:
         self._client = client
         self._stack = stack
         self._since = since
 
-    def follow(self, watch: Watch, *, restarts: bool = False) -> None:
+    def follow(self, watch: DeploymentMonitor, *, restarts: bool = False) -> None:
         """Until the stack is gone, or has nothing left to run (unless something `restarts` it). What becomes of an update meanwhile is told
         between the lines."""
-        begin = watch.look()
-        told, goes_on = {name: state.failure for name, state in begin.items()}, restarts or not _have_ended(begin)
+        begin = watch.poll_health()
+        told, goes_on = {name: state.failure for name, state in begin.items()}, restarts or not _have_all_ended(begin)
         readers = []
-        found = self._client.get("/services", filters={"label": [f"{NAMESPACE}={self._stack}"]})
+        found = self._client.get("/services", filters={"label": [f"{STACK_LABEL}={self._stack}"]})
         services = [service for service in found if service["Spec"]["Name"].removeprefix(f"{self._stack}_") in told]
-        naming = Short(self._client, services)
+        naming = ComposeLogPrefixer(self._client, services)
         for service in services:
-            readers.append(threading.Thread(target=self._read, args=(service, naming, goes_on), daemon=True))
+            readers.append(
+                threading.Thread(target=self._stream_service_logs, args=(service, naming, goes_on), daemon=True)
+            )
             readers[-1].start()
         if not goes_on:
             for reader in readers:
                 reader.join()
             return
-        while states := watch.look():
+        while states := watch.poll_health():
             for name, state in states.items():
                 if state.failure and state.failure != told.get(name):
-                    _say(f"service {name}: {state.failure}")
+                    _print_status(f"service {name}: {state.failure}")
                 told[name] = state.failure
-            if not restarts and _have_ended(states):
+            if not restarts and _have_all_ended(states):
                 break
-            time.sleep(max(POLL, 1))
-        time.sleep(POLL)  # the last lines are on their way
+            time.sleep(max(STACK_POLL_INTERVAL, 1))
+        time.sleep(STACK_POLL_INTERVAL)  # the last lines are on their way
 
-    def follow_beside(self, watch: Watch) -> None:
+    def follow_in_background(self, watch: DeploymentMonitor) -> None:
         """The same in a thread, for as long as the process has something else to do."""
-        threading.Thread(target=self._follow, args=(watch,), daemon=True).start()
+        threading.Thread(target=self._follow_reporting_errors, args=(watch,), daemon=True).start()
 
-    def _follow(self, watch: Watch) -> None:
+    def _follow_reporting_errors(self, watch: DeploymentMonitor) -> None:
         try:
             self.follow(watch, restarts=True)
         except CliError as error:
-            _say(f"the logs broke off: {error.message}")
+            _print_status(f"the logs broke off: {error.message}")
 
-    def _read(self, service: Service, naming: Naming, goes_on: bool) -> None:
+    def _stream_service_logs(self, service: Service, naming: LogPrefixer, goes_on: bool) -> None:
         tty = bool((service["Spec"]["TaskTemplate"].get("ContainerSpec") or {}).get("TTY"))
         query = {"follow": goes_on, "stdout": True, "stderr": True, "details": True, "since": f"{self._since:.3f}"}
         try:
-            follow(self._client, item("services", service["ID"], "logs"), query, naming, details=False, tty=tty)
+            stream_logs(
+                self._client, object_path("services", service["ID"], "logs"), query, naming, details=False, tty=tty
+            )
         except CliError as error:
-            _say(f"the logs of {short_name(service)} broke off: {error.message}")
+            _print_status(f"the logs of {compose_service_name(service)} broke off: {error.message}")
 
 
-def _say(text: str) -> None:
+def _print_status(text: str) -> None:
     """As one piece: logs are written meanwhile."""
     write_frame(STDERR, f"{text}\n".encode())
 
 
-class Short(Naming):
+class ComposeLogPrefixer(LogPrefixer):
     """ "web.1", as the compose file calls the service; on a terminal each service has its colour."""
 
     def __init__(self, client: Client, services: list[Service]) -> None:
-        super().__init__(Names(client), task_ids=False, trunc=True)
-        self._short = {service["ID"]: short_name(service) for service in services}
-        self._colours: dict[str, str] = {}
+        super().__init__(NameResolver(client), task_ids=False, trunc=True)
+        self._short_names = {service["ID"]: compose_service_name(service) for service in services}
+        self._colors: dict[str, str] = {}
 
     def prefix(self, details: dict[str, str]) -> str:
-        service = details.get(f"{CONTEXT}service.id", "")
-        full = self._names.service(service)
-        slot = self._slot(details, details.get(f"{CONTEXT}task.id", "")).removeprefix(full)
-        if slot == f".{(node := details.get(f'{CONTEXT}node.id', ''))}":
-            slot = f".{self._names.node(node)}"
-        head = self.padded(self._short.get(service, full) + slot) + " |"
-        colour = self._colours.setdefault(service, COLOURS[len(self._colours) % len(COLOURS)])
-        return (paint(head, colour) if coloured() else head) + " "
+        service = details.get(f"{SWARM_DETAIL_PREFIX}service.id", "")
+        full = self._names.service_name(service)
+        slot = self._task_name(details, details.get(f"{SWARM_DETAIL_PREFIX}task.id", "")).removeprefix(full)
+        if slot == f".{(node := details.get(f'{SWARM_DETAIL_PREFIX}node.id', ''))}":
+            slot = f".{self._names.node_name(node)}"
+        head = self.pad(self._short_names.get(service, full) + slot) + " |"
+        colour = self._colors.setdefault(service, COLOR_PALETTE[len(self._colors) % len(COLOR_PALETTE)])
+        return (colorize(head, colour) if should_use_color() else head) + " "
 
 
-def _have_ended(states: Mapping[str, Health]) -> bool:
-    return all(state.ended for state in states.values())
+def _have_all_ended(states: Mapping[str, ServiceHealth]) -> bool:
+    return all(state.has_ended for state in states.values())

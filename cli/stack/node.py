@@ -6,10 +6,10 @@ from functools import cached_property
 from typing import Any
 
 from cli.api.client import Client
-from common.composefile.normalize import Here
+from common.composefile.normalize import LocalNode
 
 
-class Node:
+class DeployNode:
     """For one deploy: the cluster may look different at the next."""
 
     def __init__(self, client: Client) -> None:
@@ -26,16 +26,16 @@ class Node:
         return (self._info.get("RegistryConfig") or {}).get("Own") or ""
 
     @property
-    def asks_registries(self) -> bool:
+    def resolves_digests(self) -> bool:
         """Whether the daemon finds out what a stack's images mean; one of the last release leaves it to its clients."""
         return bool((self._info.get("RegistryConfig") or {}).get("Asks"))
 
     @property
-    def alone(self) -> bool:
+    def is_only_node(self) -> bool:
         """Whether there is no other node."""
         return ((self._info.get("Swarm") or {}).get("Nodes") or 1) <= 1
 
     @property
-    def here(self) -> Here | None:
+    def local_node(self) -> LocalNode | None:
         """This machine as a node, where it is this one."""
-        return Here(self._info["Swarm"]["NodeID"], self._info["Name"]) if self.client.is_local else None
+        return LocalNode(self._info["Swarm"]["NodeID"], self._info["Name"]) if self.client.is_local else None

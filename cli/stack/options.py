@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from cli.compose.find import Given
+from cli.compose.find import ProjectOptions
 from cli.flags import grammar
-from cli.flags.field import together
-from cli.flags.shared import names
-from cli.flags.types import Parsed
+from cli.flags.field import option_group
+from cli.flags.shared import names_argument
+from cli.flags.types import ValueType
 
 
 def _parse_scale(text: str) -> tuple[str, int]:
@@ -18,7 +18,7 @@ def _parse_scale(text: str) -> tuple[str, int]:
     return name, int(number)
 
 
-project_options = together(
+project_options = option_group(
     grammar.option(
         "-f",
         "--file",
@@ -35,19 +35,19 @@ project_options = together(
     ),
     grammar.option("--profile", "profiles", multiple=True, metavar="NAME", help="Include services of this profile"),
 )
-service_options = together(
+service_options = option_group(
     grammar.option(
         "--scale",
         "scales",
         multiple=True,
-        type=Parsed("SERVICE=NUMBER", _parse_scale),
+        type=ValueType("SERVICE=NUMBER", _parse_scale),
         help="Number of a service's tasks, instead of the file's",
     ),
-    names("SERVICE", required=False),
+    names_argument("SERVICE", required=False),
 )
 
 
-def given_project(options: dict[str, Any]) -> Given:
+def project_options_from(options: dict[str, Any]) -> ProjectOptions:
     """What the options say, by the names of a command's parameters."""
     words = (options["files"], options["project"], options["env_files"], options["profiles"])
-    return Given(*words, options.get("names", ()), options.get("scales", ()))
+    return ProjectOptions(*words, options.get("names", ()), options.get("scales", ()))

@@ -8,134 +8,150 @@ from collections.abc import Iterable, Mapping
 from graphlib import CycleError, TopologicalSorter
 from typing import Any, NamedTuple
 
-from cli.build.sending import Sources
+from cli.build.sending import BuildSources
 from cli.compose.find import Project
-from cli.compose.refusal import INVALID, told
+from cli.compose.refusal import EXIT_INVALID_COMPOSE, reporting_compose_errors
 from cli.stack.shared_images import find_image_builders
-from common.compose.faults import Fault
+from common.compose.faults import ComposeError
 from common.compose.keys import check_keys
-from common.compose.places import SERVICE, is_path
-from common.compose.values import Reader, each, fields, labels, pairs, size, switch, text, texts
-from common.composefile.contents import content_of
+from common.compose.places import SERVICE_PREFIX, is_local_context
+from common.compose.values import (
+    ValueParser,
+    as_bool,
+    as_labels,
+    as_pairs,
+    as_size,
+    as_str,
+    as_str_list,
+    map_fields,
+    parse_each,
+)
+from common.composefile.contents import read_content
 from common.composefile.load import Compose
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from cli.build.agents import Agent
+    from cli.build.agents import SshAgent
 
-_QUERY: dict[str, tuple[str, Reader]] = {
-    "target": ("target", text),
-    "network": ("networkmode", text),
-    "shm_size": ("shmsize", size),
-    "no_cache": ("nocache", switch),
-    "pull": ("pull", switch),
-    "cache_from": ("cachefrom", lambda value, where: json.dumps(texts(value, where))),
-    "labels": ("labels", lambda value, where: json.dumps(labels(value, where))),
-    "extra_hosts": ("extrahosts", texts),
+_QUERY_FIELDS: dict[str, tuple[str, ValueParser]] = {
+    "target": ("target", as_str),
+    "network": ("networkmode", as_str),
+    "shm_size": ("shmsize", as_size),
+    "no_cache": ("nocache", as_bool),
+    "pull": ("pull", as_bool),
+    "cache_from": ("cachefrom", lambda value, where: json.dumps(as_str_list(value, where))),
+    "labels": ("labels", lambda value, where: json.dumps(as_labels(value, where))),
+    "extra_hosts": ("extrahosts", as_str_list),
 }
-_KEYS = (
-    *_QUERY, "context", "dockerfile", "dockerfile_inline", "args", "secrets", "tags", "platforms", "additional_contexts", "ssh",
+_BUILD_KEYS = (
+    *_QUERY_FIELDS, "context", "dockerfile", "dockerfile_inline", "args", "secrets", "tags", "platforms", "additional_contexts", "ssh",
 )  # fmt: skip
 
 
-class Build(NamedTuple):
+class ServiceBuild(NamedTuple):
     """`query` is that of POST /build. Contexts of `sources` may be "service:NAME" still."""
 
-    sources: Sources
+    sources: BuildSources
     query: dict[str, Any]
 
     @property
-    def services(self) -> dict[str, str]:
+    def context_services(self) -> dict[str, str]:
         """By context: the services whose images are contexts."""
         found = self.sources.contexts.items()
-        return {name: place.removeprefix(SERVICE) for name, place in found if place.startswith(SERVICE)}
+        return {name: place.removeprefix(SERVICE_PREFIX) for name, place in found if place.startswith(SERVICE_PREFIX)}
 
-    def with_images(self, images: Mapping[str, str]) -> Build:
+    def with_images(self, images: Mapping[str, str]) -> ServiceBuild:
         """With what its contexts mean where they are services; `images` by service."""
-        from cli.build.further import IMAGE
+        from cli.build.further import IMAGE_CONTEXT_PREFIX
 
-        found = {name: f"{IMAGE}{images[service]}" for name, service in self.services.items()}
+        found = {name: f"{IMAGE_CONTEXT_PREFIX}{images[service]}" for name, service in self.context_services.items()}
         return self._replace(sources=self.sources._replace(contexts={**self.sources.contexts, **found}))
 
 
-def to_build(project: Project) -> dict[str, Build]:
+def plan_builds(project: Project) -> dict[str, ServiceBuild]:
     """By service, those first whose images others are built with. Only what is meant, and what that needs. Raises CliError."""
     services = project.compose["services"]
-    with told(INVALID, project.compose):
+    with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
         found = {
-            name: _read(service["build"], project.compose, f"services.{name}.build")
+            name: _parse_build(service["build"], project.compose, f"services.{name}.build")
             for name, service in services.items()
             if service.get("build")
         }
         for name, build in found.items():
-            for context, other in build.services.items():
+            for context, other in build.context_services.items():
                 where = f"services.{name}.build.additional_contexts.{context}"
                 if other not in services:
-                    raise Fault(where, f"service {other!r} is not in the project")
+                    raise ComposeError(where, f"service {other!r} is not in the project")
                 if other not in found and not services[other].get("image"):
-                    raise Fault(where, f"service {other!r} has neither an image nor a build")
-        needed = _with_contexts(found, [*(project.only or found), *find_image_builders(project).values()])
+                    raise ComposeError(where, f"service {other!r} has neither an image nor a build")
+        needed = _with_build_dependencies(found, [*(project.only or found), *find_image_builders(project).values()])
         try:
-            order = TopologicalSorter({name: build.services.values() for name, build in found.items()}).static_order()
+            order = TopologicalSorter(
+                {name: build.context_services.values() for name, build in found.items()}
+            ).static_order()
             return {name: found[name] for name in order if name in needed}
         except CycleError as error:
             way = " → ".join(reversed(error.args[1]))
-            raise Fault(f"services.{error.args[1][0]}.build", f"it would be built with its own image: {way}") from None
+            raise ComposeError(
+                f"services.{error.args[1][0]}.build", f"it would be built with its own image: {way}"
+            ) from None
 
 
-def _with_contexts(builds: Mapping[str, Build], names: Iterable[str]) -> set[str]:
+def _with_build_dependencies(builds: Mapping[str, ServiceBuild], names: Iterable[str]) -> set[str]:
     found, waiting = set[str](), [*names]
     while waiting:
         name = waiting.pop()
         if name in builds and name not in found:
             found.add(name)
-            waiting += builds[name].services.values()
+            waiting += builds[name].context_services.values()
     return found
 
 
-def _read(value: Any, compose: Compose, where: str) -> Build:
-    given = check_keys(value if isinstance(value, dict) else {"context": value}, _KEYS, where)
-    context = text(given.get("context"), f"{where}.context") or "."
-    remote = not is_path(context)
-    context = context if remote else compose.path(context)
-    dockerfile = text(given.get("dockerfile"), f"{where}.dockerfile")
-    query: dict[str, Any] = {"version": "1", "rm": True, "forcerm": True, **fields(given, _QUERY, where)}
-    arguments = pairs(given.get("args"), f"{where}.args")
+def _parse_build(value: Any, compose: Compose, where: str) -> ServiceBuild:
+    given = check_keys(value if isinstance(value, dict) else {"context": value}, _BUILD_KEYS, where)
+    context = as_str(given.get("context"), f"{where}.context") or "."
+    remote = not is_local_context(context)
+    context = context if remote else compose.resolve_path(context)
+    dockerfile = as_str(given.get("dockerfile"), f"{where}.dockerfile")
+    query: dict[str, Any] = {"version": "1", "rm": True, "forcerm": True, **map_fields(given, _QUERY_FIELDS, where)}
+    arguments = as_pairs(given.get("args"), f"{where}.args")
     query["buildargs"] = json.dumps({n: compose.env.get(n) if v is None else v for n, v in arguments.items()})
-    platforms = texts(given.get("platforms"), f"{where}.platforms")
+    platforms = as_str_list(given.get("platforms"), f"{where}.platforms")
     if len(platforms) > 1:
-        raise Fault(f"{where}.platforms", "one platform can be built at a time: name one")
-    inline = text(given["dockerfile_inline"], f"{where}.dockerfile_inline") if given.get("dockerfile_inline") else None
+        raise ComposeError(f"{where}.platforms", "one platform can be built at a time: name one")
+    inline = (
+        as_str(given["dockerfile_inline"], f"{where}.dockerfile_inline") if given.get("dockerfile_inline") else None
+    )
     path = dockerfile if remote or not dockerfile else os.path.join(context, dockerfile)
-    sources = Sources(
+    sources = BuildSources(
         context,
         path if inline is None else "",
         None if inline is None else inline.encode(),
-        each(given.get("secrets"), f"{where}.secrets", lambda item, place: _secret(item, compose, place)),
-        _contexts(given.get("additional_contexts"), compose, f"{where}.additional_contexts"),
-        _agents(given.get("ssh"), compose, f"{where}.ssh"),
+        parse_each(given.get("secrets"), f"{where}.secrets", lambda item, place: _parse_secret(item, compose, place)),
+        _parse_contexts(given.get("additional_contexts"), compose, f"{where}.additional_contexts"),
+        _parse_ssh_agents(given.get("ssh"), compose, f"{where}.ssh"),
     )
     platform = {"platform": platforms[0]} if platforms else {}
-    return Build(sources, query | platform | {"t": texts(given.get("tags"), f"{where}.tags")})
+    return ServiceBuild(sources, query | platform | {"t": as_str_list(given.get("tags"), f"{where}.tags")})
 
 
-def _secret(value: Any, compose: Compose, where: str) -> tuple[str, bytes]:
-    given = value if isinstance(value, dict) else {"source": text(value, where)}
-    source = text(given.get("source"), where)
+def _parse_secret(value: Any, compose: Compose, where: str) -> tuple[str, bytes]:
+    given = value if isinstance(value, dict) else {"source": as_str(value, where)}
+    source = as_str(given.get("source"), where)
     if source not in compose["secrets"]:
-        raise Fault(where, f"secret {source!r} is not defined under secrets")
-    return text(given.get("target"), where) or source, content_of(compose, "secrets", source)
+        raise ComposeError(where, f"secret {source!r} is not defined under secrets")
+    return as_str(given.get("target"), where) or source, read_content(compose, "secrets", source)
 
 
-def _contexts(value: Any, compose: Compose, where: str) -> dict[str, str]:
+def _parse_contexts(value: Any, compose: Compose, where: str) -> dict[str, str]:
     found = {}
-    for name, place in pairs(value, where).items():
+    for name, place in as_pairs(value, where).items():
         if not place:
-            raise Fault(where, f"{name} has no place: write {name}=PLACE", at=f"{where}.{name}")
-        found[name] = compose.path(place) if is_path(place) else place
+            raise ComposeError(where, f"{name} has no place: write {name}=PLACE", at=f"{where}.{name}")
+        found[name] = compose.resolve_path(place) if is_local_context(place) else place
     return found
 
 
-def _agents(value: Any, compose: Compose, where: str) -> list[Agent]:
-    given = pairs([value] if isinstance(value, str) else value, where)
-    return [(id, (compose.path(path),) if path else ()) for id, path in given.items()]
+def _parse_ssh_agents(value: Any, compose: Compose, where: str) -> list[SshAgent]:
+    given = as_pairs([value] if isinstance(value, str) else value, where)
+    return [(id, (compose.resolve_path(path),) if path else ()) for id, path in given.items()]

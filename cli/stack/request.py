@@ -10,27 +10,27 @@ from typing import Any
 
 from cli.api.client import Client
 from cli.api.errors import ApiError, CliError
-from cli.api.urls import item
+from cli.api.urls import object_path
 from cli.compose.find import Project
-from cli.compose.refusal import INVALID, refuse, told
-from cli.credentials import image_headers, stack_headers
-from cli.service.pinning import meaning
-from cli.stack.node import Node
+from cli.compose.refusal import EXIT_INVALID_COMPOSE, raise_compose_errors, reporting_compose_errors
+from cli.credentials import image_auth_headers, stack_auth_headers
+from cli.service.pinning import resolve_image_digest
+from cli.stack.node import DeployNode
 from cli.stack.shared_images import find_image_builders
-from common.compose.faults import Fault
-from common.compose.names import NAMESPACE, Sections
-from common.composefile.contents import Contents, contents
-from common.composefile.normalize import as_before, normalized
+from common.compose.faults import ComposeError
+from common.compose.names import STACK_LABEL, Sections
+from common.composefile.contents import Contents, read_contents
+from common.composefile.normalize import legacy_services, normalize_project
 
-PATH = "/shoal/v1/cluster/stacks"
-Body = dict[str, Any]  # a Deployment
+STACKS_PATH = "/shoal/v1/cluster/stacks"
+DeploymentBody = dict[str, Any]  # a Deployment
 
 
 def stack_path(name: str, action: str = "") -> str:
-    return "/shoal/v1/cluster" + item("stacks", name, action)
+    return "/shoal/v1/cluster" + object_path("stacks", name, action)
 
 
-def user() -> str:
+def deploying_user() -> str:
     """Who deploys, for the stack's history."""
     try:
         name = getpass.getuser()
@@ -39,35 +39,35 @@ def user() -> str:
     return f"{name}@{os.uname().nodename}"
 
 
-def deployment(node: Node, project: Project, built: Mapping[str, tuple[str, str]]) -> Body:
+def build_deployment(node: DeployNode, project: Project, built: Mapping[str, tuple[str, str]]) -> DeploymentBody:
     """The request's body. `built`: (image, digest) of the services whose images were made here. Raises CliError."""
-    with told(INVALID, project.compose):
-        sections = normalized(project.compose, node.here)
-        files = contents(project.compose, project.only)
+    with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
+        sections = normalize_project(project.compose, node.local_node)
+        files = read_contents(project.compose, project.only)
     meant = project.only or sections["services"]
     shared = {name: built[builder] for name, builder in find_image_builders(project).items() if builder in built}
     built = {**built, **shared}
 
-    def sent(services: Mapping[str, dict[str, Any]]) -> dict[str, dict[str, Any]]:
+    def prepare_services(services: Mapping[str, dict[str, Any]]) -> dict[str, dict[str, Any]]:
         return {
-            name: _as_sent(service, built.get(name) if name in meant else (service.get("image") or name, ""))
+            name: _prepare_service(service, built.get(name) if name in meant else (service.get("image") or name, ""))
             for name, service in services.items()
         }
 
     images = {name: {"Digest": digest} for name, (_, digest) in built.items()}
-    before = sent(as_before(project.compose, sections, node.here))
-    project_sent = {**sections, "services": sent(sections["services"])}
+    before = prepare_services(legacy_services(project.compose, sections, node.local_node))
+    project_sent = {**sections, "services": prepare_services(sections["services"])}
     only, inactive = [*project.only], [*project.inactive]
-    return body_of(project_sent, files, Images=images, Only=only, Before=before, Inactive=inactive)
+    return encode_deployment(project_sent, files, Images=images, Only=only, Before=before, Inactive=inactive)
 
 
-def _as_sent(service: dict[str, Any], built: tuple[str, str] | None) -> dict[str, Any]:
+def _prepare_service(service: dict[str, Any], built: tuple[str, str] | None) -> dict[str, Any]:
     """Without what is done here."""
     sent = {key: value for key, value in service.items() if key not in ("build", "develop", "profiles")}
     return sent | ({"image": built[0]} if built else {})
 
 
-def body_of(project: Sections, files: Contents, **more: Any) -> Body:
+def encode_deployment(project: Sections, files: Contents, **more: Any) -> DeploymentBody:
     """`more`: further fields. The daemon finds digests and accounts for services that Images and Accounts do not name."""
     held = {
         f"{section}.{name}": base64.b64encode(data).decode()
@@ -77,43 +77,56 @@ def body_of(project: Sections, files: Contents, **more: Any) -> Body:
     return {"Project": project, "Contents": held, **more}
 
 
-def completed(node: Node, name: str, body: Body) -> tuple[Body, dict[str, str]]:
+def complete_deployment(node: DeployNode, name: str, body: DeploymentBody) -> tuple[DeploymentBody, dict[str, str]]:
     """A deployment with what only this machine knows: its user, and headers with his accounts."""
     services = (body.get("Project") or {}).get("services") or {}
     images = {key: str(service.get("image") or "") for key, service in services.items()}
-    if not node.asks_registries:
-        body = _for_older(node.client, name, {"Images": {}, "Accounts": {}, "Only": [], **body}, images)
-    return {**body, "By": user()}, stack_headers(images.values())
+    if not node.resolves_digests:
+        body = _adapt_for_older_daemon(node.client, name, {"Images": {}, "Accounts": {}, "Only": [], **body}, images)
+    return {**body, "By": deploying_user()}, stack_auth_headers(images.values())
 
 
-def _for_older(client: Client, name: str, body: Body, images: Mapping[str, str]) -> Body:
+def _adapt_for_older_daemon(
+    client: Client, name: str, body: DeploymentBody, images: Mapping[str, str]
+) -> DeploymentBody:
     """For a daemon of the last release, which asks no registries, and takes a stack without revisions only as a whole."""
-    found = {key: meaning(client, image) for key, image in images.items() if key not in body["Images"] and image}
-    accounts = {key: image_headers(image)["X-Registry-Auth"] for key, image in images.items()} | body["Accounts"]
-    services = client.get("/services", filters={"label": [f"{NAMESPACE}={name}"]})
+    found = {
+        key: resolve_image_digest(client, image) for key, image in images.items() if key not in body["Images"] and image
+    }
+    accounts = {key: image_auth_headers(image)["X-Registry-Auth"] for key, image in images.items()} | body["Accounts"]
+    services = client.get("/services", filters={"label": [f"{STACK_LABEL}={name}"]})
     others = {service["Spec"]["Name"] for service in services} - {f"{name}_{key}" for key in images}
     only = body["Only"] if others or len(body["Only"]) < len(images) else []
     return {**body, "Images": found | body["Images"], "Accounts": accounts, "Only": only}
 
 
-def deploy(node: Node, project: Project, body: Body, *, dry_run: bool = False, exit_code: int = INVALID) -> Body:
+def send_deployment(
+    node: DeployNode,
+    project: Project,
+    body: DeploymentBody,
+    *,
+    dry_run: bool = False,
+    exit_code: int = EXIT_INVALID_COMPOSE,
+) -> DeploymentBody:
     """The plan. Raises CliError with everything that is wrong, each with its line."""
-    body, headers = completed(node, project.name, body)
+    body, headers = complete_deployment(node, project.name, body)
     try:
-        plan: Body = node.client.post(stack_path(project.name) + ("?dry-run=1" if dry_run else ""), body, headers)
+        plan: DeploymentBody = node.client.post(
+            stack_path(project.name) + ("?dry-run=1" if dry_run else ""), body, headers
+        )
     except ApiError as error:
         if error.status == 404:
             raise CliError(
                 "this daemon knows no stacks: it is not Shoal's, or of an earlier release, to be upgraded first"
             ) from None
-        faults = error.answer.get("Faults") if isinstance(error.answer, dict) else None
+        faults = error.response_body.get("Faults") if isinstance(error.response_body, dict) else None
         if not faults:
             raise
-        refuse([_fault(fault) for fault in faults], project.compose, exit_code)
+        raise_compose_errors([_parse_compose_error(fault) for fault in faults], project.compose, exit_code)
         raise
     return plan
 
 
-def _fault(told: dict[str, str]) -> Fault:
+def _parse_compose_error(told: dict[str, str]) -> ComposeError:
     place, _, sentence = told["Message"].partition(": ")
-    return Fault(place, sentence, at=told["Where"])
+    return ComposeError(place, sentence, at=told["Where"])

@@ -32,6 +32,6 @@ def find_image_builders(project: Project) -> dict[str, str]:
 def _normalize_image(image: object) -> str:
     """Expand `app` to `docker.io/library/app:latest`. An invalid name is left for validation to report."""
     try:
-        return str(parse_reference(str(image)).tagged())
+        return str(parse_reference(str(image)).with_default_tag())
     except InvalidArgument:
         return str(image)

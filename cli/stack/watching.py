@@ -8,101 +8,113 @@ from typing import Any
 
 from cli.api.client import Client
 from cli.api.errors import CliError
-from cli.service.health import Health, Service, look, patience
-from cli.show.lines import Lines
-from cli.show.units import span
-from common.compose.names import NAMESPACE
-from common.givenup import reason
+from cli.service.health import Service, ServiceHealth, fetch_service_health, monitor_period
+from cli.show.lines import StatusLines
+from cli.show.units import humanize_duration
+from common.compose.names import STACK_LABEL
+from common.givenup import summarize_update_failure
 
-POLL = 0.3  # seconds
-CALM = 0.5  # seconds that new tasks have to last for who sees their logs next: one may fail at once
-TELL = 10.0  # seconds after which it is said again, and for how long already, that a service is on its way
+STACK_POLL_INTERVAL = 0.3  # seconds
+SHORT_MONITOR_PERIOD = 0.5  # seconds that new tasks have to last for who sees their logs next: one may fail at once
+STATUS_REPORT_INTERVAL = (
+    10.0  # seconds after which it is said again, and for how long already, that a service is on its way
+)
 
 
-class Watch:
+class DeploymentMonitor:
     """One deploy's services, by its plan. `calm`: the most seconds for which new tasks are watched once they are up."""
 
     def __init__(self, client: Client, plan: dict[str, Any], calm: float = math.inf) -> None:
         steps = {step["Name"]: step for step in plan["Steps"] if step["Kind"] == "service"}
         self._client = client
         self._stack = plan["Name"]
-        self._meant = steps.keys()
-        self._changed = {name for name, step in steps.items() if step["Action"] != "keep"}
-        self._new = self._changed | {name for name, step in steps.items() if step.get("Restarts")}
-        self._calm = calm
-        self._up: dict[str, float] = {}  # since when all tasks of a service are up
-        self._said: dict[str, tuple[str, float]] = {}  # what is in its way, and since when
-        self._lasting = {
+        self._planned_services = steps.keys()
+        self._changed_services = {name for name, step in steps.items() if step["Action"] != "keep"}
+        self._services_with_new_tasks = self._changed_services | {
+            name for name, step in steps.items() if step.get("Restarts")
+        }
+        self._max_monitor_period = calm
+        self._healthy_since: dict[str, float] = {}  # since when all tasks of a service are up
+        self._last_status: dict[str, tuple[str, float]] = {}  # what is in its way, and since when
+        self._expected_services = {
             name.removeprefix(f"{self._stack}_") for name, step in steps.items() if step["Action"] != "remove"
         }
 
-    def look(self) -> dict[str, Health]:
+    def poll_health(self) -> dict[str, ServiceHealth]:
         """By their short names. What this deploy did not change may have gone back to what it was before."""
         found = {}
-        for service, now in look(self._client, label=[f"{NAMESPACE}={self._stack}"]):
+        for service, now in fetch_service_health(self._client, label=[f"{STACK_LABEL}={self._stack}"]):
             name, update = service["Spec"]["Name"], service.get("UpdateStatus") or {}
-            if name in self._changed and update.get("State", "").startswith("rollback"):
-                now = now._replace(state="failed", why=reason(update["Message"]))
-            if name in self._new and now.well and not self._has_lasted(service, now):
+            if name in self._changed_services and update.get("State", "").startswith("rollback"):
+                now = now._replace(state="failed", why=summarize_update_failure(update["Message"]))
+            if name in self._services_with_new_tasks and now.is_healthy and not self._is_stable(service, now):
                 now = now._replace(state="changing", why="watched for a moment")
-            elif not now.well:
-                self._up.pop(name, None)
-            if name in self._meant:
+            elif not now.is_healthy:
+                self._healthy_since.pop(name, None)
+            if name in self._planned_services:
                 found[name.removeprefix(f"{self._stack}_")] = now
         return dict(sorted(found.items()))
 
-    def _has_lasted(self, service: Service, now: Health) -> bool:
-        since = self._up.setdefault(service["Spec"]["Name"], time.monotonic())
-        return time.monotonic() - since >= min(patience(service, now), self._calm)
+    def _is_stable(self, service: Service, now: ServiceHealth) -> bool:
+        since = self._healthy_since.setdefault(service["Spec"]["Name"], time.monotonic())
+        return time.monotonic() - since >= min(monitor_period(service, now), self._max_monitor_period)
 
-    def wait(self, lines: Lines, *, limit: float = 0, strict: bool = False) -> bool:
+    def wait_until_converged(self, lines: StatusLines, *, limit: float = 0, strict: bool = False) -> bool:
         """Until all services are as wanted, or one has failed: False, or CliError where that is `strict` or takes longer than `limit`."""
         begun = time.monotonic()
         while True:
-            found = self.look()
+            found = self.poll_health()
             failures = {name: one.failure for name, one in found.items() if one.failure}
-            failures |= dict.fromkeys(sorted(self._lasting - found.keys()), "somebody removed it meanwhile")
+            failures |= dict.fromkeys(sorted(self._expected_services - found.keys()), "somebody removed it meanwhile")
             for name, one in found.items():
-                lines.set(name, *self._line(name, one, strict=strict))
-            settled = not failures and all(one.well for one in found.values())
+                lines.set_status(name, *self._status_line(name, one, strict=strict))
+            settled = not failures and all(one.is_healthy for one in found.values())
             if settled or failures or (limit and time.monotonic() - begun > limit):
-                lines.end()
+                lines.finish()
                 break
-            time.sleep(POLL)
+            time.sleep(STACK_POLL_INTERVAL)
         if strict and not settled:
-            late = [f"service {name}: {one.why or one.text}" for name, one in found.items() if not one.well]
+            late = [f"service {name}: {one.why or one.summary}" for name, one in found.items() if not one.is_healthy]
             told = [f"service {name}: {failure}" for name, failure in failures.items()]
             raise CliError("\n".join(told or [f"not as wanted after {limit:g} s:", *late]))
         return settled
 
-    def start(self, lines: Lines) -> None:
+    def wait_until_started(self, lines: StatusLines) -> None:
         """Until all containers have started, as `docker compose up -d` has it. Raises CliError where one cannot. What lasts, such as a
         missing node, is told instead of waited for."""
         while True:
-            found = {name: one for name, one in self.look().items() if not one.started}
+            found = {name: one for name, one in self.poll_health().items() if not one.started}
             for name, one in found.items():
-                text, colour = self._line(name, one, strict=True)
-                lines.set(name, text, colour, passing=self._passed(name) < TELL)
+                text, colour = self._status_line(name, one, strict=True)
+                lines.set_status(name, text, colour, passing=self._status_age(name) < STATUS_REPORT_INTERVAL)
             failures = [f"service {name}: {one.failure}" for name, one in found.items() if one.failure]
-            lasting = [name for name, one in found.items() if one.state == "troubled" and self._passed(name) >= TELL]
+            lasting = [
+                name
+                for name, one in found.items()
+                if one.state == "troubled" and self._status_age(name) >= STATUS_REPORT_INTERVAL
+            ]
             if failures or len(lasting) == len(found):
                 break
-            time.sleep(POLL)
-        lines.end()
+            time.sleep(STACK_POLL_INTERVAL)
+        lines.finish()
         if failures:
             raise CliError("\n".join(failures))
 
-    def _passed(self, name: str) -> float:
+    def _status_age(self, name: str) -> float:
         """Seconds since the same is said of the service."""
-        return time.monotonic() - self._said.get(name, ("", time.monotonic()))[1]
+        return time.monotonic() - self._last_status.get(name, ("", time.monotonic()))[1]
 
-    def _line(self, name: str, now: Health, *, strict: bool) -> tuple[str, str]:
+    def _status_line(self, name: str, now: ServiceHealth, *, strict: bool) -> tuple[str, str]:
         """Text and colour. Where failures are `strict`, the error says why."""
         if now.failure:
-            return now._replace(why="").text if strict else now.failure, "red"
-        if now.well:
-            return now.text, "green"
-        if self._said.get(name, ("",))[0] != now.text:
-            self._said[name] = now.text, time.monotonic()
-        passed = self._passed(name)
-        return now.text + (f", for {span(passed // TELL * TELL)}" if passed >= TELL else ""), "yellow"
+            return now._replace(why="").summary if strict else now.failure, "red"
+        if now.is_healthy:
+            return now.summary, "green"
+        if self._last_status.get(name, ("",))[0] != now.summary:
+            self._last_status[name] = now.summary, time.monotonic()
+        passed = self._status_age(name)
+        return now.summary + (
+            f", for {humanize_duration(passed // STATUS_REPORT_INTERVAL * STATUS_REPORT_INTERVAL)}"
+            if passed >= STATUS_REPORT_INTERVAL
+            else ""
+        ), "yellow"

@@ -5,46 +5,48 @@ from __future__ import annotations
 import sys
 
 from cli.api.connection import Connection
-from cli.terminal.pump import Pump
+from cli.terminal.pump import StreamPump
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-DEFAULT_KEYS = "ctrl-p,ctrl-q"
+DEFAULT_DETACH_KEYS = "ctrl-p,ctrl-q"
 
 
-class Streams:
+class AttachOptions:
     """What is attached: whether input is fed, whether the other side has a terminal, and the keys that detach."""
 
-    def __init__(self, stdin: bool, tty: bool, keys: str = DEFAULT_KEYS) -> None:
+    def __init__(self, stdin: bool, tty: bool, keys: str = DEFAULT_DETACH_KEYS) -> None:
         self.stdin, self.tty, self.keys = stdin, tty, keys
 
 
-def run_attached(connection: Connection, streams: Streams, resize: Callable[[int, int], object] | None = None) -> bool:
+def run_attached(
+    connection: Connection, streams: AttachOptions, resize: Callable[[int, int], object] | None = None
+) -> bool:
     """Move bytes until the daemon ends the stream. True where the user typed the keys that detach.
 
     `resize(rows, columns)` is called for a terminal, now and when the window changes.
     """
-    watch = Watch(parse_keys(streams.keys or DEFAULT_KEYS))
+    watch = DetachKeyDetector(parse_detach_keys(streams.keys or DEFAULT_DETACH_KEYS))
     stdin = sys.stdin.fileno() if streams.stdin and not sys.stdin.closed else None
-    pump = Pump(connection, stdin=stdin, multiplexed=not streams.tty, typed=watch.typed)
+    pump = StreamPump(connection, stdin=stdin, multiplexed=not streams.tty, typed=watch.feed)
     if not streams.tty:
         pump.run()
         return False
-    from cli.terminal.window import following_size, raw_mode
+    from cli.terminal.window import forward_window_size, raw_mode
 
-    with following_size(resize), raw_mode(stdin):
+    with forward_window_size(resize), raw_mode(stdin):
         pump.run()
     return watch.matched
 
 
-def parse_keys(text: str) -> bytes:
+def parse_detach_keys(text: str) -> bytes:
     """ "ctrl-p,ctrl-q" → b"\\x10\\x11": letters, or ctrl- and one of a-z @ [ \\ ] ^ _. Raises ValueError."""
-    return bytes(_key(part, text) for part in text.split(","))
+    return bytes(_parse_key(part, text) for part in text.split(","))
 
 
-def _key(part: str, text: str) -> int:
+def _parse_key(part: str, text: str) -> int:
     control = part.lower().removeprefix("ctrl-")
     if len(part) == 1 and part.isascii():
         return ord(part)
@@ -55,14 +57,14 @@ def _key(part: str, text: str) -> int:
     )
 
 
-class Watch:
+class DetachKeyDetector:
     """Remembers the end of what was typed. The daemon acts on the keys; this only tells why the stream ended."""
 
     def __init__(self, keys: bytes) -> None:
         self._keys = keys
         self._tail = b""
 
-    def typed(self, data: bytes) -> None:
+    def feed(self, data: bytes) -> None:
         self._tail = (self._tail + data)[-len(self._keys) :]
 
     @property

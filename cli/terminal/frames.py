@@ -13,37 +13,37 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
-STDOUT, STDERR, _SYSTEM = 1, 2, 3
-_HEAD = 8
+STDOUT, STDERR, _DAEMON_ERROR = 1, 2, 3
+_HEADER_SIZE = 8
 
 
-class Splitter:
+class FrameDecoder:
     """Sans-IO: bytes in, (stream, payload) out; a frame may arrive in pieces, and so does its payload leave."""
 
     def __init__(self) -> None:
-        self._head = b""
+        self._header = b""
         self._stream = 0
-        self._left = 0
+        self._remaining = 0
 
     def feed(self, data: bytes) -> Iterator[tuple[int, bytes]]:
         """Raises CliError where the bytes are no frames."""
         while data:
-            if not self._left:
-                data = self._begin(data)
+            if not self._remaining:
+                data = self._read_header(data)
                 continue
-            payload, data = data[: self._left], data[self._left :]
-            self._left -= len(payload)
+            payload, data = data[: self._remaining], data[self._remaining :]
+            self._remaining -= len(payload)
             yield self._stream, payload
 
-    def _begin(self, data: bytes) -> bytes:
-        need = _HEAD - len(self._head)
-        self._head += data[:need]
-        if len(self._head) == _HEAD:
-            if self._head[1:4] != b"\0\0\0" or self._head[0] > _SYSTEM:
-                raise CliError(f"the daemon's stream is not multiplexed: unexpected {self._head!r}")
-            self._stream = self._head[0]
-            self._left = int.from_bytes(self._head[4:], "big")
-            self._head = b""
+    def _read_header(self, data: bytes) -> bytes:
+        need = _HEADER_SIZE - len(self._header)
+        self._header += data[:need]
+        if len(self._header) == _HEADER_SIZE:
+            if self._header[1:4] != b"\0\0\0" or self._header[0] > _DAEMON_ERROR:
+                raise CliError(f"the daemon's stream is not multiplexed: unexpected {self._header!r}")
+            self._stream = self._header[0]
+            self._remaining = int.from_bytes(self._header[4:], "big")
+            self._header = b""
         return data[need:]
 
 
@@ -56,7 +56,7 @@ def write_all(fd: int, data: bytes) -> None:
 
 def copy_frames(chunks: Iterable[bytes]) -> None:
     """Write a multiplexed stream to this process's stdout and stderr."""
-    splitter = Splitter()
+    splitter = FrameDecoder()
     for chunk in chunks:
         for stream, payload in splitter.feed(chunk):
             write_frame(stream, payload)
@@ -68,6 +68,6 @@ def copy_raw(chunks: Iterable[bytes]) -> None:
 
 
 def write_frame(stream: int, payload: bytes) -> None:
-    if stream == _SYSTEM:
+    if stream == _DAEMON_ERROR:
         raise CliError(f"error from daemon in stream: {payload.decode(errors='replace')}")
     write_all(2 if stream == STDERR else 1, payload)

@@ -14,7 +14,7 @@ def check_terminal(stdin: bool, tty: bool) -> None:
         raise CliError("the input device is not a TTY: leave out -t, or run this from a terminal")
 
 
-def size() -> tuple[int, int]:
+def console_size() -> tuple[int, int]:
     """(rows, columns) of the terminal, (0, 0) where there is none."""
     for fd in (1, 0, 2):
         try:

@@ -9,7 +9,7 @@ from contextlib import contextmanager, suppress
 from types import FrameType
 
 from cli.api.errors import ApiError, ConnectError
-from cli.terminal.tty import size
+from cli.terminal.tty import console_size
 
 
 @contextmanager
@@ -30,11 +30,11 @@ def raw_mode(fd: int | None) -> Iterator[None]:
 
 
 @contextmanager
-def following_size(resize: Callable[[int, int], object] | None) -> Iterator[None]:
+def forward_window_size(resize: Callable[[int, int], object] | None) -> Iterator[None]:
     """Call `resize(rows, columns)` now and whenever the window changes; a container that is not ready is no error."""
 
     def update(number: int = 0, frame: FrameType | None = None) -> None:
-        rows, columns = size()
+        rows, columns = console_size()
         if rows and columns and resize is not None:
             with suppress(ApiError, ConnectError):
                 resize(rows, columns)

@@ -10,16 +10,29 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from cli.trust.stores import ADDED, NOTHING, PREFIX, REMOVED, THERE, Done, name_of
+from cli.trust.stores import (
+    ADDED,
+    ALREADY_PRESENT,
+    CERT_NAME_PREFIX,
+    NOT_PRESENT,
+    REMOVED,
+    TrustResult,
+    certificate_name,
+)
 
 CHROMIUM, FIREFOX = "Chromium, Chrome", "Firefox"
-MISSING = (
+CERTUTIL_MISSING_MESSAGE = (
     "certutil is missing: install libnss3-tools (Debian, Ubuntu), nss-tools (Fedora, RHEL, Alpine), nss (Arch) "
     "or mozilla-nss-tools (SUSE)"
 )
-_FIRST = ".pki/nssdb"  # Chromium takes it where it is there, whatever its version
-_PLACES = {  # below HOME. Flatpak's Chromium keeps none
-    CHROMIUM: (_FIRST, ".local/share/pki/nssdb", "snap/*/current/.pki/nssdb", "snap/*/current/.local/share/pki/nssdb"),
+_CHROMIUM_DEFAULT_DB = ".pki/nssdb"  # Chromium takes it where it is there, whatever its version
+_NSS_DB_GLOBS = {  # below HOME. Flatpak's Chromium keeps none
+    CHROMIUM: (
+        _CHROMIUM_DEFAULT_DB,
+        ".local/share/pki/nssdb",
+        "snap/*/current/.pki/nssdb",
+        "snap/*/current/.local/share/pki/nssdb",
+    ),
     FIREFOX: (
         ".mozilla/firefox/*",
         ".config/mozilla/firefox/*",
@@ -28,74 +41,81 @@ _PLACES = {  # below HOME. Flatpak's Chromium keeps none
         ".var/app/org.mozilla.firefox/config/mozilla/firefox/*",
     ),
 }
-_PROGRAMS = ("chromium", "chromium-browser", "google-chrome", "google-chrome-stable", "brave-browser", "microsoft-edge")
-_FILE = "cert9.db"
-_LIMIT = 30  # seconds
+_CHROMIUM_EXECUTABLES = (
+    "chromium",
+    "chromium-browser",
+    "google-chrome",
+    "google-chrome-stable",
+    "brave-browser",
+    "microsoft-edge",
+)
+_CERT_DB_FILE = "cert9.db"
+_COMMAND_TIMEOUT = 30  # seconds
 
 
-class Owner(NamedTuple):
+class BrowserOwner(NamedTuple):
     """Whose browsers they are. `ids`: user and group to be for them, None for who asks."""
 
     home: Path
     ids: tuple[int, int] | None = None
 
 
-def owner() -> Owner:
+def find_browser_owner() -> BrowserOwner:
     """Behind sudo it is who called that: files that root makes in their databases would lock them out."""
     if os.geteuid() == 0 and int(os.environ.get("SUDO_UID") or 0):
         user = pwd.getpwuid(int(os.environ["SUDO_UID"]))
-        return Owner(Path(user.pw_dir), (user.pw_uid, user.pw_gid))
-    return Owner(Path.home())
+        return BrowserOwner(Path(user.pw_dir), (user.pw_uid, user.pw_gid))
+    return BrowserOwner(Path.home())
 
 
-def browsers(owner: Owner) -> Iterator[Browser]:
+def find_browser_stores(owner: BrowserOwner) -> Iterator[BrowserTrustStore]:
     """Every database that is there, and the one that an installed Chromium would make at its first start."""
     found = [
-        Browser(name, folder, owner)
-        for name, places in _PLACES.items()
+        BrowserTrustStore(name, folder, owner)
+        for name, places in _NSS_DB_GLOBS.items()
         for place in places
         for folder in sorted(owner.home.glob(place))
-        if (folder / _FILE).exists()
+        if (folder / _CERT_DB_FILE).exists()
     ]
-    if not any(browser.name == CHROMIUM for browser in found) and any(map(shutil.which, _PROGRAMS)):
-        yield Browser(CHROMIUM, owner.home / _FIRST, owner)
+    if not any(browser.name == CHROMIUM for browser in found) and any(map(shutil.which, _CHROMIUM_EXECUTABLES)):
+        yield BrowserTrustStore(CHROMIUM, owner.home / _CHROMIUM_DEFAULT_DB, owner)
     yield from found
 
 
-class Browser:
-    def __init__(self, name: str, folder: Path, owner: Owner) -> None:
-        self.name, self._folder, self._owner = name, folder, owner
+class BrowserTrustStore:
+    def __init__(self, name: str, folder: Path, owner: BrowserOwner) -> None:
+        self.name, self._directory, self._owner = name, folder, owner
 
-    def add(self, pem: str) -> Done:
-        name = name_of(pem)
+    def add(self, pem: str) -> TrustResult:
+        name = certificate_name(pem)
         try:
-            if not (self._folder / _FILE).exists():
+            if not (self._directory / _CERT_DB_FILE).exists():
                 self._certutil("-N", "--empty-password")
-            there = name in self._names()
+            there = name in self._installed_names()
             self._certutil("-A", "-a", "-n", name, "-t", "C,,", given=pem)  # also where somebody trusts it no more
-        except _Failed as error:
-            return self._done(trouble=str(error))
-        return self._done(THERE if there else ADDED)
+        except _CommandError as error:
+            return self._result(trouble=str(error))
+        return self._result(ALREADY_PRESENT if there else ADDED)
 
-    def remove(self) -> Done:
+    def remove(self) -> TrustResult:
         try:
-            names = self._names() if (self._folder / _FILE).exists() else []
+            names = self._installed_names() if (self._directory / _CERT_DB_FILE).exists() else []
             for name in names:
                 self._certutil("-D", "-n", name)
-        except _Failed as error:
-            return self._done(trouble=str(error))
-        return self._done(REMOVED if names else NOTHING)
+        except _CommandError as error:
+            return self._result(trouble=str(error))
+        return self._result(REMOVED if names else NOT_PRESENT)
 
-    def _names(self) -> list[str]:
+    def _installed_names(self) -> list[str]:
         """Of the certificates that came from here: the first column of a table."""
-        return [line.split()[0] for line in self._certutil("-L").splitlines() if line.startswith(PREFIX)]
+        return [line.split()[0] for line in self._certutil("-L").splitlines() if line.startswith(CERT_NAME_PREFIX)]
 
     def _certutil(self, *words: str, given: str = "") -> str:
         if not shutil.which("certutil"):
-            raise _Failed(MISSING)
-        if not self._folder.exists():
-            self._run("mkdir", "-p", "-m", "700", str(self._folder))
-        return self._run("certutil", *words, "-d", f"sql:{self._folder}", given=given)
+            raise _CommandError(CERTUTIL_MISSING_MESSAGE)
+        if not self._directory.exists():
+            self._run("mkdir", "-p", "-m", "700", str(self._directory))
+        return self._run("certutil", *words, "-d", f"sql:{self._directory}", given=given)
 
     def _run(self, *words: str, given: str = "") -> str:
         """In a session of its own, without a terminal: certutil would ask there for the password of a database, and wait."""
@@ -108,7 +128,7 @@ class Browser:
                 text=True,
                 errors="replace",
                 check=False,
-                timeout=_LIMIT,
+                timeout=_COMMAND_TIMEOUT,
                 start_new_session=True,
                 user=user,
                 group=group,
@@ -116,16 +136,18 @@ class Browser:
                 cwd="/",
             )
         except (OSError, subprocess.TimeoutExpired) as error:
-            raise _Failed(str(error)) from None
+            raise _CommandError(str(error)) from None
         if "SEC_ERROR_BAD_PASSWORD" in done.stderr:
-            raise _Failed("it has a password: import the file of `shoal web trust --print` in the browser's settings")
+            raise _CommandError(
+                "it has a password: import the file of `shoal web trust --print` in the browser's settings"
+            )
         if done.returncode:
-            raise _Failed(done.stderr.strip().rpartition("\n")[2] or f"{words[0]} failed")
+            raise _CommandError(done.stderr.strip().rpartition("\n")[2] or f"{words[0]} failed")
         return done.stdout
 
-    def _done(self, done: str = "", trouble: str = "") -> Done:
-        return Done(self.name, str(self._folder), done, trouble)
+    def _result(self, done: str = "", trouble: str = "") -> TrustResult:
+        return TrustResult(self.name, str(self._directory), done, trouble)
 
 
-class _Failed(Exception):
+class _CommandError(Exception):
     """With the sentence for the user."""

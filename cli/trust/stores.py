@@ -10,11 +10,11 @@ import hashlib
 from base64 import b64decode
 from typing import NamedTuple, Protocol
 
-PREFIX = "shoal-web-"
-ADDED, THERE, REMOVED, NOTHING = "added", "was there already", "removed", "had none"
+CERT_NAME_PREFIX = "shoal-web-"
+ADDED, ALREADY_PRESENT, REMOVED, NOT_PRESENT = "added", "was there already", "removed", "had none"
 
 
-class Done(NamedTuple):
+class TrustResult(NamedTuple):
     """`trouble`: why nothing could be done, with the next step; "" where all is as wanted."""
 
     store: str
@@ -23,20 +23,20 @@ class Done(NamedTuple):
     trouble: str = ""
 
 
-class Store(Protocol):
+class TrustStore(Protocol):
     """Both are idempotent, and raise nothing for what a user can put right."""
 
-    def add(self, pem: str) -> Done: ...
+    def add(self, pem: str) -> TrustResult: ...
 
-    def remove(self) -> Done:
+    def remove(self) -> TrustResult:
         """Take away all that `add` ever brought here."""
         ...
 
 
-def name_of(pem: str) -> str:
+def certificate_name(pem: str) -> str:
     """Raises ValueError."""
     _, begin, rest = pem.partition("-----BEGIN CERTIFICATE-----")
     body, end, _ = rest.partition("-----END CERTIFICATE-----")
     if not begin or not end:
         raise ValueError("this is no certificate in PEM")
-    return f"{PREFIX}{hashlib.sha256(b64decode(body)).hexdigest()[:16]}"
+    return f"{CERT_NAME_PREFIX}{hashlib.sha256(b64decode(body)).hexdigest()[:16]}"

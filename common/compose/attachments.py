@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from common.compose.faults import Fault
+from common.compose.faults import ComposeError
 from common.compose.keys import check_keys, check_map
-from common.compose.names import LOCAL, Names, is_external
-from common.compose.unkept import REFUSED_OF_NETWORK, refuse
-from common.compose.values import entries, integer, labels, read, text, texts
+from common.compose.names import LOCAL_NETWORKS, StackContext, is_external
+from common.compose.unkept import UNSUPPORTED_NETWORK_KEYS, reject_unsupported
+from common.compose.values import as_int, as_labels, as_list, as_str, as_str_list, parse_with
 from common.notation.macs import parse_mac
 
 Spec = dict[str, Any]
@@ -21,83 +21,85 @@ _KEYS = (
     "mac_address",
     "priority",
 )  # in which order they are joined tells nobody anything
-INTERFACE = "com.docker.network.endpoint.ifname"
+INTERFACE_NAME_OPTION = "com.docker.network.endpoint.ifname"
 _ADDRESSES = {"ipv4_address": "IPv4Address", "ipv6_address": "IPv6Address"}
 
 
-def own_network(service: Spec) -> str:
+def local_network_mode(service: Spec) -> str:
     """ "host" or "none" where the containers are on no network of the cluster."""
     mode = service.get("network_mode")
     return mode if mode in ("host", "none") and not service.get("networks") else ""
 
 
-def attachments(name: str, service: Spec, names: Names, where: str) -> list[Spec]:
+def translate_attachments(name: str, service: Spec, names: StackContext, where: str) -> list[Spec]:
     """In the order of the networks' names, so that the file's order makes no new tasks."""
     mac = _mac(service.get("mac_address"), f"{where}.mac_address")
-    if mode := own_network(service):
+    if mode := local_network_mode(service):
         if mac:
-            raise Fault(f"{where}.mac_address", f"with network_mode {mode} containers have no interface of their own")
+            raise ComposeError(
+                f"{where}.mac_address", f"with network_mode {mode} containers have no interface of their own"
+            )
         return [{"Target": mode, "Aliases": []}]
-    if mode := text(service.get("network_mode"), f"{where}.network_mode"):
+    if mode := as_str(service.get("network_mode"), f"{where}.network_mode"):
         names.notes.append(f"Ignoring {where}.network_mode: {mode}: containers of a stack are on its own networks")
     value = service.get("networks")
     where = f"{where}.networks"
-    given = value if isinstance(value, dict) else dict.fromkeys(texts(value, where))
+    given = value if isinstance(value, dict) else dict.fromkeys(as_str_list(value, where))
     given = given or {"default": None}
     if mac:
-        first = _first(given, where)
+        first = _primary_network(given, where)
         given = {**given, first: {"mac_address": mac, **check_map(given[first], f"{where}.{first}")}}
     found = [_attachment(name, network, options, names, where) for network, options in given.items()]
     return sorted(found, key=lambda attachment: str(attachment["Target"]))
 
 
-def _first(networks: Mapping[str, Any], where: str) -> str:
+def _primary_network(networks: Mapping[str, Any], where: str) -> str:
     """The network of the interface that a service's own MAC address is for, as docker compose chooses it."""
     found = {name: check_map(options, f"{where}.{name}").get("priority") for name, options in networks.items()}
-    priorities = {name: integer(value or 0, f"{where}.{name}.priority") for name, value in found.items()}
+    priorities = {name: as_int(value or 0, f"{where}.{name}.priority") for name, value in found.items()}
     return min(priorities, key=lambda name: (-priorities[name], name))
 
 
 def _mac(value: Any, where: str) -> str:
-    return read(parse_mac, value, where) if value else ""
+    return parse_with(parse_mac, value, where) if value else ""
 
 
-def _attachment(name: str, network: str, value: Any, names: Names, where: str) -> Spec:
+def _attachment(name: str, network: str, value: Any, names: StackContext, where: str) -> Spec:
     place = f"{where}.{network}"
-    options = check_keys(value, (*_KEYS, *_ADDRESSES, *REFUSED_OF_NETWORK), place)
-    refuse(options, REFUSED_OF_NETWORK, place)
-    target = names.of("networks", network, where)
-    attachment: Spec = {"Target": target, "Aliases": texts(options.get("aliases"), f"{place}.aliases")}
-    if target not in LOCAL:
+    options = check_keys(value, (*_KEYS, *_ADDRESSES, *UNSUPPORTED_NETWORK_KEYS), place)
+    reject_unsupported(options, UNSUPPORTED_NETWORK_KEYS, place)
+    target = names.resolve_name("networks", network, where)
+    attachment: Spec = {"Target": target, "Aliases": as_str_list(options.get("aliases"), f"{place}.aliases")}
+    if target not in LOCAL_NETWORKS:
         attachment["Aliases"].append(name)
-    driver = labels(options.get("driver_opts"), f"{place}.driver_opts")
-    if interface := text(options.get("interface_name"), f"{place}.interface_name"):
-        driver[INTERFACE] = interface
+    driver = as_labels(options.get("driver_opts"), f"{place}.driver_opts")
+    if interface := as_str(options.get("interface_name"), f"{place}.interface_name"):
+        driver[INTERFACE_NAME_OPTION] = interface
     if driver:
         attachment["DriverOpts"] = driver
     if options.get("gw_priority") is not None:
-        attachment["GwPriority"] = integer(options["gw_priority"], f"{place}.gw_priority")
+        attachment["GwPriority"] = as_int(options["gw_priority"], f"{place}.gw_priority")
     if mac := _mac(options.get("mac_address"), f"{place}.mac_address"):
         attachment["MacAddress"] = mac
     for key, field in _ADDRESSES.items():
-        if address := text(options.get(key), f"{place}.{key}"):
-            if _has(names.compose["networks"].get(network, {}), address, network):
+        if address := as_str(options.get(key), f"{place}.{key}"):
+            if _is_address_usable(names.compose["networks"].get(network, {}), address, network):
                 attachment[field] = address
             else:
                 names.notes.append(f"Ignoring {place}.{key}: no subnet of network {network} in the file has {address}")
     return attachment
 
 
-def _has(entry: Spec, address: str, network: str) -> bool:
+def _is_address_usable(entry: Spec, address: str, network: str) -> bool:
     """Whether the address can be had: one of the stack's own network must lie in a subnet that the file gives it."""
     import ipaddress
 
     if is_external(entry, f"networks.{network}"):
         return True
-    pools = entries((entry.get("ipam") or {}).get("config"), f"networks.{network}.ipam.config")
+    pools = as_list((entry.get("ipam") or {}).get("config"), f"networks.{network}.ipam.config")
     try:
         wished = ipaddress.ip_address(address)
         subnets = [ipaddress.ip_network(str(pool["subnet"]), strict=False) for pool in pools if pool.get("subnet")]
     except ValueError as error:
-        raise Fault(f"networks.{network}", str(error)) from None
+        raise ComposeError(f"networks.{network}", str(error)) from None
     return any(wished in subnet for subnet in subnets)

@@ -5,49 +5,49 @@ from __future__ import annotations
 from typing import Any
 
 from common.compose.beyond import KEYS as BEYOND
-from common.compose.beyond import beyond
-from common.compose.faults import Fault
+from common.compose.beyond import translate_extensions
+from common.compose.faults import ComposeError
 from common.compose.keys import check_keys
-from common.compose.mounts import mounts
-from common.compose.names import Names
+from common.compose.mounts import translate_mounts
+from common.compose.names import StackContext
 from common.compose.values import (
-    Reader,
-    duration,
-    each,
-    fields,
-    hosts,
-    integer,
-    labels,
-    octal,
-    pairs,
-    read,
-    switch,
-    text,
-    texts,
-    words,
+    ValueParser,
+    as_bool,
+    as_command,
+    as_duration,
+    as_file_mode,
+    as_hosts,
+    as_int,
+    as_labels,
+    as_pairs,
+    as_str,
+    as_str_list,
+    map_fields,
+    parse_each,
+    parse_with,
 )
-from common.notation.policies import effective
+from common.notation.policies import normalize_capabilities
 from common.notation.service import parse_service_host
 
 Spec = dict[str, Any]
-_PLAIN: dict[str, tuple[str, Reader]] = {
-    "hostname": ("Hostname", text),
-    "user": ("User", text),
-    "working_dir": ("Dir", text),
-    "tty": ("TTY", switch),
-    "stdin_open": ("OpenStdin", switch),
-    "read_only": ("ReadOnly", switch),
-    "stop_signal": ("StopSignal", text),
-    "stop_grace_period": ("StopGracePeriod", duration),
-    "init": ("Init", switch),
-    "isolation": ("Isolation", text),
-    "group_add": ("Groups", texts),
-    "oom_score_adj": ("OomScoreAdj", integer),
-    "entrypoint": ("Command", words),
-    "command": ("Args", words),
+_SIMPLE_FIELDS: dict[str, tuple[str, ValueParser]] = {
+    "hostname": ("Hostname", as_str),
+    "user": ("User", as_str),
+    "working_dir": ("Dir", as_str),
+    "tty": ("TTY", as_bool),
+    "stdin_open": ("OpenStdin", as_bool),
+    "read_only": ("ReadOnly", as_bool),
+    "stop_signal": ("StopSignal", as_str),
+    "stop_grace_period": ("StopGracePeriod", as_duration),
+    "init": ("Init", as_bool),
+    "isolation": ("Isolation", as_str),
+    "group_add": ("Groups", as_str_list),
+    "oom_score_adj": ("OomScoreAdj", as_int),
+    "entrypoint": ("Command", as_command),
+    "command": ("Args", as_command),
 }
 KEYS = {
-    *_PLAIN,
+    *_SIMPLE_FIELDS,
     *BEYOND,
     *(
         "image",
@@ -59,99 +59,101 @@ KEYS = {
     ),
     *("volumes", "tmpfs", "dns", "dns_search", "dns_opt", "extra_hosts", "secrets", "configs", "sysctls", "ulimits"),
 }
-_HEALTH: dict[str, tuple[str, Reader]] = {
-    "interval": ("Interval", duration),
-    "timeout": ("Timeout", duration),
-    "start_period": ("StartPeriod", duration),
-    "start_interval": ("StartInterval", duration),
-    "retries": ("Retries", integer),
+_HEALTH_FIELDS: dict[str, tuple[str, ValueParser]] = {
+    "interval": ("Interval", as_duration),
+    "timeout": ("Timeout", as_duration),
+    "start_period": ("StartPeriod", as_duration),
+    "start_interval": ("StartInterval", as_duration),
+    "retries": ("Retries", as_int),
 }
 
 
-def container_spec(service: Spec, names: Names, where: str) -> Spec:
+def container_spec(service: Spec, names: StackContext, where: str) -> Spec:
     """Secrets and configs are named, without ids. Raises Fault naming the place."""
     spec: Spec = {
-        "Image": text(service.get("image"), f"{where}.image"),
-        "Labels": {**labels(service.get("labels"), f"{where}.labels"), **names.labels},
-        **fields(service, _PLAIN, where),
+        "Image": as_str(service.get("image"), f"{where}.image"),
+        "Labels": {**as_labels(service.get("labels"), f"{where}.labels"), **names.labels},
+        **map_fields(service, _SIMPLE_FIELDS, where),
     }
     found = {
         "Env": _environment(service.get("environment"), f"{where}.environment"),
-        "Mounts": mounts(service, names, where),
+        "Mounts": translate_mounts(service, names, where),
         "Hosts": [
-            read(parse_service_host, host, f"{where}.extra_hosts")
-            for host in hosts(service.get("extra_hosts"), f"{where}.extra_hosts")
+            parse_with(parse_service_host, host, f"{where}.extra_hosts")
+            for host in as_hosts(service.get("extra_hosts"), f"{where}.extra_hosts")
         ],
-        "Healthcheck": _health(service.get("healthcheck"), f"{where}.healthcheck"),
+        "Healthcheck": _healthcheck(service.get("healthcheck"), f"{where}.healthcheck"),
         "DNSConfig": _dns(service, where),
-        "Secrets": _files(service, "Secret", names, where),
-        "Configs": _files(service, "Config", names, where),
-        "Sysctls": labels(service.get("sysctls"), f"{where}.sysctls"),
+        "Secrets": _file_references(service, "Secret", names, where),
+        "Configs": _file_references(service, "Config", names, where),
+        "Sysctls": as_labels(service.get("sysctls"), f"{where}.sysctls"),
         "Ulimits": _ulimits(service.get("ulimits"), f"{where}.ulimits"),
         **_capabilities(service, where),
-        **beyond(service, where),
+        **translate_extensions(service, where),
     }
     return spec | {name: value for name, value in found.items() if value}
 
 
 def _environment(value: Any, where: str) -> list[str]:
     """A name that has a value nowhere takes away what the image says of it."""
-    return sorted(name if given is None else f"{name}={given}" for name, given in pairs(value, where).items())
+    return sorted(name if given is None else f"{name}={given}" for name, given in as_pairs(value, where).items())
 
 
-def _health(value: Any, where: str) -> Spec:
-    given = check_keys(value, (*_HEALTH, "test", "disable"), where)
-    if switch(given.get("disable"), f"{where}.disable"):
+def _healthcheck(value: Any, where: str) -> Spec:
+    given = check_keys(value, (*_HEALTH_FIELDS, "test", "disable"), where)
+    if as_bool(given.get("disable"), f"{where}.disable"):
         return {"Test": ["NONE"]}
-    check: Spec = fields(given, _HEALTH, where)
+    check: Spec = map_fields(given, _HEALTH_FIELDS, where)
     test = given.get("test")
     if test is not None:
-        check["Test"] = texts(test, f"{where}.test") if isinstance(test, list) else ["CMD-SHELL", text(test, where)]
+        check["Test"] = (
+            as_str_list(test, f"{where}.test") if isinstance(test, list) else ["CMD-SHELL", as_str(test, where)]
+        )
     return check
 
 
 def _dns(service: Spec, where: str) -> Spec:
     keys = (("dns", "Nameservers"), ("dns_search", "Search"), ("dns_opt", "Options"))
-    return {name: texts(service[key], f"{where}.{key}") for key, name in keys if service.get(key)}
+    return {name: as_str_list(service[key], f"{where}.{key}") for key, name in keys if service.get(key)}
 
 
 def _capabilities(service: Spec, where: str) -> Spec:
-    added, dropped = (texts(service.get(key), f"{where}.{key}") for key in ("cap_add", "cap_drop"))
-    add, drop = effective(added, dropped)
+    added, dropped = (as_str_list(service.get(key), f"{where}.{key}") for key in ("cap_add", "cap_drop"))
+    add, drop = normalize_capabilities(added, dropped)
     return {"CapabilityAdd": add, "CapabilityDrop": drop}
 
 
-def _files(service: Spec, kind: str, names: Names, where: str) -> list[Spec]:
+def _file_references(service: Spec, kind: str, names: StackContext, where: str) -> list[Spec]:
     """References to secrets or configs, each with the file that shows it, in the order of their names."""
     section = f"{kind.lower()}s"
     place = f"{where}.{section}"
-    found = each(service.get(section), place, lambda value, at: _file(value, kind, names, at))
+    found = parse_each(service.get(section), place, lambda value, at: _file_reference(value, kind, names, at))
     return sorted(found, key=lambda reference: str(reference[f"{kind}Name"]))
 
 
-def _file(value: Any, kind: str, names: Names, where: str) -> Spec:
-    given = value if isinstance(value, dict) else {"source": text(value, where)}
+def _file_reference(value: Any, kind: str, names: StackContext, where: str) -> Spec:
+    given = value if isinstance(value, dict) else {"source": as_str(value, where)}
     given = check_keys(given, ("source", "target", "uid", "gid", "mode"), where)
-    source = text(given.get("source"), f"{where}.source")
+    source = as_str(given.get("source"), f"{where}.source")
     return {
-        f"{kind}Name": names.of(f"{kind.lower()}s", source, where),
+        f"{kind}Name": names.resolve_name(f"{kind.lower()}s", source, where),
         "File": {
-            "Name": text(given.get("target"), f"{where}.target") or source,
-            "UID": text(given.get("uid"), where) or "0",
-            "GID": text(given.get("gid"), where) or "0",
-            "Mode": 0o444 if given.get("mode") is None else octal(given["mode"], f"{where}.mode"),
+            "Name": as_str(given.get("target"), f"{where}.target") or source,
+            "UID": as_str(given.get("uid"), where) or "0",
+            "GID": as_str(given.get("gid"), where) or "0",
+            "Mode": 0o444 if given.get("mode") is None else as_file_mode(given["mode"], f"{where}.mode"),
         },
     }
 
 
 def _ulimits(value: Any, where: str) -> list[Spec]:
     if not isinstance(value or {}, dict):
-        raise Fault(where, "a map is needed, as nofile: 1024")
+        raise ComposeError(where, "a map is needed, as nofile: 1024")
     return [_ulimit(name, limit, f"{where}.{name}") for name, limit in sorted((value or {}).items())]
 
 
 def _ulimit(name: str, value: Any, where: str) -> Spec:
     if not isinstance(value, dict):
-        return {"Name": name, "Soft": integer(value, where), "Hard": integer(value, where)}
+        return {"Name": name, "Soft": as_int(value, where), "Hard": as_int(value, where)}
     given = check_keys(value, ("soft", "hard"), where)
-    return {"Name": name, "Soft": integer(given.get("soft", 0), where), "Hard": integer(given.get("hard", 0), where)}
+    return {"Name": name, "Soft": as_int(given.get("soft", 0), where), "Hard": as_int(given.get("hard", 0), where)}

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from common.compose.faults import Fault
+from common.compose.faults import ComposeError
 from common.compose.keys import check_keys
-from common.compose.names import Names
-from common.compose.values import switch, text
-from common.compose.waiting import needs
+from common.compose.names import StackContext
+from common.compose.values import as_bool, as_str
+from common.compose.waiting import parse_depends_on
 
 Spec = dict[str, Any]
 CONDITIONS = {
@@ -18,15 +18,15 @@ CONDITIONS = {
 }
 
 
-def dependencies(name: str, value: Any, names: Names, where: str) -> list[Spec]:
+def translate_dependencies(name: str, value: Any, names: StackContext, where: str) -> list[Spec]:
     """In the order of the services' names. What can never come about is left out with a note: files worked with it while nobody waited."""
     where = f"{where}.depends_on"
     found = []
-    for other, options in needs(value, where).items():
+    for other, options in parse_depends_on(value, where).items():
         dependency = _dependency(other, options, f"{where}.{other}")
         if other not in names.compose["services"] and dependency.get("Required", True):
             names.notes.append(f"Ignoring {where}.{other}: there is no such service in the file")
-        elif (circle := names.waiting.circle(name, other)) is not None:
+        elif (circle := names.dependency_graph.find_cycle(name, other)) is not None:
             way = f": {' → '.join(circle)}" if circle else ""
             names.notes.append(f"Ignoring {where}.{other}: {name} would wait for itself{way}")
         else:
@@ -36,11 +36,11 @@ def dependencies(name: str, value: Any, names: Names, where: str) -> list[Spec]:
 
 def _dependency(name: str, value: Any, where: str) -> Spec:
     given = check_keys(value, ("condition", "restart", "required"), where)
-    condition = text(given.get("condition"), f"{where}.condition") or "service_started"
+    condition = as_str(given.get("condition"), f"{where}.condition") or "service_started"
     if condition not in CONDITIONS:
-        raise Fault(f"{where}.condition", f"unknown condition {condition!r}: use {', '.join(CONDITIONS)}")
-    required = switch(given.get("required", True), f"{where}.required")
+        raise ComposeError(f"{where}.condition", f"unknown condition {condition!r}: use {', '.join(CONDITIONS)}")
+    required = as_bool(given.get("required", True), f"{where}.required")
     dependency: Spec = {"Service": name, "Condition": CONDITIONS[condition]}
-    if switch(given.get("restart"), f"{where}.restart"):
+    if as_bool(given.get("restart"), f"{where}.restart"):
         dependency["Restart"] = True
     return dependency if required else {**dependency, "Required": False}

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from common.compose.beyond import hook
-from common.compose.faults import Fault
+from common.compose.beyond import parse_hook
+from common.compose.faults import ComposeError
 from common.compose.keys import check_keys
-from common.compose.values import each, switch, text, texts
+from common.compose.values import as_bool, as_str, as_str_list, parse_each
 
 REBUILD, RESTART, SYNC, SYNC_RESTART, SYNC_EXEC = "rebuild", "restart", "sync", "sync+restart", "sync+exec"
 _ACTIONS = (REBUILD, RESTART, SYNC, SYNC_RESTART, SYNC_EXEC)
 _KEYS = ("action", "exec", "ignore", "include", "initial_sync", "path", "target")
 
 
-class Trigger(NamedTuple):
+class WatchRule(NamedTuple):
     """An entry of `watch`, as written. `command`: a hook of the API; `where`: its place in the file."""
 
     where: str
@@ -31,25 +31,25 @@ class Trigger(NamedTuple):
         return self.action.startswith(SYNC)
 
 
-def triggers(value: Any, where: str) -> list[Trigger]:
+def parse_watch_rules(value: Any, where: str) -> list[WatchRule]:
     """Raises Fault."""
-    return each(check_keys(value, ("watch",), where).get("watch"), f"{where}.watch", _trigger)
+    return parse_each(check_keys(value, ("watch",), where).get("watch"), f"{where}.watch", _parse_watch_rule)
 
 
-def _trigger(value: Any, where: str) -> Trigger:
+def _parse_watch_rule(value: Any, where: str) -> WatchRule:
     given = check_keys(value, _KEYS, where)
-    found = Trigger(
+    found = WatchRule(
         where,
-        text(given.get("path"), f"{where}.path"),
-        text(given.get("action"), f"{where}.action"),
-        text(given.get("target"), f"{where}.target"),
-        tuple(texts(given.get("ignore"), f"{where}.ignore")),
-        tuple(texts(given.get("include"), f"{where}.include")),
-        switch(given.get("initial_sync"), f"{where}.initial_sync"),
-        hook(given["exec"], f"{where}.exec") if given.get("exec") else {},
+        as_str(given.get("path"), f"{where}.path"),
+        as_str(given.get("action"), f"{where}.action"),
+        as_str(given.get("target"), f"{where}.target"),
+        tuple(as_str_list(given.get("ignore"), f"{where}.ignore")),
+        tuple(as_str_list(given.get("include"), f"{where}.include")),
+        as_bool(given.get("initial_sync"), f"{where}.initial_sync"),
+        parse_hook(given["exec"], f"{where}.exec") if given.get("exec") else {},
     )
     if not found.path:
-        raise Fault(where, "path is required", at=f"{where}.path")
+        raise ComposeError(where, "path is required", at=f"{where}.path")
     if found.action not in _ACTIONS:
-        raise Fault(f"{where}.action", f"unknown action {found.action!r}: use {', '.join(_ACTIONS)}")
+        raise ComposeError(f"{where}.action", f"unknown action {found.action!r}: use {', '.join(_ACTIONS)}")
     return found

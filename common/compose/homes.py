@@ -5,62 +5,64 @@ from __future__ import annotations
 import shlex
 from typing import Any
 
-from common.compose.faults import Fault
+from common.compose.faults import ComposeError
 from common.compose.keys import check_keys
-from common.compose.values import Reader, fields, switch, text, words
-from common.model.shared import ALLOWED, EMPTY
-from common.notation.backups import backup_text
-from common.volumelabels import PREFIX, home_spec
+from common.compose.values import ValueParser, as_bool, as_command, as_str, map_fields
+from common.model.shared import EMPTY_ALLOWED, EMPTY_LABEL
+from common.notation.backups import format_backup_label
+from common.volumelabels import LABEL_PREFIX, parse_placement_spec
 
 
-def _switch(value: Any, where: str) -> str:
-    return "on" if switch(value, where) else "off"
+def _on_off(value: Any, where: str) -> str:
+    return "on" if as_bool(value, where) else "off"
 
 
 def _command(value: Any, where: str) -> str:
-    return shlex.join(words(value, where))
+    return shlex.join(as_command(value, where))
 
 
 def _backup(value: Any, where: str) -> str:
     try:
-        return backup_text(value)
+        return format_backup_label(value)
     except ValueError as error:
-        raise Fault(where, str(error)) from None
+        raise ComposeError(where, str(error)) from None
 
 
-_KEYS: dict[str, tuple[str, Reader]] = {
-    "copies": (f"{PREFIX}copies", text),
-    "after": (f"{PREFIX}after", text),
-    "pause": (f"{PREFIX}pause", _switch),
-    "before": (f"{PREFIX}before", _command),
-    "behind": (f"{PREFIX}behind", _command),
-    "backup": (f"{PREFIX}backup", _backup),
+_KEYS: dict[str, tuple[str, ValueParser]] = {
+    "copies": (f"{LABEL_PREFIX}copies", as_str),
+    "after": (f"{LABEL_PREFIX}after", as_str),
+    "pause": (f"{LABEL_PREFIX}pause", _on_off),
+    "before": (f"{LABEL_PREFIX}before", _command),
+    "behind": (f"{LABEL_PREFIX}behind", _command),
+    "backup": (f"{LABEL_PREFIX}backup", _backup),
 }
 
 
-def data_labels(entry: dict[str, Any], where: str) -> dict[str, str]:
+def translate_volume_options(entry: dict[str, Any], where: str) -> dict[str, str]:
     """Raises Fault. `where`: the volume's place in the file."""
     place = f"{where}.x-shoal"
     own = check_keys(entry.get("x-shoal"), ("empty", *_KEYS), place)
-    found: dict[str, str] = fields(own, _KEYS, place)
+    found: dict[str, str] = map_fields(own, _KEYS, place)
     for label, value in found.items():
         try:
-            home_spec("", {label: value})
+            parse_placement_spec("", {label: value})
         except ValueError as error:
-            key = label.removeprefix(PREFIX)
-            raise Fault(f"{place}.{key}", str(error).removeprefix(f"{label}: ")) from None
+            key = label.removeprefix(LABEL_PREFIX)
+            raise ComposeError(f"{place}.{key}", str(error).removeprefix(f"{label}: ")) from None
     for other, why in (("driver_opts", "what they lead to is on no node"), ("external", "write its `name` instead")):
         if found and entry.get(other):
-            raise Fault(place, f"{', '.join(own)} cannot stand beside {other}: {why}")
-    return {**found, **_empty(own, found, place)}
+            raise ComposeError(place, f"{', '.join(own)} cannot stand beside {other}: {why}")
+    return {**found, **_empty_policy_labels(own, found, place)}
 
 
-def _empty(own: dict[str, Any], found: dict[str, str], place: str) -> dict[str, str]:
-    wish = text(own.get("empty"), f"{place}.empty")
-    if wish not in ("", ALLOWED):
-        raise Fault(f"{place}.empty", f"{wish!r} is not known: write {ALLOWED}, or leave it out")
-    if wish and found.keys() == {f"{PREFIX}after"}:
-        return {f"{PREFIX}anew": "on"}
+def _empty_policy_labels(own: dict[str, Any], found: dict[str, str], place: str) -> dict[str, str]:
+    wish = as_str(own.get("empty"), f"{place}.empty")
+    if wish not in ("", EMPTY_ALLOWED):
+        raise ComposeError(f"{place}.empty", f"{wish!r} is not known: write {EMPTY_ALLOWED}, or leave it out")
+    if wish and found.keys() == {f"{LABEL_PREFIX}after"}:
+        return {f"{LABEL_PREFIX}anew": "on"}
     if wish and found:
-        raise Fault(f"{place}.empty", "a volume with which tasks may begin empty has no data to keep: leave one out")
-    return {EMPTY: ALLOWED} if wish else {}
+        raise ComposeError(
+            f"{place}.empty", "a volume with which tasks may begin empty has no data to keep: leave one out"
+        )
+    return {EMPTY_LABEL: EMPTY_ALLOWED} if wish else {}

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 
-def pinned(described: Mapping[str, Any]) -> dict[str, Any]:
+def pin_from_distribution(described: Mapping[str, Any]) -> dict[str, Any]:
     """A PinnedImage from the answer of GET /distribution/{name}/json.
 
     An image for arm does not say for which nodes: they call themselves by their version.

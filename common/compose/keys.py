@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
-from common.compose.faults import Fault
-from common.compose.scalars import shown
-from common.meant import meant
+from common.compose.faults import ComposeError
+from common.compose.scalars import format_scalar
+from common.meant import closest_match
 
-_FEW = 10  # keys that a sentence can name
-_ELSEWHERE: Mapping[str, str] = {  # keys that are often written one level too high, with where they belong
+_MAX_LISTED_KEYS = 10  # keys that a sentence can name
+_CORRECT_PARENTS: Mapping[str, str] = {  # keys that are often written one level too high, with where they belong
     **dict.fromkeys(("args", "context", "dockerfile", "target"), "build"),
     **dict.fromkeys(("mode", "placement", "replicas", "resources", "restart_policy", "update_config"), "deploy"),
     **dict.fromkeys(("constraints", "preferences", "max_replicas_per_node"), "deploy.placement"),
@@ -19,24 +19,24 @@ _ELSEWHERE: Mapping[str, str] = {  # keys that are often written one level too h
     **dict.fromkeys(("interval", "retries", "start_period", "test", "timeout"), "healthcheck"),
     **dict.fromkeys(("ipv4_address", "aliases"), "networks.NAME"),
 }
-_ALSO = {"env": "environment", "envs": "environment", "cmd": "command", "cpu": "cpus", "mem": "memory"}
+_COMMON_ABBREVIATIONS = {"env": "environment", "envs": "environment", "cmd": "command", "cpu": "cpus", "mem": "memory"}
 
 
 def check_map(value: Any, where: str) -> dict[str, Any]:
     """`value` as a map; null is {}. Raises Fault."""
     if not isinstance(value or {}, dict):
-        raise no_map(value, where)
+        raise not_a_map_error(value, where)
     return value or {}
 
 
-def no_map(value: Any, where: str) -> Fault:
+def not_a_map_error(value: Any, where: str) -> ComposeError:
     """What to say where something else than a map stands."""
     if isinstance(value, list):
-        return Fault(where, "a map is needed, not a list: leave out the dashes")
-    key, colon, rest = shown(value).partition(":")
+        return ComposeError(where, "a map is needed, not a list: leave out the dashes")
+    key, colon, rest = format_scalar(value).partition(":")
     if colon and rest and " " not in key and not rest.startswith("//"):
-        return Fault(where, f"a space is missing behind the colon: write '{key}: {rest}'")
-    return Fault(where, f"a map is needed ('key: value' in lines below it), not {shown(value)!r}")
+        return ComposeError(where, f"a space is missing behind the colon: write '{key}: {rest}'")
+    return ComposeError(where, f"a map is needed ('key: value' in lines below it), not {format_scalar(value)!r}")
 
 
 def check_keys(value: Any, known: Collection[str], where: str) -> dict[str, Any]:
@@ -44,25 +44,25 @@ def check_keys(value: Any, known: Collection[str], where: str) -> dict[str, Any]
     given = check_map(value, where)
     for key in given:
         if key not in known and not key.startswith("x-"):
-            raise _unknown(key, known, where)
+            raise _unknown_key_error(key, known, where)
     return given
 
 
-def with_own(given: Mapping[str, Any], own: Iterable[str]) -> dict[str, Any]:
+def with_x_aliases(given: Mapping[str, Any], own: Iterable[str]) -> dict[str, Any]:
     """Keys of our `own` may have x- in front: Docker's tools pass over these, and refuse files with others that they do not know."""
     return {**given, **{key: given[f"x-{key}"] for key in own if f"x-{key}" in given}}
 
 
-def _unknown(key: str, known: Collection[str], where: str) -> Fault:
-    near = _ALSO.get(key, "")
-    near = near if near in known else meant(key, known)
-    if place := _below(key, known):
+def _unknown_key_error(key: str, known: Collection[str], where: str) -> ComposeError:
+    near = _COMMON_ABBREVIATIONS.get(key, "")
+    near = near if near in known else closest_match(key, known)
+    if place := _correct_parent(key, known):
         hint = f": put it under {place}"
     elif near:
         hint = f": did you mean {near!r}?"
     else:
-        hint = f". Known are {', '.join(sorted(known))}" if len(known) <= _FEW else ": leave it out"
-    return Fault(
+        hint = f". Known are {', '.join(sorted(known))}" if len(known) <= _MAX_LISTED_KEYS else ": leave it out"
+    return ComposeError(
         where,
         f"unsupported key {key!r}{hint}",
         at=f"{where}.{key}".lstrip("."),
@@ -70,7 +70,7 @@ def _unknown(key: str, known: Collection[str], where: str) -> Fault:
     )
 
 
-def _below(key: str, known: Collection[str]) -> str:
+def _correct_parent(key: str, known: Collection[str]) -> str:
     """Where a key belongs that stands too high: "resources.limits", seen from here."""
-    place = _ELSEWHERE.get(key, "").split(".")
+    place = _CORRECT_PARENTS.get(key, "").split(".")
     return next((".".join(place[depth:]) for depth, name in enumerate(place) if name in known), "")

@@ -4,30 +4,44 @@ from __future__ import annotations
 
 from typing import Any
 
-from common.compose.faults import Fault
-from common.compose.homes import data_labels
+from common.compose.faults import ComposeError
+from common.compose.homes import translate_volume_options
 from common.compose.keys import check_keys
-from common.compose.names import Names, is_as_project, is_external
-from common.compose.values import Reader, each, fields, labels, octal, read, size, switch, text, texts
-from common.model.shared import EXTERNAL
+from common.compose.names import StackContext, is_compose_mode, is_external
+from common.compose.values import (
+    ValueParser,
+    as_bool,
+    as_file_mode,
+    as_labels,
+    as_size,
+    as_str,
+    as_str_list,
+    map_fields,
+    parse_each,
+    parse_with,
+)
+from common.model.shared import EXTERNAL_LABEL
 from common.notation.mounts import split_tmpfs
 
 Mount = dict[str, Any]
-_LONG: dict[str, tuple[str, Reader]] = {
-    "type": ("Type", text),
-    "source": ("Source", text),
-    "target": ("Target", text),
-    "read_only": ("ReadOnly", switch),
-    "consistency": ("Consistency", text),
+_LONG_SYNTAX_FIELDS: dict[str, tuple[str, ValueParser]] = {
+    "type": ("Type", as_str),
+    "source": ("Source", as_str),
+    "target": ("Target", as_str),
+    "read_only": ("ReadOnly", as_bool),
+    "consistency": ("Consistency", as_str),
 }
-_OPTIONS: dict[str, tuple[str, dict[str, tuple[str, Reader]]]] = {
-    "bind": ("BindOptions", {"propagation": ("Propagation", text), "create_host_path": ("CreateMountpoint", switch)}),
+_OPTIONS: dict[str, tuple[str, dict[str, tuple[str, ValueParser]]]] = {
+    "bind": (
+        "BindOptions",
+        {"propagation": ("Propagation", as_str), "create_host_path": ("CreateMountpoint", as_bool)},
+    ),
     "volume": (
         "VolumeOptions",
-        {"nocopy": ("NoCopy", switch), "subpath": ("Subpath", text), "labels": ("Labels", labels)},
+        {"nocopy": ("NoCopy", as_bool), "subpath": ("Subpath", as_str), "labels": ("Labels", as_labels)},
     ),
-    "image": ("ImageOptions", {"subpath": ("Subpath", text)}),
-    "tmpfs": ("TmpfsOptions", {"size": ("SizeBytes", size), "mode": ("Mode", octal)}),
+    "image": ("ImageOptions", {"subpath": ("Subpath", as_str)}),
+    "tmpfs": ("TmpfsOptions", {"size": ("SizeBytes", as_size), "mode": ("Mode", as_file_mode)}),
 }
 _RECURSIVE = {
     "enabled": "",
@@ -37,33 +51,35 @@ _RECURSIVE = {
 }
 _MODES = {"ro", "rw", "nocopy", "z", "Z", "cached", "delegated", "consistent"}
 _PROPAGATIONS = {"private", "rprivate", "shared", "rshared", "slave", "rslave"}
-_VOLUME = ("external", "name", "driver", "driver_opts", "labels")
+_VOLUME_KEYS = ("external", "name", "driver", "driver_opts", "labels")
 
 
-def mounts(service: dict[str, Any], names: Names, where: str) -> list[Mount]:
-    checks = is_as_project(service)
-    found = each(service.get("volumes"), f"{where}.volumes", lambda value, place: _mount(value, names, place, checks))
-    return found + [_tmpfs(value, f"{where}.tmpfs") for value in texts(service.get("tmpfs"), f"{where}.tmpfs")]
+def translate_mounts(service: dict[str, Any], names: StackContext, where: str) -> list[Mount]:
+    checks = is_compose_mode(service)
+    found = parse_each(
+        service.get("volumes"), f"{where}.volumes", lambda value, place: _mount(value, names, place, checks)
+    )
+    return found + [_tmpfs(value, f"{where}.tmpfs") for value in as_str_list(service.get("tmpfs"), f"{where}.tmpfs")]
 
 
-def _mount(value: Any, names: Names, where: str, checks: bool) -> Mount:
+def _mount(value: Any, names: StackContext, where: str, checks: bool) -> Mount:
     """`checks`: an external volume has to be there."""
-    mount = _long(long_form(value, where), where)
+    mount = _parse_long_syntax(expand_mount(value, where), where)
     if mount["Type"] == "bind" and not mount.get("Source"):
-        raise Fault(where, "a bind mount needs a source")
+        raise ComposeError(where, "a bind mount needs a source")
     if mount["Type"] == "volume" and mount.get("Source"):
-        _volume(mount, names, where, checks)
+        _resolve_named_volume(mount, names, where, checks)
     return mount
 
 
-def long_form(value: Any, where: str) -> dict[str, Any]:
+def expand_mount(value: Any, where: str) -> dict[str, Any]:
     """SOURCE:TARGET[:MODES], or an anonymous volume's TARGET, as the map that says the same."""
     if isinstance(value, dict):
         return value
-    given = text(value, where)
+    given = as_str(value, where)
     parts = given.split(":")
     if len(parts) > 3 or not all(parts):
-        raise Fault(where, f"invalid volume {given!r}: write SOURCE:TARGET[:MODES]")
+        raise ComposeError(where, f"invalid volume {given!r}: write SOURCE:TARGET[:MODES]")
     if len(parts) == 1:
         return {"type": "volume", "target": given}
     is_path = parts[0].startswith(("/", ".", "~"))
@@ -72,7 +88,7 @@ def long_form(value: Any, where: str) -> dict[str, Any]:
         if mode in _PROPAGATIONS and is_path:
             mount["bind"] = {"propagation": mode}
         elif mode not in _MODES:
-            raise Fault(where, f"unknown mode {mode!r} in {given!r}")
+            raise ComposeError(where, f"unknown mode {mode!r} in {given!r}")
         elif mode == "ro":
             mount["read_only"] = True
         elif mode == "nocopy":
@@ -80,18 +96,20 @@ def long_form(value: Any, where: str) -> dict[str, Any]:
     return mount
 
 
-def _long(value: dict[str, Any], where: str) -> Mount:
-    given = check_keys(value, (*_LONG, *_OPTIONS), where)
+def _parse_long_syntax(value: dict[str, Any], where: str) -> Mount:
+    given = check_keys(value, (*_LONG_SYNTAX_FIELDS, *_OPTIONS), where)
     if not given.get("type") or not given.get("target"):
-        raise Fault(where, "type and target are required")
-    mount: Mount = {name: found for name, found in fields(given, _LONG, where).items() if found}
+        raise ComposeError(where, "type and target are required")
+    mount: Mount = {name: found for name, found in map_fields(given, _LONG_SYNTAX_FIELDS, where).items() if found}
     for key, (name, table) in _OPTIONS.items():
         known = (*table, "recursive", "selinux") if key == "bind" else table
         asked = check_keys(given.get(key), known, f"{where}.{key}")
-        options = fields(asked, table, f"{where}.{key}")
-        if recursive := text(asked.get("recursive"), f"{where}.{key}.recursive"):
+        options = map_fields(asked, table, f"{where}.{key}")
+        if recursive := as_str(asked.get("recursive"), f"{where}.{key}.recursive"):
             if recursive not in _RECURSIVE:
-                raise Fault(f"{where}.{key}.recursive", f"unknown mode {recursive!r}: use {', '.join(_RECURSIVE)}")
+                raise ComposeError(
+                    f"{where}.{key}.recursive", f"unknown mode {recursive!r}: use {', '.join(_RECURSIVE)}"
+                )
             options[_RECURSIVE[recursive]] = bool(_RECURSIVE[recursive])
         if options := {option: found for option, found in options.items() if found}:
             mount[name] = options
@@ -100,34 +118,38 @@ def _long(value: dict[str, Any], where: str) -> Mount:
 
 def _tmpfs(value: str, where: str) -> Mount:
     """PATH[:size=64m,mode=1777,noexec]."""
-    path, options = read(split_tmpfs, value, where)
+    path, options = parse_with(split_tmpfs, value, where)
     mount: Mount = {"Type": "tmpfs", "Target": path}
     found: dict[str, Any] = {}
     for option in filter(None, options.split(",")):
         name, equals, setting = option.partition("=")
         if name == "size" and not setting.endswith("%"):
-            found["SizeBytes"] = size(setting, where)
+            found["SizeBytes"] = as_size(setting, where)
         elif name == "mode":
-            found["Mode"] = octal(setting, where)
+            found["Mode"] = as_file_mode(setting, where)
         else:
             found.setdefault("Options", []).append([name, setting] if equals else [name])
     return {**mount, "TmpfsOptions": found} if found else mount
 
 
-def _volume(mount: Mount, names: Names, where: str, checks: bool) -> None:
+def _resolve_named_volume(mount: Mount, names: StackContext, where: str, checks: bool) -> None:
     """A named volume's full name, labels and driver."""
     name = mount["Source"]
-    mount["Source"] = names.of("volumes", name, where)
+    mount["Source"] = names.resolve_name("volumes", name, where)
     place = f"volumes.{name}"
-    entry = check_keys(names.compose["volumes"][name], _VOLUME, place)
+    entry = check_keys(names.compose["volumes"][name], _VOLUME_KEYS, place)
     options = mount.setdefault("VolumeOptions", {})
-    wanted = data_labels(entry, place)
+    wanted = translate_volume_options(entry, place)
     if is_external(entry, place):
         if checks:
-            options["Labels"] = {EXTERNAL: ""}
+            options["Labels"] = {EXTERNAL_LABEL: ""}
         return
-    options["Labels"] = {**options.get("Labels", {}), **labels(entry.get("labels"), f"{place}.labels"), **names.labels}
+    options["Labels"] = {
+        **options.get("Labels", {}),
+        **as_labels(entry.get("labels"), f"{place}.labels"),
+        **names.labels,
+    }
     options["Labels"] |= wanted
     if entry.get("driver") or entry.get("driver_opts"):
-        given = labels(entry.get("driver_opts"), f"{place}.driver_opts")
-        options["DriverConfig"] = {"Name": text(entry.get("driver"), place) or "local", "Options": given}
+        given = as_labels(entry.get("driver_opts"), f"{place}.driver_opts")
+        options["DriverConfig"] = {"Name": as_str(entry.get("driver"), place) or "local", "Options": given}

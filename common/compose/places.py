@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-SERVICE = "service:"  # the image of another service
-_FAR = ("git@", "github.com/")
+SERVICE_PREFIX = "service:"  # the image of another service
+_REMOTE_PREFIXES = ("git@", "github.com/")
 
 
-def is_path(place: str) -> bool:
+def is_local_context(place: str) -> bool:
     """Whether it is a folder of this machine, and not an address, an image or a service."""
-    return "://" not in place and not place.startswith((*_FAR, SERVICE))
+    return "://" not in place and not place.startswith((*_REMOTE_PREFIXES, SERVICE_PREFIX))

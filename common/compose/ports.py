@@ -5,18 +5,18 @@ from __future__ import annotations
 from typing import Any
 
 from common.compose.keys import check_keys
-from common.compose.values import read, text
+from common.compose.values import as_str, parse_with
 from common.notation.service import parse_service_ports
 
-_PORT = ("target", "published", "protocol", "mode", "host_ip", "policy", "health_port", "proxy_protocol")
+_PORT_KEYS = ("target", "published", "protocol", "mode", "host_ip", "policy", "health_port", "proxy_protocol")
 
 
-def ports(value: Any, where: str) -> list[dict[str, Any]]:
+def translate_ports(value: Any, where: str) -> list[dict[str, Any]]:
     """One entry: 8080:80, or a map. It is several ports where it names a range."""
     if not isinstance(value, dict):
-        return read(parse_service_ports, value, where)
-    given = check_keys(value, (*_PORT, "name", "app_protocol"), where)
-    kept = {key: text(given[key], f"{where}.{key}") for key in _PORT if given.get(key) is not None}
-    found = read(parse_service_ports, ",".join(f"{key.replace('_', '-')}={kept[key]}" for key in kept), where)
-    name = text(given.get("name"), f"{where}.name")
+        return parse_with(parse_service_ports, value, where)
+    given = check_keys(value, (*_PORT_KEYS, "name", "app_protocol"), where)
+    kept = {key: as_str(given[key], f"{where}.{key}") for key in _PORT_KEYS if given.get(key) is not None}
+    found = parse_with(parse_service_ports, ",".join(f"{key.replace('_', '-')}={kept[key]}" for key in kept), where)
+    name = as_str(given.get("name"), f"{where}.name")
     return [{**port, "Name": name} for port in found] if name else found

@@ -7,15 +7,15 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from common.compose import objects
-from common.compose.faults import Fault, gathered
-from common.compose.names import SECTIONS, Names, Sections
+from common.compose.faults import ComposeError, collect_errors
+from common.compose.names import SECTIONS, Sections, StackContext
 from common.compose.service import service_spec
 
 Spec = dict[str, Any]
 Specs = dict[str, Spec]  # by their names in the file
 
 
-class Translated(NamedTuple):
+class TranslatedProject(NamedTuple):
     """`notes`: what was left aside, in sentences. What has `faults` is missing in the other fields."""
 
     services: Specs
@@ -23,46 +23,52 @@ class Translated(NamedTuple):
     secrets: Specs
     configs: Specs
     notes: list[str]
-    faults: list[Fault]
+    faults: list[ComposeError]
 
 
-def translated(stack: str, project: Sections) -> Translated:
-    names = Names(stack, {section: project.get(section, {}) for section in SECTIONS})
-    work = _Translation(names)
-    return Translated(
-        work.section("services", lambda: names.compose["services"], service_spec),
-        work.section("networks", lambda: objects.own_networks(names), objects.network),
-        work.section("secrets", lambda: objects.own_files("secrets", names), partial(objects.file, "secrets")),
-        work.section("configs", lambda: objects.own_files("configs", names), partial(objects.file, "configs")),
+def translate_project(stack: str, project: Sections) -> TranslatedProject:
+    names = StackContext(stack, {section: project.get(section, {}) for section in SECTIONS})
+    work = _Translator(names)
+    return TranslatedProject(
+        work.translate_section("services", lambda: names.compose["services"], service_spec),
+        work.translate_section("networks", lambda: objects.managed_networks(names), objects.translate_network),
+        work.translate_section(
+            "secrets", lambda: objects.managed_files("secrets", names), partial(objects.translate_file, "secrets")
+        ),
+        work.translate_section(
+            "configs", lambda: objects.managed_files("configs", names), partial(objects.translate_file, "configs")
+        ),
         names.notes,
-        work.faults,
+        work.errors,
     )
 
 
-class _Translation:
-    def __init__(self, names: Names) -> None:
+class _Translator:
+    def __init__(self, names: StackContext) -> None:
         self._names = names
-        self.faults: list[Fault] = []
+        self.errors: list[ComposeError] = []
 
-    def section(
-        self, section: str, wanted: Callable[[], Iterable[str]], translate: Callable[[str, Spec, Names], Spec]
+    def translate_section(
+        self, section: str, wanted: Callable[[], Iterable[str]], translate: Callable[[str, Spec, StackContext], Spec]
     ) -> Specs:
         """All of a section that are `wanted`, each by `translate`."""
         try:
-            found = {name: self._one(section, name, translate) for name in wanted()}
-        except Fault as fault:
-            self._note(fault)
+            found = {name: self._translate_entry(section, name, translate) for name in wanted()}
+        except ComposeError as fault:
+            self._record_error(fault)
             return {}
         return {name: spec for name, spec in found.items() if spec is not None}
 
-    def _one(self, section: str, name: str, translate: Callable[[str, Spec, Names], Spec]) -> Spec | None:
+    def _translate_entry(
+        self, section: str, name: str, translate: Callable[[str, Spec, StackContext], Spec]
+    ) -> Spec | None:
         entry = self._names.compose[section].get(name, {})
-        spec, faults = gathered(entry, f"{section}.{name}", lambda entry: translate(name, entry, self._names))
+        spec, faults = collect_errors(entry, f"{section}.{name}", lambda entry: translate(name, entry, self._names))
         for fault in faults:
-            self._note(fault)
+            self._record_error(fault)
         return spec
 
-    def _note(self, fault: Fault) -> None:
+    def _record_error(self, fault: ComposeError) -> None:
         """Several services may stumble over the same network."""
-        if fault.message not in {other.message for other in self.faults}:
-            self.faults.append(fault)
+        if fault.message not in {other.message for other in self.errors}:
+            self.errors.append(fault)

@@ -9,7 +9,7 @@ import re
 from math import inf, isinf
 
 Scalar = str | int | float | bool | None
-_WORDS: dict[str, Scalar] = {
+_KEYWORDS: dict[str, Scalar] = {
     **dict.fromkeys(("", "~", "null", "Null", "NULL"), None),
     **dict.fromkeys(("true", "True", "TRUE"), True),
     **dict.fromkeys(("false", "False", "FALSE"), False),
@@ -17,14 +17,14 @@ _WORDS: dict[str, Scalar] = {
 _INTEGER = re.compile(r"([-+]?)(?:0[xX]([0-9a-fA-F]+)|0[bB]([01]+)|0[oO]?([0-7]+)|(0|[1-9][0-9]*))")
 _BASES = (16, 2, 8, 10)
 _FLOAT = re.compile(r"[-+]?(?:\.[0-9]+|[0-9]+(?:\.[0-9]*)?)(?:[eE][-+]?[0-9]+)?")
-_LONGEST = 400  # characters of a number; what is longer is a text, and costs no time
+_MAX_NUMBER_LENGTH = 400  # characters of a number; what is longer is a text, and costs no time
 
 
-def resolve(text: str) -> Scalar:
+def resolve_scalar(text: str) -> Scalar:
     """What a scalar without quotes and tag stands for."""
-    if text in _WORDS:
-        return _WORDS[text]
-    if text[0] not in "+-.0123456789" or len(text) > _LONGEST:
+    if text in _KEYWORDS:
+        return _KEYWORDS[text]
+    if text[0] not in "+-.0123456789" or len(text) > _MAX_NUMBER_LENGTH:
         return text
     plain = text.replace("_", "")
     if match := _INTEGER.fullmatch(plain):
@@ -37,16 +37,16 @@ def resolve(text: str) -> Scalar:
     return text if isinf(found) else found
 
 
-def shown(value: Scalar) -> str:
+def format_scalar(value: Scalar) -> str:
     """A scalar where a text is wanted, written as those clients do: true, 1.1 for 1.10, 1e+06. Null is empty."""
     if value is None:
         return ""
     if isinstance(value, bool):
         return str(value).lower()
-    return _float(value) if isinstance(value, float) else str(value)
+    return _format_float(value) if isinstance(value, float) else str(value)
 
 
-def _float(value: float) -> str:
+def _format_float(value: float) -> str:
     """The shortest digits; an exponent below 0.0001 and from a million on."""
     text = repr(value)
     if value == 0 or 1e-4 <= abs(value) < 1e6 or value in (float("inf"), float("-inf")):

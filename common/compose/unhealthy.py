@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from common.compose.names import AS_PROJECT
+from common.compose.names import COMPOSE_MODE_LABEL
 from common.model.service import CONTINUE, TaskSpec
 
 
-def goes_on(labels: Mapping[str, str] | None, template: TaskSpec | None) -> bool:
+def keeps_running_unhealthy(labels: Mapping[str, str] | None, template: TaskSpec | None) -> bool:
     """`labels`: the service's."""
     wish = template.container_spec.on_unhealthy if template and template.container_spec else ""
-    return wish == CONTINUE or (not wish and AS_PROJECT in (labels or ()))
+    return wish == CONTINUE or (not wish and COMPOSE_MODE_LABEL in (labels or ()))

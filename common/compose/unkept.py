@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from common.compose.faults import Fault
-from common.compose.names import Names
+from common.compose.faults import ComposeError
+from common.compose.names import StackContext
 
 _WINDOWS = "it is for Windows only"
-REFUSED: Mapping[str, str] = {
+UNSUPPORTED_SERVICE_KEYS: Mapping[str, str] = {
     "cpu_count": _WINDOWS,
     "cpu_percent": _WINDOWS,
     "credential_spec": _WINDOWS,
@@ -20,26 +20,26 @@ REFUSED: Mapping[str, str] = {
     "use_api_socket": "the API's socket is the whole cluster's: bind it by volumes where a service really needs it",
     "volumes_from": "containers of other services may be on other nodes: name the volumes in both services",
 }
-REFUSED_AT_TOP: Mapping[str, str] = {"models": REFUSED["models"]}
-REFUSED_OF_NETWORK: Mapping[str, str] = {
+UNSUPPORTED_TOP_KEYS: Mapping[str, str] = {"models": UNSUPPORTED_SERVICE_KEYS["models"]}
+UNSUPPORTED_NETWORK_KEYS: Mapping[str, str] = {
     "link_local_ips": "the cluster's networks have no link-local addresses: choose ipv4_address or ipv6_address",
 }
-REFUSED_OF_SECRET: Mapping[str, str] = dict.fromkeys(
+UNSUPPORTED_SECRET_KEYS: Mapping[str, str] = dict.fromkeys(
     ("driver", "driver_opts"), "secrets are kept by the managers themselves: use file, environment or external"
 )
-LEFT_OUT: Mapping[str, str] = {
+IGNORED_KEYS: Mapping[str, str] = {
     "build": "a deploy takes images that are there already",
     "cgroup_parent": "each node's setting cgroup-parent says where its containers' control groups lie",
     "develop": "a deploy follows no files, `shoal up --watch` does",
 }
 
 
-def refuse(given: Mapping[str, Any], reasons: Mapping[str, str], where: str) -> None:
+def reject_unsupported(given: Mapping[str, Any], reasons: Mapping[str, str], where: str) -> None:
     """Raises Fault at the first key that cannot be kept."""
     for key, reason in reasons.items():
         if given.get(key) not in (None, False, [], {}):
-            raise Fault(f"{where}.{key}" if where else key, f"cannot be kept: {reason}")
+            raise ComposeError(f"{where}.{key}" if where else key, f"cannot be kept: {reason}")
 
 
-def leave_out(service: Mapping[str, Any], names: Names, where: str) -> None:
-    names.notes.extend(f"Ignoring {where}.{key}: {reason}" for key, reason in LEFT_OUT.items() if service.get(key))
+def report_ignored_keys(service: Mapping[str, Any], names: StackContext, where: str) -> None:
+    names.notes.extend(f"Ignoring {where}.{key}: {reason}" for key, reason in IGNORED_KEYS.items() if service.get(key))

@@ -12,144 +12,150 @@ from contextlib import suppress
 from math import isfinite
 from typing import Any, TypeVar
 
-from common.compose.faults import GONE, Fault
-from common.compose.scalars import shown
-from common.limits import INT64, UINT32, UINT64, misfit
-from common.notation.fields import number
+from common.compose.faults import REMOVED_ITEM, ComposeError
+from common.compose.scalars import format_scalar
+from common.limits import INT64, UINT32, UINT64, range_violation
+from common.notation.fields import parse_int_field
 from common.notation.units import parse_bytes, parse_cpus, parse_duration
 
 T = TypeVar("T")
-Reader = Callable[[Any, str], Any]
+ValueParser = Callable[[Any, str], Any]
 _HOST = re.compile(r"([^:=]*[:=]?)(.*)", re.DOTALL)
-_SWITCHES = {
+_BOOLEANS = {
     **dict.fromkeys(("true", "yes", "y", "on", "1"), True),
     **dict.fromkeys(("false", "no", "n", "off", "0", ""), False),
 }
 
 
-def pairs(value: Any, where: str) -> dict[str, str | None]:
+def as_pairs(value: Any, where: str) -> dict[str, str | None]:
     """{a: 1} or ["a=1"] → {"a": "1"}; a name without a value is None."""
     if isinstance(value, dict):
-        return {key: None if item is None else text(item, f"{where}.{key}") for key, item in value.items()}
-    given = entries(value, where)
+        return {key: None if item is None else as_str(item, f"{where}.{key}") for key, item in value.items()}
+    given = as_list(value, where)
     for place, item in enumerate(given):
         if isinstance(item, dict):
-            raise Fault(where, "write NAME=VALUE behind a dash, or NAME: VALUE without one", at=f"{where}[{place}]")
-    split = (text(item, where).partition("=") for item in given)
+            raise ComposeError(
+                where, "write NAME=VALUE behind a dash, or NAME: VALUE without one", at=f"{where}[{place}]"
+            )
+    split = (as_str(item, where).partition("=") for item in given)
     return {key: found if equals else None for key, equals, found in split}
 
 
-def labels(value: Any, where: str) -> dict[str, str]:
-    return {key: found or "" for key, found in pairs(value, where).items()}
+def as_labels(value: Any, where: str) -> dict[str, str]:
+    return {key: found or "" for key, found in as_pairs(value, where).items()}
 
 
-def text(value: Any, where: str) -> str:
+def as_str(value: Any, where: str) -> str:
     if isinstance(value, dict | list):
-        raise Fault(where, f"a text is needed, not a {'map' if isinstance(value, dict) else 'list'}")
-    return shown(value)
+        raise ComposeError(where, f"a text is needed, not a {'map' if isinstance(value, dict) else 'list'}")
+    return format_scalar(value)
 
 
-def switch(value: Any, where: str) -> bool:
-    found = _SWITCHES.get(text(value, where).lower())
+def as_bool(value: Any, where: str) -> bool:
+    found = _BOOLEANS.get(as_str(value, where).lower())
     if found is None:
-        raise Fault(where, f"true or false is needed, not {value!r}")
+        raise ComposeError(where, f"true or false is needed, not {value!r}")
     return found
 
 
-def integer(value: Any, where: str, allowed: range = INT64) -> int:
-    return _fitting(read(lambda given: number(where.rpartition(".")[2], given), value, where), where, allowed)
+def as_int(value: Any, where: str, allowed: range = INT64) -> int:
+    return _check_range(
+        parse_with(lambda given: parse_int_field(where.rpartition(".")[2], given), value, where), where, allowed
+    )
 
 
-def unsigned(value: Any, where: str) -> int:
-    return integer(value, where, UINT64)
+def as_uint(value: Any, where: str) -> int:
+    return as_int(value, where, UINT64)
 
 
-def octal(value: Any, where: str) -> int:
+def as_file_mode(value: Any, where: str) -> int:
     """A file mode: 0440 is a number already, "0440" is not."""
-    mode = value if type(value) is int else read(lambda given: number("mode", given, 8), value, where)
-    return _fitting(mode, where, UINT32)
+    mode = value if type(value) is int else parse_with(lambda given: parse_int_field("mode", given, 8), value, where)
+    return _check_range(mode, where, UINT32)
 
 
-def _fitting(found: int, where: str, allowed: range) -> int:
-    if wrong := misfit(found, allowed):
-        raise Fault(where, wrong)
+def _check_range(found: int, where: str, allowed: range) -> int:
+    if wrong := range_violation(found, allowed):
+        raise ComposeError(where, wrong)
     return found
 
 
-def decimal(value: Any, where: str) -> float:
+def as_float(value: Any, where: str) -> float:
     with suppress(ValueError):
-        if isfinite(found := float(text(value, where))):
+        if isfinite(found := float(as_str(value, where))):
             return found
-    raise Fault(where, f"a number is needed, not {value!r}")
+    raise ComposeError(where, f"a number is needed, not {value!r}")
 
 
-def hosts(value: Any, where: str) -> list[str]:
+def as_hosts(value: Any, where: str) -> list[str]:
     """NAME:ADDRESS of extra_hosts, which may have several addresses: in a list, or with commas between them."""
     if isinstance(value, dict):
-        value = [f"{name}:{ip}" for name, found in value.items() for ip in texts(found, where)]
-    split = (_HOST.fullmatch(host) for host in texts(value, where))
+        value = [f"{name}:{ip}" for name, found in value.items() for ip in as_str_list(found, where)]
+    split = (_HOST.fullmatch(host) for host in as_str_list(value, where))
     return [f"{host[1]}{address}" for host in split if host for address in host[2].split(",")]
 
 
-def words(value: Any, where: str) -> list[str]:
+def as_command(value: Any, where: str) -> list[str]:
     """A command: a list, or one text cut as a shell does."""
     if isinstance(value, list):
-        return texts(value, where)
+        return as_str_list(value, where)
     try:
-        return shlex.split(text(value, where))
+        return shlex.split(as_str(value, where))
     except ValueError as error:
-        raise Fault(where, f"{error}") from None
+        raise ComposeError(where, f"{error}") from None
 
 
-def texts(value: Any, where: str) -> list[str]:
+def as_str_list(value: Any, where: str) -> list[str]:
     """One text or a list of them."""
     if value is None:
         return []
     if not isinstance(value, list):
-        return [text(value, where)]
+        return [as_str(value, where)]
     for place, item in enumerate(value):
         if isinstance(item, dict):
-            raise Fault(where, "a text is needed, not a map: leave out the dash, or the colon", at=f"{where}[{place}]")
-    return [text(item, where) for item in value]
+            raise ComposeError(
+                where, "a text is needed, not a map: leave out the dash, or the colon", at=f"{where}[{place}]"
+            )
+    return [as_str(item, where) for item in value]
 
 
-def entries(value: Any, where: str) -> list[Any]:
+def as_list(value: Any, where: str) -> list[Any]:
     """A list; null is an empty one."""
     if value is None:
         return []
     if not isinstance(value, list):
-        raise Fault(where, "a list is needed: begin each entry with a dash and a space")
+        raise ComposeError(where, "a list is needed: begin each entry with a dash and a space")
     return value
 
 
-def each(value: Any, where: str, parse: Callable[[Any, str], T]) -> list[T]:
+def parse_each(value: Any, where: str, parse: Callable[[Any, str], T]) -> list[T]:
     """The entries of a list, each by `parse` with its place."""
-    given = enumerate(entries(value, where))
-    return [parse(item, f"{where}[{place}]") for place, item in given if item is not GONE]
+    given = enumerate(as_list(value, where))
+    return [parse(item, f"{where}[{place}]") for place, item in given if item is not REMOVED_ITEM]
 
 
-def read(parse: Callable[[str], T], value: Any, where: str) -> T:
+def parse_with(parse: Callable[[str], T], value: Any, where: str) -> T:
     """A value by one of our parsers, its sentence with the place before it."""
-    given = text(value, where)
+    given = as_str(value, where)
     try:
         return parse(given)
     except ValueError as error:
-        raise Fault(where, f"{error}") from None
+        raise ComposeError(where, f"{error}") from None
 
 
-def duration(value: Any, where: str) -> int:
-    return read(parse_duration, value, where)
+def as_duration(value: Any, where: str) -> int:
+    return parse_with(parse_duration, value, where)
 
 
-def size(value: Any, where: str) -> int:
-    return read(parse_bytes, value, where)
+def as_size(value: Any, where: str) -> int:
+    return parse_with(parse_bytes, value, where)
 
 
-def cpus(value: Any, where: str) -> int:
-    return read(parse_cpus, value, where)
+def as_cpus(value: Any, where: str) -> int:
+    return parse_with(parse_cpus, value, where)
 
 
-def fields(given: Mapping[str, Any], table: Mapping[str, tuple[str, Reader]], where: str) -> dict[str, Any]:
+def map_fields(given: Mapping[str, Any], table: Mapping[str, tuple[str, ValueParser]], where: str) -> dict[str, Any]:
     """What `table` knows of a map, in the API's words: {"retries": ("Retries", integer)}. Null says nothing."""
     return {
         name: reader(given[key], f"{where}.{key}")

@@ -4,49 +4,71 @@ from __future__ import annotations
 
 from typing import Any
 
-from common.compose.faults import Fault
+from common.compose.faults import ComposeError
 from common.compose.keys import check_keys
-from common.compose.names import Names
-from common.compose.values import Reader, duration, each, labels, read, size, switch, text, texts, unsigned
-from common.notation.web import LINES, NUMBER, PAIRS, SETTINGS, SIZE, SWITCH, TEXT, TIME, WORDS, parse_address
+from common.compose.names import StackContext
+from common.compose.values import (
+    ValueParser,
+    as_bool,
+    as_duration,
+    as_labels,
+    as_size,
+    as_str,
+    as_str_list,
+    as_uint,
+    parse_each,
+    parse_with,
+)
+from common.notation.web import (
+    BOOLEAN,
+    DURATION,
+    LINES,
+    NUMBER,
+    PAIRS,
+    ROUTE_SETTINGS,
+    SIZE,
+    STRING_LIST,
+    TEXT,
+    parse_route,
+)
 
-_READERS: dict[str, Reader] = {
-    TEXT: text,
-    SWITCH: switch,
-    NUMBER: unsigned,
-    SIZE: size,
-    TIME: duration,
-    WORDS: texts,
-    PAIRS: labels,
-    LINES: texts,
+_PARSERS: dict[str, ValueParser] = {
+    TEXT: as_str,
+    BOOLEAN: as_bool,
+    NUMBER: as_uint,
+    SIZE: as_size,
+    DURATION: as_duration,
+    STRING_LIST: as_str_list,
+    PAIRS: as_labels,
+    LINES: as_str_list,
 }
-_FILES = {"accounts": "secrets", "certificate": "secrets", "errors": "configs"}
+_REFERENCE_SECTIONS = {"accounts": "secrets", "certificate": "secrets", "errors": "configs"}
 
 
-def web_addresses(value: Any, names: Names, where: str) -> list[dict[str, Any]]:
+def translate_routes(value: Any, names: StackContext, where: str) -> list[dict[str, Any]]:
     """One address or a list of them, each a text or a map. Raises Fault."""
     if isinstance(value, list):
-        return each(value, where, lambda item, at: _address(item, names, at))
-    return [] if value is None else [_address(value, names, where)]
+        return parse_each(value, where, lambda item, at: _translate_route(item, names, at))
+    return [] if value is None else [_translate_route(value, names, where)]
 
 
-def _address(value: Any, names: Names, where: str) -> dict[str, Any]:
+def _translate_route(value: Any, names: StackContext, where: str) -> dict[str, Any]:
     if not isinstance(value, dict):
-        return read(parse_address, value, where)
-    given = check_keys(value, ("address", *SETTINGS), where)
+        return parse_with(parse_route, value, where)
+    given = check_keys(value, ("address", *ROUTE_SETTINGS), where)
     if not given.get("address"):
-        raise Fault(where, "an address is needed, as {address: shop.example.com}")
-    found = read(parse_address, given["address"], f"{where}.address")
-    for key, (field, kind) in SETTINGS.items():
+        raise ComposeError(where, "an address is needed, as {address: shop.example.com}")
+    found = parse_with(parse_route, given["address"], f"{where}.address")
+    for key, (field, kind) in ROUTE_SETTINGS.items():
         if given.get(key) is not None:
-            found[field] = _READERS[kind](given[key], f"{where}.{key}")
-            if section := _FILES.get(key):
-                found[field] = _named(found[field], section, names, f"{where}.{key}")
+            found[field] = _PARSERS[kind](given[key], f"{where}.{key}")
+            if section := _REFERENCE_SECTIONS.get(key):
+                found[field] = _resolve_references(found[field], section, names, f"{where}.{key}")
     return found
 
 
-def _named(value: Any, section: str, names: Names, where: str) -> Any:
+def _resolve_references(value: Any, section: str, names: StackContext, where: str) -> Any:
     """Secrets and configs by their names in the cluster."""
     if isinstance(value, dict):
-        return {str(status): names.of(section, name, f"{where}.{status}") for status, name in value.items()}
-    return names.of(section, value, where)
+        return {str(status): names.resolve_name(section, name, f"{where}.{status}") for status, name in value.items()}
+    return names.resolve_name(section, value, where)

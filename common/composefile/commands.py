@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from common.compose.faults import Fault
+from common.compose.faults import ComposeError
 
 _QUOTED = r"""\\(?P<escaped>.) | '(?P<single>[^']*)' | "(?P<double>(?:[^"\\]|\\.)*)" """
 _SPACE = r"(?P<space>[ \t\r\n]+)"
@@ -18,14 +18,14 @@ _TOKENS = {
 _ESCAPE = re.compile(r"\\(.)", re.DOTALL)
 
 
-def split(command: str, where: str, *, as_project: bool) -> list[str]:
+def split_command(command: str, where: str, *, as_project: bool) -> list[str]:
     """`docker compose` ends a command where a shell would begin another one, or write to a file; `docker stack` knows comments.
     Raises Fault."""
     words, word, position = list[str](), None, 0
     while position < len(command):
         token = _TOKENS[as_project].match(command, position)
         if token is None:
-            raise Fault(
+            raise ComposeError(
                 where, f"{command[position:]!r} has no end, or stands outside of quotes: write the command as a list"
             )
         position = token.end()

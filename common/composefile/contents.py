@@ -6,58 +6,62 @@ import os
 from collections.abc import Collection
 from typing import Any
 
-from common.compose.faults import Fault
+from common.compose.faults import ComposeError
 from common.compose.names import is_external
-from common.compose.values import entries, text
+from common.compose.values import as_list, as_str
 from common.composefile.load import Compose
 
 Contents = dict[str, dict[str, bytes]]  # of "secrets" and "configs", by name
 SECTIONS = ("secrets", "configs")
 
 
-def contents(compose: Compose, only: Collection[str] = ()) -> Contents:
+def read_contents(compose: Compose, only: Collection[str] = ()) -> Contents:
     """Of all secrets and configs that are the stack's own. `only`: the services that are deployed, where it is not all. Raises Fault."""
-    return {section: _held(compose, section, idle(compose, section, only)) for section in SECTIONS}
+    return {section: _read_section(compose, section, skippable_files(compose, section, only)) for section in SECTIONS}
 
 
-def _held(compose: Compose, section: str, left_out: Collection[str]) -> dict[str, bytes]:
+def _read_section(compose: Compose, section: str, left_out: Collection[str]) -> dict[str, bytes]:
     own = (name for name, entry in compose[section].items() if not is_external(entry, f"{section}.{name}"))
-    return {name: content_of(compose, section, name) for name in own if name not in left_out}
+    return {name: read_content(compose, section, name) for name in own if name not in left_out}
 
 
-def idle(compose: Compose, section: str, only: Collection[str] = ()) -> set[str]:
+def skippable_files(compose: Compose, section: str, only: Collection[str] = ()) -> set[str]:
     """What a project can do without: secrets or configs that are not there, and that none of its services uses."""
     if not compose.as_project:
         return set()
     services = compose["services"]
     used = {
-        text(entry.get("source") if isinstance(entry, dict) else entry, f"services.{name}.{section}")
+        as_str(entry.get("source") if isinstance(entry, dict) else entry, f"services.{name}.{section}")
         for name in only or services
-        for entry in entries(services[name].get(section), f"services.{name}.{section}")
+        for entry in as_list(services[name].get(section), f"services.{name}.{section}")
     }
-    return {name for name, entry in compose[section].items() if name not in used and _is_absent(entry, compose)}
+    return {name for name, entry in compose[section].items() if name not in used and _is_missing(entry, compose)}
 
 
-def _is_absent(given: dict[str, Any], compose: Compose) -> bool:
+def _is_missing(given: dict[str, Any], compose: Compose) -> bool:
     variable, path = given.get("environment"), given.get("file")
-    return variable not in compose.env if variable else isinstance(path, str) and not os.path.exists(compose.path(path))
+    return (
+        variable not in compose.env
+        if variable
+        else isinstance(path, str) and not os.path.exists(compose.resolve_path(path))
+    )
 
 
-def content_of(compose: Compose, section: str, name: str) -> bytes:
+def read_content(compose: Compose, section: str, name: str) -> bytes:
     """Raises Fault."""
     given, where = compose[section][name], f"{section}.{name}"
     if given.get("content") is not None:
-        return text(given["content"], f"{where}.content").encode()
+        return as_str(given["content"], f"{where}.content").encode()
     if given.get("environment") is not None:
-        variable = text(given["environment"], f"{where}.environment")
+        variable = as_str(given["environment"], f"{where}.environment")
         if variable not in compose.env:
-            raise Fault(where, f"the environment variable {variable} is not set", at=f"{where}.environment")
+            raise ComposeError(where, f"the environment variable {variable} is not set", at=f"{where}.environment")
         return compose.env[variable].encode()
     if given.get("file") is None:
-        raise Fault(where, "file, environment, content or external is required")
-    path = text(given["file"], f"{where}.file")
+        raise ComposeError(where, "file, environment, content or external is required")
+    path = as_str(given["file"], f"{where}.file")
     try:
-        with open(compose.path(path), "rb") as file:
+        with open(compose.resolve_path(path), "rb") as file:
             return file.read()
     except OSError as error:
-        raise Fault(where, f"cannot read {path}: {error.strerror or error}", at=f"{where}.file") from None
+        raise ComposeError(where, f"cannot read {path}: {error.strerror or error}", at=f"{where}.file") from None

@@ -8,17 +8,17 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from common.compose.faults import step
-from common.compose.scalars import resolve
-from common.composefile.slips import excerpt, slip
+from common.compose.faults import first_path_segment
+from common.compose.scalars import resolve_scalar
+from common.composefile.slips import explain_yaml_error, format_excerpt
 from common.errors import InvalidArgument
-from common.limits import COMPOSE_DEPTH, COMPOSE_VALUES
-from common.meant import meant
+from common.limits import MAX_COMPOSE_DEPTH, MAX_COMPOSE_VALUES
+from common.meant import closest_match
 
 if TYPE_CHECKING:
     import yaml
 
-_TEXT, _PLAIN = "tag:yaml.org,2002:str", "tag:yaml.org,2002:"
+_STR_TAG, _STANDARD_TAG_PREFIX = "tag:yaml.org,2002:str", "tag:yaml.org,2002:"
 
 
 class Override:
@@ -28,7 +28,7 @@ class Override:
         self.value = value
 
 
-class Misread(InvalidArgument):
+class YamlSyntaxError(InvalidArgument):
     """The file is no YAML. `excerpt`: the lines in question, for terminals."""
 
     def __init__(self, message: str, excerpt: str) -> None:
@@ -47,7 +47,7 @@ class Document(NamedTuple):
         """(characters of `path` that lead somewhere, line of what is there): for "services.web.ports[0]"."""
         value: Any = self.content
         done = line = 0
-        while found := step(value, path[done:]):
+        while found := first_path_segment(value, path[done:]):
             key, length = found
             line = self.lines.get(id(value), {}).get(key, line)
             done += length
@@ -55,13 +55,13 @@ class Document(NamedTuple):
             value = value.value if isinstance(value, Override) else value
         return done, line
 
-    def place(self, path: str) -> str:
+    def location(self, path: str) -> str:
         """The line of what is at `path`, as sentences begin: "compose.yaml, line 3"."""
         _, line = self.find(path)
         return f"{self.name}, line {line}" if line else self.name
 
 
-def documents(text: str, name: str) -> list[Document]:
+def parse_documents(text: str, name: str) -> list[Document]:
     """The file's documents, mostly one. Raises InvalidArgument with the line."""
     import yaml
 
@@ -70,7 +70,7 @@ def documents(text: str, name: str) -> list[Document]:
         builder = _Builder(name)
         found = list(builder.build(yaml.parse(text, Loader=loader)))
     except yaml.MarkedYAMLError as error:
-        raise _misread(error, text, name) from None
+        raise _syntax_error(error, text, name) from None
     except yaml.YAMLError as error:
         raise InvalidArgument(f"{name} is no valid YAML: {error}") from None
     for content in found:
@@ -79,20 +79,20 @@ def documents(text: str, name: str) -> list[Document]:
     return [Document(name, content, builder.lines) for content in found]
 
 
-def _misread(error: yaml.MarkedYAMLError, text: str, name: str) -> InvalidArgument:
-    found = slip(text, error)
+def _syntax_error(error: yaml.MarkedYAMLError, text: str, name: str) -> InvalidArgument:
+    found = explain_yaml_error(text, error)
     if found is None:
         return InvalidArgument(f"{name} is no valid YAML: {error}")
-    return Misread(f"{name}, line {found.line}: {found.sentence}", excerpt(text, found.line))
+    return YamlSyntaxError(f"{name}, line {found.line}: {found.sentence}", format_excerpt(text, found.line))
 
 
-class _Open:
+class _OpenCollection:
     """A map or list whose end has not come yet. `key` is the one that waits for its value."""
 
     def __init__(self, value: dict[str, Any] | list[Any], event: Any, before: int) -> None:
         self.value = value
         self.anchor, self.tag, self.line = event.anchor, event.tag, event.start_mark.line + 1
-        self.before = before  # values counted until here
+        self.count_at_start = before  # values counted until here
         self.depth = 1
         self.key: str | None = None
         self.lines: dict[str | int, int] = {}  # of the keys, or of a list's entries
@@ -103,7 +103,7 @@ class _Builder:
     def __init__(self, name: str) -> None:
         self._name = name
         self.lines: dict[int, dict[str | int, int]] = {}  # see Document
-        self._open: list[_Open] = []
+        self._stack: list[_OpenCollection] = []
         self._anchors: dict[str, tuple[Any, int, int]] = {}  # value, number of values in it, depth
         self._count = 0
         self._root: Any = None
@@ -113,58 +113,59 @@ class _Builder:
 
         for event in events:
             if isinstance(event, yaml.ScalarEvent):
-                self._scalar(event)
+                self._add_scalar(event)
             elif isinstance(event, yaml.AliasEvent):
-                self._alias(event)
+                self._add_alias(event)
             elif isinstance(event, yaml.CollectionStartEvent):
                 value: Any = {} if isinstance(event, yaml.MappingStartEvent) else []
-                self._open.append(_Open(value, event, self._count))
-                self._check(event, len(self._open))
+                self._stack.append(_OpenCollection(value, event, self._count))
+                self._check_limits(event, len(self._stack))
             elif isinstance(event, yaml.CollectionEndEvent):
                 self._close(event)
             elif isinstance(event, yaml.DocumentEndEvent) and self._root is not None:
                 yield self._root
                 self._root, self._anchors = None, {}
 
-    def _scalar(self, event: Any) -> None:
+    def _add_scalar(self, event: Any) -> None:
         """The text itself is a key; a value is what the text stands for, unless it has quotes."""
-        container = self._open[-1] if self._open else None
+        container = self._stack[-1] if self._stack else None
         if container is not None and isinstance(container.value, dict) and container.key is None:
-            self._key(container, event)
+            self._add_key(container, event)
             return
         tagged = event.tag is not None and event.tag != "!"
-        plain = event.implicit[0] or (tagged and event.tag.startswith(_PLAIN) and event.tag != _TEXT)
-        value = resolve(event.value) if plain else event.value
-        self._keep(event, value, 1, 0)
-        self._put(event, _marked(event.tag, value), 0)
+        plain = event.implicit[0] or (tagged and event.tag.startswith(_STANDARD_TAG_PREFIX) and event.tag != _STR_TAG)
+        value = resolve_scalar(event.value) if plain else event.value
+        self._record_anchor(event, value, 1, 0)
+        self._add_value(event, _apply_tag(event.tag, value), 0)
 
-    def _key(self, container: _Open, event: Any) -> None:
+    def _add_key(self, container: _OpenCollection, event: Any) -> None:
         key, line = event.value, event.start_mark.line + 1
         if key in container.lines:
-            raise self._refusal(event, f"the key {key!r} is there already, in line {container.lines[key]}")
-        self._keep(event, key, 1, 0)
+            raise self._error(event, f"the key {key!r} is there already, in line {container.lines[key]}")
+        self._record_anchor(event, key, 1, 0)
         container.key, container.lines[key] = key, line
 
-    def _alias(self, event: Any) -> None:
+    def _add_alias(self, event: Any) -> None:
         if event.anchor not in self._anchors:
-            inside = any(container.anchor == event.anchor for container in self._open)
-            raise self._refusal(
+            inside = any(container.anchor == event.anchor for container in self._stack)
+            raise self._error(
                 event,
-                f"the alias *{event.anchor} " + ("stands within itself" if inside else self._no_anchor(event.anchor)),
+                f"the alias *{event.anchor} "
+                + ("stands within itself" if inside else self._missing_anchor_message(event.anchor)),
             )
         value, count, depth = self._anchors[event.anchor]
         self._count += count
-        container = self._open[-1] if self._open else None
+        container = self._stack[-1] if self._stack else None
         if container is not None and isinstance(container.value, dict) and container.key is None:
-            raise self._refusal(event, f"the alias *{event.anchor} cannot be a key")
-        self._put(event, value, depth)
+            raise self._error(event, f"the alias *{event.anchor} cannot be a key")
+        self._add_value(event, value, depth)
 
-    def _no_anchor(self, name: str) -> str:
-        near = meant(name, self._anchors)
+    def _missing_anchor_message(self, name: str) -> str:
+        near = closest_match(name, self._anchors)
         return f"has no &{name} above it" + (f": did you mean *{near}?" if near else "")
 
     def _close(self, event: Any) -> None:
-        done = self._open.pop()
+        done = self._stack.pop()
         if isinstance(done.value, dict):
             for source in done.merged:
                 for key, value in source.items():
@@ -172,54 +173,52 @@ class _Builder:
                         done.value[key] = value
                         done.lines[key] = self.lines[id(source)][key]
         self.lines[id(done.value)] = done.lines
-        self._keep(done, done.value, self._count - done.before, done.depth)
-        self._put(event, _marked(done.tag, done.value), done.depth, done.line)
+        self._record_anchor(done, done.value, self._count - done.count_at_start, done.depth)
+        self._add_value(event, _apply_tag(done.tag, done.value), done.depth, done.line)
 
-    def _keep(self, anchored: Any, value: Any, count: int, depth: int) -> None:
+    def _record_anchor(self, anchored: Any, value: Any, count: int, depth: int) -> None:
         if anchored.anchor:
             self._anchors[anchored.anchor] = (value, count, depth)
 
-    def _put(self, event: Any, value: Any, depth: int, line: int = 0) -> None:
+    def _add_value(self, event: Any, value: Any, depth: int, line: int = 0) -> None:
         self._count += 1
-        if not self._open:
+        if not self._stack:
             self._root = value
             return
-        container = self._open[-1]
+        container = self._stack[-1]
         container.depth = max(container.depth, depth + 1)
-        self._check(event, len(self._open) + depth)
+        self._check_limits(event, len(self._stack) + depth)
         if isinstance(container.value, list):
             container.lines[len(container.value)] = line or event.start_mark.line + 1
             container.value.append(value)
         elif container.key is None:
-            raise self._refusal(
-                event, "a map or list cannot be a key: put quotes around a text that begins with { or ["
-            )
+            raise self._error(event, "a map or list cannot be a key: put quotes around a text that begins with { or [")
         elif container.key == "<<":
-            container.merged += self._sources(event, value)
+            container.merged += self._merge_sources(event, value)
             container.key = None
         else:
             container.value[container.key] = value
             container.key = None
 
-    def _sources(self, event: Any, value: Any) -> list[dict[str, Any]]:
+    def _merge_sources(self, event: Any, value: Any) -> list[dict[str, Any]]:
         found = value if isinstance(value, list) else [value]
         if not all(isinstance(source, dict) for source in found):
-            raise self._refusal(event, "<< takes a map, or a list of maps")
+            raise self._error(event, "<< takes a map, or a list of maps")
         return found
 
-    def _check(self, event: Any, depth: int) -> None:
-        if depth > COMPOSE_DEPTH:
-            raise self._refusal(event, f"maps and lists stand more than {COMPOSE_DEPTH} deep in one another")
-        if self._count > COMPOSE_VALUES:
-            raise self._refusal(
-                event, f"the file has more than {COMPOSE_VALUES} values, its aliases (*name) written out"
+    def _check_limits(self, event: Any, depth: int) -> None:
+        if depth > MAX_COMPOSE_DEPTH:
+            raise self._error(event, f"maps and lists stand more than {MAX_COMPOSE_DEPTH} deep in one another")
+        if self._count > MAX_COMPOSE_VALUES:
+            raise self._error(
+                event, f"the file has more than {MAX_COMPOSE_VALUES} values, its aliases (*name) written out"
             )
 
-    def _refusal(self, event: Any, what: str) -> InvalidArgument:
+    def _error(self, event: Any, what: str) -> InvalidArgument:
         return InvalidArgument(f"{self._name}, line {event.start_mark.line + 1}: {what}")
 
 
-def _marked(tag: str | None, value: Any) -> Any:
+def _apply_tag(tag: str | None, value: Any) -> Any:
     if tag == "!reset":
         return Override(None)
     return Override(value) if tag == "!override" else value

@@ -6,8 +6,8 @@ import re
 from collections import ChainMap
 from collections.abc import Mapping
 
-from common.composefile.budget import Budget
-from common.composefile.interpolate import Unset, ignored, interpolate
+from common.composefile.budget import ExpansionBudget
+from common.composefile.interpolate import UnsetCallback, ignore_unset, interpolate
 from common.errors import InvalidArgument
 from common.textfiles import read_text
 
@@ -23,12 +23,12 @@ _ESCAPE = re.compile(r'\\(?:0([0-3][0-7]{2})|([abfnrtv"\\$]))')
 _ESCAPED = {**dict(zip("abfnrtv", "\a\b\f\n\r\t\v", strict=True)), '"': '"', "\\": "\\", "$": "$$"}
 
 
-def read_variables(
+def read_dotenv(
     path: str,
     env: Mapping[str, str],
     before: Mapping[str, str] | None = None,
-    unset: Unset = ignored,
-    budget: Budget | None = None,
+    unset: UnsetCallback = ignore_unset,
+    budget: ExpansionBudget | None = None,
 ) -> dict[str, str]:
     """What the files `before` said, and this one: NAME=VALUE a line. Quotes keep spaces and ends of lines, single ones also dollars.
 
@@ -39,17 +39,17 @@ def read_variables(
     except (OSError, ValueError) as error:
         raise InvalidArgument(f"cannot read {path}: {getattr(error, 'strerror', None) or error}") from None
     found, line = {**(before or {})}, 1
-    known, budget = ChainMap({**env}, found), budget or Budget()
+    known, budget = ChainMap({**env}, found), budget or ExpansionBudget()
     for token in _TOKEN.finditer(text):
         if token["wrong"]:
-            raise InvalidArgument(f"{path}, line {line}: {_slip(text.splitlines()[line - 1])}")
-        if token["name"] and (value := _value(token, known, f"{path}, line {line}", unset, budget)) is not None:
+            raise InvalidArgument(f"{path}, line {line}: {_explain_error(text.splitlines()[line - 1])}")
+        if token["name"] and (value := _parse_value(token, known, f"{path}, line {line}", unset, budget)) is not None:
             found[token["name"]] = value
         line += token[0].count("\n")
     return found
 
 
-def _slip(line: str) -> str:
+def _explain_error(line: str) -> str:
     """What somebody did wrong. The value is not shown: it may be a password."""
     name, equals, _ = line.partition("=")
     if not equals or not name.strip():
@@ -59,13 +59,15 @@ def _slip(line: str) -> str:
     return "the value has one quote too many, or is not closed: write both, and \\' or \\\" within them"
 
 
-def _value(token: re.Match[str], known: Mapping[str, str], where: str, unset: Unset, budget: Budget) -> str | None:
+def _parse_value(
+    token: re.Match[str], known: Mapping[str, str], where: str, unset: UnsetCallback, budget: ExpansionBudget
+) -> str | None:
     if (plain := token["plain"]) is not None:
         return str(interpolate(plain.partition(" #")[0].rstrip(), known, where, unset=unset, budget=budget))
     if (double := token["double"]) is not None:
-        return str(interpolate(_ESCAPE.sub(_escaped, double), known, where, unset=unset, budget=budget))
+        return str(interpolate(_ESCAPE.sub(_unescape, double), known, where, unset=unset, budget=budget))
     return known.get(token["name"]) if token["single"] is None else token["single"].replace("\\'", "'")
 
 
-def _escaped(escape: re.Match[str]) -> str:
+def _unescape(escape: re.Match[str]) -> str:
     return chr(int(escape[1], 8)) if escape[1] else _ESCAPED[escape[2]]

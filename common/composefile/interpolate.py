@@ -9,24 +9,26 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
-from common.compose.faults import Fault
-from common.composefile.budget import Budget
+from common.compose.faults import ComposeError
+from common.composefile.budget import ExpansionBudget
 from common.composefile.document import Override
 
-_DEEPEST = 20
+_MAX_DEPTH = 20
 _START = re.compile(r"\$(?:(?P<escaped>\$)|(?P<plain>[A-Za-z_]\w*)|(?P<brace>\{))", re.ASCII)
-_LONE = re.compile(r"(?<!\$)(?:\$\$)*\$(?![$A-Za-z_{])")
+_STRAY_DOLLAR = re.compile(r"(?<!\$)(?:\$\$)*\$(?![$A-Za-z_{])")
 _NAME = re.compile(r"([A-Za-z_]\w*)(:?[-?+])?", re.ASCII)
 _BRACE = re.compile(r"[{}]")
 
-Unset = Callable[[str, str], None]  # hears of a variable without a value, and of the place of the text that names it
+UnsetCallback = Callable[
+    [str, str], None
+]  # hears of a variable without a value, and of the place of the text that names it
 
 
-def ignored(name: str, place: str) -> None:
+def ignore_unset(name: str, place: str) -> None:
     """Nobody wants to hear of it."""
 
 
-def unset_note(name: str, place: str) -> str:
+def unset_warning(name: str, place: str) -> str:
     return f"{place}: {name} is not set, so it is empty (a $ itself is $$)"
 
 
@@ -36,44 +38,46 @@ def interpolate(
     path: str = "",
     *,
     strict: bool = False,
-    unset: Unset = ignored,
-    budget: Budget | None = None,
+    unset: UnsetCallback = ignore_unset,
+    budget: ExpansionBudget | None = None,
 ) -> Any:
     """`value` with the variables in all its texts replaced. `strict`: a dollar that begins none is refused, as by `docker stack`.
     Raises Fault."""
-    return _Variables(env, strict, unset, budget or Budget()).replaced(value, path)
+    return _Interpolator(env, strict, unset, budget or ExpansionBudget()).substitute(value, path)
 
 
-def escaped(value: Any) -> Any:
+def escape_dollars(value: Any) -> Any:
     """`value` so that interpolate() gives it back."""
     if isinstance(value, str):
         return value.replace("$", "$$")
     if isinstance(value, dict):
-        return {key: escaped(item) for key, item in value.items()}
-    return [escaped(item) for item in value] if isinstance(value, list) else value
+        return {key: escape_dollars(item) for key, item in value.items()}
+    return [escape_dollars(item) for item in value] if isinstance(value, list) else value
 
 
-class _Variables(NamedTuple):
+class _Interpolator(NamedTuple):
     env: Mapping[str, str]
     strict: bool
-    unset: Unset
-    budget: Budget
+    unset: UnsetCallback
+    budget: ExpansionBudget
 
-    def replaced(self, value: Any, path: str) -> Any:
+    def substitute(self, value: Any, path: str) -> Any:
         if isinstance(value, str):
-            if self.strict and _LONE.search(value):
-                raise _invalid(path)
-            self.budget.begin_text()
+            if self.strict and _STRAY_DOLLAR.search(value):
+                raise _syntax_error(path)
+            self.budget.start_string()
             return self._expand(value, path, 0) if "$" in value else value
         if isinstance(value, dict):
-            return {key: self.replaced(item, f"{path}.{key}" if path else key) for key, item in value.items()}
+            return {key: self.substitute(item, f"{path}.{key}" if path else key) for key, item in value.items()}
         if isinstance(value, list):
-            return [self.replaced(item, f"{path}[{number}]") for number, item in enumerate(value)]
-        return Override(self.replaced(value.value, path)) if isinstance(value, Override) else value
+            return [self.substitute(item, f"{path}[{number}]") for number, item in enumerate(value)]
+        return Override(self.substitute(value.value, path)) if isinstance(value, Override) else value
 
     def _expand(self, text: str, path: str, depth: int) -> str:
-        if depth > _DEEPEST:
-            raise Fault(path, f"invalid interpolation: variables stand more than {_DEEPEST} deep in one another")
+        if depth > _MAX_DEPTH:
+            raise ComposeError(
+                path, f"invalid interpolation: variables stand more than {_MAX_DEPTH} deep in one another"
+            )
         parts, position = [], 0
         while match := _START.search(text, position):
             parts.append(text[position : match.start()])
@@ -81,39 +85,39 @@ class _Variables(NamedTuple):
             if match["escaped"]:
                 parts.append("$")
             elif match["plain"]:
-                parts.append(self._value(match["plain"], path))
+                parts.append(self._lookup(match["plain"], path))
             else:
-                end = _closing(text, position)
-                parts.append(self._braced(text[position:end] if end >= 0 else "", path, depth))
+                end = _find_closing_brace(text, position)
+                parts.append(self._expand_braced(text[position:end] if end >= 0 else "", path, depth))
                 position = end + 1
         return "".join([*parts, text[position:]])
 
-    def _value(self, name: str, path: str) -> str:
+    def _lookup(self, name: str, path: str) -> str:
         found = self.env.get(name)
         if found is None:
             self.unset(name, path)
-        return self.budget.put(found or "", path)
+        return self.budget.add_substitution(found or "", path)
 
-    def _braced(self, inside: str, path: str, depth: int) -> str:
+    def _expand_braced(self, inside: str, path: str, depth: int) -> str:
         match = _NAME.match(inside)
         if match is None or (match[2] is None and match.end() < len(inside)):
-            raise _invalid(path)
+            raise _syntax_error(path)
         name, operator, rest = match[1], match[2] or "", inside[match.end() :]
         if not operator:
-            return self._value(name, path)
+            return self._lookup(name, path)
         found = self.env.get(name)
         given = bool(found) if operator.startswith(":") else found is not None
         if operator.endswith("+"):
             return self._expand(rest, path, depth + 1) if given else ""
         if given:
-            return self.budget.put(found or "", path)
+            return self.budget.add_substitution(found or "", path)
         other = self._expand(rest, path, depth + 1)
         if operator.endswith("?"):
-            raise Fault(path, f"required variable {name} is missing a value: {other or 'set it'}")
+            raise ComposeError(path, f"required variable {name} is missing a value: {other or 'set it'}")
         return other
 
 
-def _closing(text: str, position: int) -> int:
+def _find_closing_brace(text: str, position: int) -> int:
     """Where the brace ends that began before `position`, -1 where it does not. Of braces that do not match, the last one ends it."""
     depth = 1
     for match in _BRACE.finditer(text, position):
@@ -123,5 +127,5 @@ def _closing(text: str, position: int) -> int:
     return text.rfind("}", position)
 
 
-def _invalid(path: str) -> Fault:
-    return Fault(path, "invalid interpolation: write $NAME, ${NAME} or $$ for a dollar sign")
+def _syntax_error(path: str) -> ComposeError:
+    return ComposeError(path, "invalid interpolation: write $NAME, ${NAME} or $$ for a dollar sign")

@@ -12,24 +12,24 @@ from functools import cache
 from typing import Any, NamedTuple
 
 from common.compose import container
-from common.compose.faults import Fault
+from common.compose.faults import ComposeError
 from common.compose.keys import check_keys, check_map
 from common.compose.names import SECTIONS
-from common.compose.unkept import REFUSED_AT_TOP, refuse
-from common.compose.values import text
-from common.composefile.budget import Budget
-from common.composefile.document import Document, documents
-from common.composefile.interpolate import interpolate, unset_note
+from common.compose.unkept import UNSUPPORTED_TOP_KEYS, reject_unsupported
+from common.compose.values import as_str
+from common.composefile.budget import ExpansionBudget
+from common.composefile.document import Document, parse_documents
+from common.composefile.interpolate import interpolate, unset_warning
 from common.composefile.merge import merge
-from common.composefile.parts import Parts
+from common.composefile.parts import IncludeResolver
 from common.errors import InvalidArgument
-from common.limits import USER_FILE
-from common.textfiles import decode, read_text
+from common.limits import MAX_USER_FILE_SIZE
+from common.textfiles import decode_text, read_text
 
-_TOP = {*SECTIONS, *REFUSED_AT_TOP, "version", "name"}
+_TOP_LEVEL_KEYS = {*SECTIONS, *UNSUPPORTED_TOP_KEYS, "version", "name"}
 
 
-class Unset(NamedTuple):
+class UnsetVariable(NamedTuple):
     """A variable without a value. `path`: where in the file its text is; `place`: the same for people, "compose.yaml, line 3"."""
 
     name: str
@@ -50,32 +50,32 @@ class Compose:
         env: Mapping[str, str] = os.environ,
         *,
         as_project: bool = False,
-        unset: Sequence[Unset] = (),
-        budget: Budget | None = None,
+        unset: Sequence[UnsetVariable] = (),
+        budget: ExpansionBudget | None = None,
     ) -> None:
         self.sections = sections
-        self.folder = folder
+        self.directory = folder
         self.name = name
         self.env = env
         self.as_project = as_project
         self.unset = unset
-        self.budget = budget or Budget()
+        self.budget = budget or ExpansionBudget()
         self._files = files
 
-    def replaced(self, services: dict[str, dict[str, Any]]) -> Compose:
+    def with_services(self, services: dict[str, dict[str, Any]]) -> Compose:
         """The same with other services."""
         found = copy(self)
         found.sections = {**self.sections, "services": services}
         return found
 
-    def sentence(self, fault: Fault) -> str:
+    def format_error(self, fault: ComposeError) -> str:
         """With file and line, and with the variable that is the reason."""
         names = [one.name for one in self.unset if one.path == fault.where]
-        return _sentence(self._files, fault) + "".join(f": {name} is not set" for name in names[:1])
+        return _format_error(self._files, fault) + "".join(f": {name} is not set" for name in names[:1])
 
-    def place(self, path: str) -> str:
+    def location(self, path: str) -> str:
         """The file and line that say what is at a path: "compose.yaml, line 3"; of several files the last that does."""
-        return _place(self._files, path)
+        return _location(self._files, path)
 
     @property
     def files(self) -> set[str]:
@@ -83,150 +83,150 @@ class Compose:
         return {os.path.realpath(file.name) for file in self._files}
 
     @property
-    def notes(self) -> list[str]:
+    def warnings(self) -> list[str]:
         """What to know of the files, though they can be used: each variable without a value, once."""
         first = {one.name: one.place for one in reversed(self.unset)}
-        return [unset_note(name, first[name]) for name in reversed(first)]
+        return [unset_warning(name, first[name]) for name in reversed(first)]
 
     def __getitem__(self, section: str) -> dict[str, dict[str, Any]]:
         return self.sections[section]
 
-    def path(self, path: str) -> str:
+    def resolve_path(self, path: str) -> str:
         """A path of the file, absolute."""
-        return os.path.normpath(os.path.join(self.folder, os.path.expanduser(path)))
+        return os.path.normpath(os.path.join(self.directory, os.path.expanduser(path)))
 
 
-def load(
+def load_compose(
     paths: Sequence[str], env: Mapping[str, str] = os.environ, *, variables: bool = True, as_project: bool = False
 ) -> Compose:
     """Read and merge the files; a later one wins. `as_project`: as `docker compose` reads them, and not as `docker stack deploy` does,
     where the two differ, and then under the name that COMPOSE_PROJECT_NAME, a file or the folder gives. Raises InvalidArgument."""
     named: list[Document] = []  # by the files themselves: they stand behind those in which places are looked up
-    unset: list[Unset] = []
-    budget = Budget()
+    unset: list[UnsetVariable] = []
+    budget = ExpansionBudget()
     known: dict[tuple[str, int], tuple[Mapping[str, str], list[dict[str, Any]]]] = {}  # each with what keeps its number
 
-    def replaced(file: Document, env: Mapping[str, str]) -> dict[str, Any]:
-        with _told([file]):
-            budget.keep(file.content, "")
+    def interpolate_document(file: Document, env: Mapping[str, str]) -> dict[str, Any]:
+        with _locate_errors([file]):
+            budget.add_values(file.content, "")
             if not variables:
                 return file.content
             found: dict[str, Any] = interpolate(
                 file.content,
                 env,
                 strict=not as_project,
-                unset=lambda name, path: unset.append(Unset(name, path, file.place(path))),
+                unset=lambda name, path: unset.append(UnsetVariable(name, path, file.location(path))),
                 budget=budget,
             )
         return found
 
     @cache
-    def parsed(path: str) -> list[Document]:
-        found = documents(_read(path), path)
+    def parse_file(path: str) -> list[Document]:
+        found = parse_documents(_read(path), path)
         named.extend(found)
         return found
 
     def read(path: str, env: Mapping[str, str]) -> list[dict[str, Any]]:
         if (path, id(env)) not in known:
-            known[path, id(env)] = env, [replaced(file, env) for file in parsed(path)]
+            known[path, id(env)] = env, [interpolate_document(file, env) for file in parse_file(path)]
         return known[path, id(env)][1]
 
-    folder = folder_of(paths)
+    folder = project_directory(paths)
     merged: dict[str, Any] = {}
-    files = _documents(paths)
-    with _told(files):
+    files = _read_documents(paths)
+    with _locate_errors(files):
         if as_project:
-            env = {**env, "COMPOSE_PROJECT_NAME": _named(files, env, folder)}
-        parts = Parts(read, env, folder, budget)
+            env = {**env, "COMPOSE_PROJECT_NAME": _project_name(files, env, folder)}
+        parts = IncludeResolver(read, env, folder, budget)
         for file in files:
-            merged = merge(merged, parts.composed(replaced(file, env)))
-        sections = _sections(merged)
-        name = env["COMPOSE_PROJECT_NAME"] if as_project else text(merged.get("name"), "name")
+            merged = merge(merged, parts.resolve(interpolate_document(file, env)))
+        sections = _parse_sections(merged)
+        name = env["COMPOSE_PROJECT_NAME"] if as_project else as_str(merged.get("name"), "name")
     return Compose(sections, folder, [*named, *files], name, env, as_project=as_project, unset=unset, budget=budget)
 
 
-def name_of(paths: Sequence[str], env: Mapping[str, str]) -> str:
+def read_project_name(paths: Sequence[str], env: Mapping[str, str]) -> str:
     """The name alone, whatever else is wrong with the files. Raises InvalidArgument."""
-    files = _documents(paths)
-    with _told(files):
-        return _named(files, env, folder_of(paths))
+    files = _read_documents(paths)
+    with _locate_errors(files):
+        return _project_name(files, env, project_directory(paths))
 
 
-def services_of(paths: Sequence[str]) -> set[str]:
+def read_service_names(paths: Sequence[str]) -> set[str]:
     """The names that stand there, whatever else is wrong with the files. Raises InvalidArgument."""
-    found = [file.content.get("services") for file in _documents(paths)]
+    found = [file.content.get("services") for file in _read_documents(paths)]
     return {name for services in found if isinstance(services, dict) for name in services}
 
 
-def _documents(paths: Sequence[str]) -> list[Document]:
-    return [document for path in paths for document in documents(_read(path), path)]
+def _read_documents(paths: Sequence[str]) -> list[Document]:
+    return [document for path in paths for document in parse_documents(_read(path), path)]
 
 
-def folder_of(paths: Sequence[str]) -> str:
+def project_directory(paths: Sequence[str]) -> str:
     return os.getcwd() if paths[0] == "-" else os.path.dirname(os.path.abspath(paths[0]))
 
 
 @contextmanager
-def _told(files: Sequence[Document]) -> Iterator[None]:
+def _locate_errors(files: Sequence[Document]) -> Iterator[None]:
     """Within the block what is wrong is told with its line."""
     try:
         yield
-    except Fault as fault:
-        raise InvalidArgument(_sentence(files, fault)) from None
+    except ComposeError as fault:
+        raise InvalidArgument(_format_error(files, fault)) from None
 
 
-def _sentence(files: Sequence[Document], fault: Fault) -> str:
-    place = _place(files, fault.where)
+def _format_error(files: Sequence[Document], fault: ComposeError) -> str:
+    place = _location(files, fault.where)
     return f"{place}: {fault.message}" if place else fault.message
 
 
-def _place(files: Sequence[Document], path: str) -> str:
+def _location(files: Sequence[Document], path: str) -> str:
     found = max(reversed(files), key=lambda file: file.find(path)[0], default=None)
     return found.place(path) if found else ""
 
 
-def plain_name(name: str) -> str:
+def sanitize_project_name(name: str) -> str:
     """A folder's name as a project's."""
     return re.sub(r"[^a-z0-9_-]", "", name.lower()).lstrip("_-")
 
 
-def _named(files: Sequence[Document], env: Mapping[str, str], folder: str) -> str:
+def _project_name(files: Sequence[Document], env: Mapping[str, str], folder: str) -> str:
     """By the environment, a file or the folder, in this order."""
     if given := env.get("COMPOSE_PROJECT_NAME"):
         return given
     merged: dict[str, Any] = {}
     for file in files:
         merged = merge(merged, {"name": interpolate(file.content.get("name"), env, "name")})
-    return text(merged.get("name"), "name") or plain_name(os.path.basename(folder))
+    return as_str(merged.get("name"), "name") or sanitize_project_name(os.path.basename(folder))
 
 
 def _read(path: str) -> str:
     try:
-        return decode(sys.stdin.buffer.read(USER_FILE + 1)) if path == "-" else read_text(path)
+        return decode_text(sys.stdin.buffer.read(MAX_USER_FILE_SIZE + 1)) if path == "-" else read_text(path)
     except OSError as error:
         raise InvalidArgument(f"cannot read {path}: {error.strerror or error}") from None
     except ValueError as error:
         raise InvalidArgument(f"cannot read {path}: {error}") from None
 
 
-def _sections(content: dict[str, Any]) -> dict[str, dict[str, dict[str, Any]]]:
+def _parse_sections(content: dict[str, Any]) -> dict[str, dict[str, dict[str, Any]]]:
     """Raises Fault."""
     for key, value in content.items():
         if (
-            key not in _TOP
+            key not in _TOP_LEVEL_KEYS
             and not key.startswith("x-")
             and (key in container.KEYS or (isinstance(value, dict) and {"image", "build"} & {*value}))
         ):
             below = "services: and the service's name" if key in container.KEYS else "services:"
-            raise Fault("", f"{key!r} is no section of the file: put it under {below}, indented", at=key)
-    check_keys(content, _TOP, "")
-    refuse(content, REFUSED_AT_TOP, "")
-    sections = {name: _section(content.get(name), name) for name in SECTIONS}
+            raise ComposeError("", f"{key!r} is no section of the file: put it under {below}, indented", at=key)
+    check_keys(content, _TOP_LEVEL_KEYS, "")
+    reject_unsupported(content, UNSUPPORTED_TOP_KEYS, "")
+    sections = {name: _parse_section(content.get(name), name) for name in SECTIONS}
     if not sections["services"]:
-        raise Fault("", "the compose file has no services", at="services")
+        raise ComposeError("", "the compose file has no services", at="services")
     return sections
 
 
-def _section(value: Any, name: str) -> dict[str, dict[str, Any]]:
+def _parse_section(value: Any, name: str) -> dict[str, dict[str, Any]]:
     found = {key: entry for key, entry in check_map(value, name).items() if not key.startswith("x-")}
     return {key: check_map(entry, f"{name}.{key}") for key, entry in found.items()}

@@ -7,93 +7,98 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
 
-from common.compose.faults import Fault
+from common.compose.faults import ComposeError
 from common.compose.keys import check_map
-from common.compose.names import AS_PROJECT
-from common.compose.values import labels, switch, text, texts
-from common.compose.waiting import needs
+from common.compose.names import COMPOSE_MODE_LABEL
+from common.compose.values import as_bool, as_labels, as_str, as_str_list
+from common.compose.waiting import parse_depends_on
 from common.composefile.load import Compose
-from common.composefile.merge import unique
-from common.meant import hint
+from common.composefile.merge import deduplicate_entries
+from common.meant import did_you_mean
 
 Entry = dict[str, Any]
-_CONDITIONS = {"always": "any", "unless-stopped": "any", "no": "none", "false": "none"}  # of containers → of tasks
-_LINKED = {"condition": "service_started", "restart": True}
+_RESTART_CONDITIONS = {
+    "always": "any",
+    "unless-stopped": "any",
+    "no": "none",
+    "false": "none",
+}  # of containers → of tasks
+_LINK_DEPENDENCY = {"condition": "service_started", "restart": True}
 
 
-def of_project(service: Entry, compose: Compose, where: str) -> Entry:
+def apply_compose_mode(service: Entry, compose: Compose, where: str) -> Entry:
     """`service` as docker compose has it. Raises Fault."""
     if "." in (name := where.partition(".")[2]):
-        raise Fault(
+        raise ComposeError(
             where,
             f"a service of a cluster has no dot in its name: call it {name.replace('.', '-')}, and give it the alias {name} in networks",
         )
-    mode = text(service.get("network_mode"), f"{where}.network_mode")
+    mode = as_str(service.get("network_mode"), f"{where}.network_mode")
     if mode.startswith(("service:", "container:")):
-        raise Fault(
+        raise ComposeError(
             f"{where}.network_mode",
             f"{mode} cannot be kept: the other container may be on another node. Leave it out, and the service reaches others by itself, "
             "not through that container",
         )
-    found = {**unique(service, where), "deploy": _deploy(service, f"{where}.deploy")}
+    found = {**deduplicate_entries(service, where), "deploy": _deploy_with_restart_policy(service, f"{where}.deploy")}
     for section in ("secrets", "configs"):
         if isinstance(given := found.get(section), list):
-            found[section] = [_runnable(entry, section, compose, f"{where}.{section}") for entry in given]
+            found[section] = [_preserve_executable(entry, section, compose, f"{where}.{section}") for entry in given]
     if service.get("links"):
-        found["depends_on"] = _needs(service, compose, where)
+        found["depends_on"] = _dependencies_with_links(service, compose, where)
     if service.get("entrypoint") in ("", []) and service.get("command"):
         found["entrypoint"] = [""]  # takes the image's away; an empty list leaves that to a service
     return found
 
 
-def _runnable(entry: Any, section: str, compose: Compose, where: str) -> Any:
+def _preserve_executable(entry: Any, section: str, compose: Compose, where: str) -> Any:
     """A secret or config that is a program on the disk is one in the container, unless the service says its mode."""
     given = entry if isinstance(entry, dict) else {"source": entry}
-    known = compose[section].get(text(given.get("source"), where))
+    known = compose[section].get(as_str(given.get("source"), where))
     path = known.get("file") if isinstance(known, dict) else None
     if given.get("mode") is not None or not isinstance(path, str):
         return entry
     with suppress(OSError):  # who reads the file says what is wrong with it
-        if os.stat(compose.path(path)).st_mode & 0o111:
+        if os.stat(compose.resolve_path(path)).st_mode & 0o111:
             return {**given, "mode": 0o555}
     return entry
 
 
-def marked(service: Entry, where: str) -> Entry:
+def with_compose_label(service: Entry, where: str) -> Entry:
     """`deploy` of a service with the label of those that are read like this."""
     deploy = check_map(service.get("deploy"), where)
-    return {**deploy, "labels": {**labels(deploy.get("labels"), f"{where}.labels"), AS_PROJECT: "true"}}
+    return {**deploy, "labels": {**as_labels(deploy.get("labels"), f"{where}.labels"), COMPOSE_MODE_LABEL: "true"}}
 
 
-def check_needs(service: Entry, services: Mapping[str, Entry], where: str) -> None:
+def check_dependencies(service: Entry, services: Mapping[str, Entry], where: str) -> None:
     """Raises Fault where the service waits for one, or has a link to one, that the file does not have."""
-    links = [link.partition(":")[0] for link in texts(service.get("links"), f"{where}.links")]
-    awaited = needs(service.get("depends_on"), f"{where}.depends_on")
+    links = [link.partition(":")[0] for link in as_str_list(service.get("links"), f"{where}.links")]
+    awaited = parse_depends_on(service.get("depends_on"), f"{where}.depends_on")
     required = [name for name, given in awaited.items() if _is_required(given, f"{where}.depends_on.{name}")]
     for key, names in (("depends_on", required), ("links", links)):
         for name in names:
             if name not in services:
-                message = f"service {name!r} is not in this file{hint(name, services)}"
-                raise Fault(f"{where}.{key}", message, at=f"{where}.{key}.{name}")
+                message = f"service {name!r} is not in this file{did_you_mean(name, services)}"
+                raise ComposeError(f"{where}.{key}", message, at=f"{where}.{key}.{name}")
 
 
 def _is_required(options: Any, where: str) -> bool:
-    return switch(check_map(options, where).get("required", True), f"{where}.required")
+    return as_bool(check_map(options, where).get("required", True), f"{where}.required")
 
 
-def _needs(service: Entry, compose: Compose, where: str) -> Entry:
+def _dependencies_with_links(service: Entry, compose: Compose, where: str) -> Entry:
     """A link means waiting, too."""
-    links = (link.partition(":")[0] for link in texts(service["links"], f"{where}.links"))
-    own = needs(service.get("depends_on"), f"{where}.depends_on")
-    return {**{name: _LINKED for name in links if name in compose["services"]}, **own}
+    links = (link.partition(":")[0] for link in as_str_list(service["links"], f"{where}.links"))
+    own = parse_depends_on(service.get("depends_on"), f"{where}.depends_on")
+    return {**{name: _LINK_DEPENDENCY for name in links if name in compose["services"]}, **own}
 
 
-def _deploy(service: Entry, where: str) -> Entry:
+def _deploy_with_restart_policy(service: Entry, where: str) -> Entry:
     """With the restart policy written out that docker compose takes: never again, unless the file says otherwise."""
-    deploy = marked(service, where)
+    deploy = with_compose_label(service, where)
     policy, short = deploy.get("restart_policy"), service.get("restart")
     if isinstance(policy, dict):
-        known = _CONDITIONS.get(text(policy.get("condition"), f"{where}.restart_policy.condition"))
+        known = _RESTART_CONDITIONS.get(as_str(policy.get("condition"), f"{where}.restart_policy.condition"))
         return {**deploy, "restart_policy": {**policy, "condition": known}} if known else deploy
     if policy is None and short in (None, "", "no", False) and not str(deploy.get("mode")).endswith("-job"):
         return {**deploy, "restart_policy": {"condition": "none"}}

@@ -11,144 +11,162 @@ from typing import TYPE_CHECKING, NamedTuple
 if TYPE_CHECKING:
     import yaml
 
-_WIDEST = 72  # characters of a line that is shown
+_MAX_EXCERPT_WIDTH = 72  # characters of a line that is shown
 _KEY = re.compile(r"""\s*(?:- +)*[\w."'/-]+:(?=\s|$)""")  # what begins a line of a map
-_TIGHT = re.compile(r"\s*(?:- +)?([A-Za-z_][\w-]*):(?!//)(\S.*)")
+_NO_SPACE_AFTER_COLON = re.compile(r"\s*(?:- +)?([A-Za-z_][\w-]*):(?!//)(\S.*)")
 _QUOTED = re.compile(r"""(?:.*?[:-])?\s+(?P<quote>["'])""")
 _RESERVED = re.compile(r"\s*(?:- +)*(?:[\w.-]+: +)?([@`%*&!|>])")
 
 
-class Slip(NamedTuple):
+class YamlHint(NamedTuple):
     """`line` counts from 1."""
 
     line: int
     sentence: str
 
 
-def slip(text: str, error: yaml.MarkedYAMLError) -> Slip | None:
+def explain_yaml_error(text: str, error: yaml.MarkedYAMLError) -> YamlHint | None:
     """None where the parser does not even say a place."""
     mark = error.problem_mark or error.context_mark
     if mark is None:
         return None
     lines = text.split("\n")
-    at = _Place(lines, min(mark.line, len(lines) - 1), mark.column)
+    at = _ErrorPosition(lines, min(mark.line, len(lines) - 1), mark.column)
     begun = error.context_mark.line + 1 if error.context_mark else 0
-    for guess in (_character, _conflict, _quote, _bracket, _reserved, _indent, _colon, _dash):
+    for guess in (
+        _detect_bad_character,
+        _detect_merge_conflict,
+        _detect_bad_quote,
+        _detect_bad_bracket,
+        _detect_reserved_character,
+        _detect_bad_indent,
+        _detect_bad_colon,
+        _detect_mixed_list,
+    ):
         if found := guess(at, f"{error.context or ''}: {error.problem or ''}", begun):
             return found
-    return Slip(at.number + 1, f"no valid YAML: {error.problem}")
+    return YamlHint(at.number + 1, f"no valid YAML: {error.problem}")
 
 
-def excerpt(text: str, line: int) -> str:
+def format_excerpt(text: str, line: int) -> str:
     """The line and the one before it, as they are shown below a sentence."""
     lines = text.split("\n")
     shown = [(number, lines[number - 1]) for number in (line - 1, line) if 0 < number <= len(lines)]
-    return "\n".join(f"{number:>5} | {found[:_WIDEST]}".rstrip() for number, found in shown if found.strip())
+    return "\n".join(f"{number:>5} | {found[:_MAX_EXCERPT_WIDTH]}".rstrip() for number, found in shown if found.strip())
 
 
-class _Place:
+class _ErrorPosition:
     def __init__(self, lines: list[str], number: int, column: int) -> None:
         self.lines, self.number, self.column = lines, number, column
         self.line = lines[number]
         above = (n for n in range(number - 1, -1, -1) if lines[n].strip() and not lines[n].lstrip().startswith("#"))
-        self.above = next(above, -1)  # the number of the last line before that says something
-        self.before = lines[self.above] if self.above >= 0 else ""
+        self.previous_number = next(above, -1)  # the number of the last line before that says something
+        self.previous_line = lines[self.previous_number] if self.previous_number >= 0 else ""
 
 
-def _character(at: _Place, problem: str, begun: int) -> Slip | None:
+def _detect_bad_character(at: _ErrorPosition, problem: str, begun: int) -> YamlHint | None:
     """Characters that look like others."""
     if "\t" in at.line[: _indentation(at.line)]:
-        return Slip(at.number + 1, "indent with spaces, not with tabs")
-    for number in (at.above, at.number):
+        return YamlHint(at.number + 1, "indent with spaces, not with tabs")
+    for number in (at.previous_number, at.number):
         if number >= 0 and "\u00a0" in at.lines[number]:
-            return Slip(number + 1, "there is a no-break space, as text from web pages has: type a plain one")
+            return YamlHint(number + 1, "there is a no-break space, as text from web pages has: type a plain one")
     if at.line.startswith("```"):
-        return Slip(at.number + 1, "leave out the ``` around the text")
+        return YamlHint(at.number + 1, "leave out the ``` around the text")
     if "unknown escape" in problem:
-        return Slip(
+        return YamlHint(
             at.number + 1, "between double quotes \\ begins a special character: use single quotes, or write \\\\"
         )
     return None
 
 
-def _conflict(at: _Place, problem: str, begun: int) -> Slip | None:
+def _detect_merge_conflict(at: _ErrorPosition, problem: str, begun: int) -> YamlHint | None:
     found = (number for number, line in enumerate(at.lines, 1) if line.startswith("<<<<<<< "))
     return next(
-        (Slip(number, "git left a conflict here: keep one side, and remove its marks") for number in found), None
+        (YamlHint(number, "git left a conflict here: keep one side, and remove its marks") for number in found), None
     )
 
 
-def _quote(at: _Place, problem: str, begun: int) -> Slip | None:
+def _detect_bad_quote(at: _ErrorPosition, problem: str, begun: int) -> YamlHint | None:
     """One that is not closed takes the lines below along, up to the next one."""
     if "quoted scalar" in problem:
-        return Slip(begun, "the quote is not closed")
+        return YamlHint(begun, "the quote is not closed")
     for number in range(at.number - 1, -1, -1):
         match = _QUOTED.match(at.lines[number])
         if match and at.lines[number].count(match["quote"]) == 1:
-            return Slip(number + 1, "the quote is not closed")
+            return YamlHint(number + 1, "the quote is not closed")
     if (match := _QUOTED.match(at.line)) and match.end() <= at.column:
-        return Slip(at.number + 1, "there is text behind the closing quote: put quotes around all of it, or none")
+        return YamlHint(at.number + 1, "there is text behind the closing quote: put quotes around all of it, or none")
     return None
 
 
-def _bracket(at: _Place, problem: str, begun: int) -> Slip | None:
+def _detect_bad_bracket(at: _ErrorPosition, problem: str, begun: int) -> YamlHint | None:
     if "expected ',' or" in problem:
-        return Slip(begun, f"a comma is missing, or the closing {problem[-2]}")
+        return YamlHint(begun, f"a comma is missing, or the closing {problem[-2]}")
     if "flow node" in problem:
-        return Slip((at.number if at.line else at.above) + 1, "[ or { is not closed, or has a comma too many")
+        return YamlHint(
+            (at.number if at.line else at.previous_number) + 1, "[ or { is not closed, or has a comma too many"
+        )
     return None
 
 
-def _reserved(at: _Place, problem: str, begun: int) -> Slip | None:
+def _detect_reserved_character(at: _ErrorPosition, problem: str, begun: int) -> YamlHint | None:
     if (match := _RESERVED.match(at.line)) and match.end() >= at.column:
-        return Slip(at.number + 1, f"put quotes around a text that begins with {match[1]}")
+        return YamlHint(at.number + 1, f"put quotes around a text that begins with {match[1]}")
     return None
 
 
-def _indent(at: _Place, problem: str, begun: int) -> Slip | None:
+def _detect_bad_indent(at: _ErrorPosition, problem: str, begun: int) -> YamlHint | None:
     """Deeper than a line that has its value already, or between two levels."""
-    own, above = _indentation(at.line), _indentation(at.before)
-    if own > above and _KEY.match(at.line) and (key := _KEY.match(at.before)) and at.before[key.end() :].strip():
-        return _uneven(at, own, at.above)
-    levels, number = list[int](), at.above
+    own, above = _indentation(at.line), _indentation(at.previous_line)
+    if (
+        own > above
+        and _KEY.match(at.line)
+        and (key := _KEY.match(at.previous_line))
+        and at.previous_line[key.end() :].strip()
+    ):
+        return _indent_hint(at, own, at.previous_number)
+    levels, number = list[int](), at.previous_number
     while number >= 0 and _indentation(at.lines[number]) > own:
         levels.append(number)
-        number = _Place(at.lines, number, 0).above
+        number = _ErrorPosition(at.lines, number, 0).previous_number
     if not levels or (number >= 0 and _indentation(at.lines[number]) == own):
         return None
     nearest = min(levels, key=lambda number: _indentation(at.lines[number]))
-    return _uneven(at, own, nearest)
+    return _indent_hint(at, own, nearest)
 
 
-def _uneven(at: _Place, own: int, other: int) -> Slip:
+def _indent_hint(at: _ErrorPosition, own: int, other: int) -> YamlHint:
     spaces = "1 space" if own == 1 else f"{own} spaces"
-    return Slip(
+    return YamlHint(
         at.number + 1,
         f"indented by {spaces}, line {other + 1} by {_indentation(at.lines[other])}: that must be the same",
     )
 
 
-def _colon(at: _Place, problem: str, begun: int) -> Slip | None:
+def _detect_bad_colon(at: _ErrorPosition, problem: str, begun: int) -> YamlHint | None:
     if "mapping values" not in problem and "could not find expected ':'" not in problem:
         return None
     if (key := _KEY.match(at.line)) and key.end() <= at.column:
-        return Slip(at.number + 1, "the value has a ': ' in it: put quotes around the value")
-    if match := _TIGHT.match(at.before):
-        return Slip(at.above + 1, f"a space is missing behind the colon: write '{match[1]}: {match[2]}'")
-    if at.before and not _KEY.match(at.before):
-        return Slip(at.above + 1, f"there is no colon: write '{_with_colon(at)}'")
+        return YamlHint(at.number + 1, "the value has a ': ' in it: put quotes around the value")
+    if match := _NO_SPACE_AFTER_COLON.match(at.previous_line):
+        return YamlHint(at.previous_number + 1, f"a space is missing behind the colon: write '{match[1]}: {match[2]}'")
+    if at.previous_line and not _KEY.match(at.previous_line):
+        return YamlHint(at.previous_number + 1, f"there is no colon: write '{_with_colon(at)}'")
     return None
 
 
-def _with_colon(at: _Place) -> str:
-    key, _, value = at.before.strip().partition(" ")
+def _with_colon(at: _ErrorPosition) -> str:
+    key, _, value = at.previous_line.strip().partition(" ")
     return f"{key}: {value}".strip()
 
 
-def _dash(at: _Place, problem: str, begun: int) -> Slip | None:
+def _detect_mixed_list(at: _ErrorPosition, problem: str, begun: int) -> YamlHint | None:
     """Lines of a list among those of a map, or the other way round."""
-    if at.line.lstrip().startswith("- ") != at.before.lstrip().startswith("- "):
-        return Slip(at.number + 1, f"either all lines begin with a dash, or none: line {at.above + 1} is different")
+    if at.line.lstrip().startswith("- ") != at.previous_line.lstrip().startswith("- "):
+        return YamlHint(
+            at.number + 1, f"either all lines begin with a dash, or none: line {at.previous_number + 1} is different"
+        )
     return None
 
 

@@ -11,16 +11,16 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
 from common.errors import InvalidArgument
-from common.identity.certificate import BACKDATED
+from common.identity.certificate import BACKDATE_SECONDS
 
-BACK = timedelta(seconds=BACKDATED)
-_PRIVATE = re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY-----.*?-----END [A-Z ]*PRIVATE KEY-----\n?", re.DOTALL)
+BACKDATE = timedelta(seconds=BACKDATE_SECONDS)
+_PRIVATE_KEY_PEM = re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY-----.*?-----END [A-Z ]*PRIVATE KEY-----\n?", re.DOTALL)
 _DER, _PEM = serialization.Encoding.DER, serialization.Encoding.PEM
-Key = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey | ed25519.Ed25519PrivateKey
+PrivateKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey | ed25519.Ed25519PrivateKey
 PublicKey = ec.EllipticCurvePublicKey | rsa.RSAPublicKey | ed25519.Ed25519PublicKey
 
 
-def certificate(
+def certificate_builder(
     subject: x509.Name,
     public: PublicKey,
     life: tuple[datetime, datetime],
@@ -31,7 +31,7 @@ def certificate(
 ) -> x509.CertificateBuilder:
     """A certificate of `subject` by `issuer`, or by itself; of an authority where `path_length` is given."""
     own = key_id or x509.SubjectKeyIdentifier.from_public_key(public)
-    above = key_id_of(issuer) if issuer else own
+    above = subject_key_id(issuer) if issuer else own
     authority = path_length is not None
     return (
         x509.CertificateBuilder()
@@ -44,18 +44,18 @@ def certificate(
         .add_extension(own, critical=False)
         .add_extension(x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(above), critical=False)
         .add_extension(x509.BasicConstraints(ca=authority, path_length=path_length), critical=True)
-        .add_extension(_usage(authority=authority), critical=True)
+        .add_extension(_key_usage(authority=authority), critical=True)
     )
 
 
-def key_id_of(found: x509.Certificate) -> x509.SubjectKeyIdentifier:
+def subject_key_id(found: x509.Certificate) -> x509.SubjectKeyIdentifier:
     try:
         return found.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
     except x509.ExtensionNotFound:
         return x509.SubjectKeyIdentifier.from_public_key(found.public_key())
 
 
-def _usage(*, authority: bool) -> x509.KeyUsage:
+def _key_usage(*, authority: bool) -> x509.KeyUsage:
     """A root signs certificates, a node handshakes."""
     return x509.KeyUsage(
         digital_signature=not authority,
@@ -70,38 +70,38 @@ def _usage(*, authority: bool) -> x509.KeyUsage:
     )
 
 
-def signed(builder: x509.CertificateBuilder, key: Key) -> str:
+def sign_certificate(builder: x509.CertificateBuilder, key: PrivateKey) -> str:
     """As PEM."""
     algorithm = None if isinstance(key, ed25519.Ed25519PrivateKey) else hashes.SHA256()
-    return text_of(builder.sign(key, algorithm))
+    return certificate_to_pem(builder.sign(key, algorithm))
 
 
-def text_of(found: x509.Certificate) -> str:
+def certificate_to_pem(found: x509.Certificate) -> str:
     return found.public_bytes(_PEM).decode()
 
 
-def issued(found: x509.Certificate, by: x509.Certificate) -> bool:
+def is_issued_by(found: x509.Certificate, by: x509.Certificate) -> bool:
     """Whether the authority `by` signed it."""
     try:
         found.verify_directly_issued_by(by)
     except (InvalidSignature, ValueError, TypeError):
         return False
-    return is_authority(by)
+    return is_ca(by)
 
 
-def is_authority(found: x509.Certificate) -> bool:
+def is_ca(found: x509.Certificate) -> bool:
     try:
         return found.extensions.get_extension_for_class(x509.BasicConstraints).value.ca
     except x509.ExtensionNotFound:
         return False
 
 
-def load(text: str) -> x509.Certificate:
+def load_certificate(text: str) -> x509.Certificate:
     """The first one in `text`. Raises InvalidArgument."""
-    return load_all(text)[0]
+    return load_certificates(text)[0]
 
 
-def load_all(text: str) -> list[x509.Certificate]:
+def load_certificates(text: str) -> list[x509.Certificate]:
     """At least one. Raises InvalidArgument."""
     try:
         return x509.load_pem_x509_certificates(text.encode())
@@ -109,20 +109,20 @@ def load_all(text: str) -> list[x509.Certificate]:
         raise InvalidArgument("invalid certificate: a PEM text with BEGIN CERTIFICATE is needed") from None
 
 
-def load_key(text: str) -> Key:
+def load_private_key(text: str) -> PrivateKey:
     """Raises InvalidArgument."""
     try:
         key = serialization.load_pem_private_key(text.encode(), None)
     except (ValueError, TypeError):
         raise InvalidArgument("invalid CA key: a PEM text with an unencrypted private key is needed") from None
-    if not isinstance(key, Key):
+    if not isinstance(key, PrivateKey):
         raise InvalidArgument("invalid CA key: ECDSA, RSA and Ed25519 keys can be used")
     return key
 
 
-def load_pair(text: str) -> tuple[list[x509.Certificate], Key]:
+def load_chain_and_key(text: str) -> tuple[list[x509.Certificate], PrivateKey]:
     """A chain, and the key of its first certificate, in any order. Raises InvalidArgument, also where they do not belong together."""
-    chain, key = load_all(text), load_key("".join(_PRIVATE.findall(text)[:1]))
+    chain, key = load_certificates(text), load_private_key("".join(_PRIVATE_KEY_PEM.findall(text)[:1]))
     if key.public_key() != chain[0].public_key():
         raise InvalidArgument("invalid certificate: the key belongs to another one")
     return chain, key
@@ -136,9 +136,9 @@ def public_key(found: x509.Certificate) -> PublicKey:
     return key
 
 
-def raw(key: PublicKey) -> bytes:
+def public_key_to_der(key: PublicKey) -> bytes:
     return key.public_bytes(_DER, serialization.PublicFormat.SubjectPublicKeyInfo)
 
 
-def private_text(key: Key) -> str:
+def private_key_to_pem(key: PrivateKey) -> str:
     return key.private_bytes(_PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()).decode()

@@ -17,7 +17,7 @@ import msgspec
 
 from common.errors import InvalidArgument
 
-BACKDATED = 3600.0  # seconds that a certificate begins before it was issued: clocks differ
+BACKDATE_SECONDS = 3600.0  # seconds that a certificate begins before it was issued: clocks differ
 _PEM = re.compile(r"-----BEGIN CERTIFICATE-----(.+?)-----END CERTIFICATE-----", re.DOTALL)
 _VERSION_TAG, _UTC_TIME, _BMP_STRING = 0xA0, 0x17, 0x1E
 _COMMON_NAME, _ORGANIZATION = b"\x55\x04\x03", b"\x55\x04\x0a"
@@ -34,42 +34,42 @@ class Certificate(msgspec.Struct, frozen=True):
     not_after: float
 
     @classmethod
-    def of_der(cls, der: bytes) -> Certificate:
+    def from_der(cls, der: bytes) -> Certificate:
         """Raises InvalidArgument."""
         try:
-            _, whole, _ = next(_elements(der))
-            _, inner, _ = next(_elements(whole))
-            parts = list(_elements(inner))
+            _, whole, _ = next(_der_elements(der))
+            _, inner, _ = next(_der_elements(whole))
+            parts = list(_der_elements(inner))
             if parts[0][0] == _VERSION_TAG:
                 del parts[0]
-            begin, end = (_moment(tag, value) for tag, value, _ in _elements(parts[3][1]))
+            begin, end = (_parse_time(tag, value) for tag, value, _ in _der_elements(parts[3][1]))
             return cls(der, parts[2][2], parts[4][2], parts[5][2], begin, end)
         except (IndexError, ValueError, StopIteration):
             raise InvalidArgument("invalid certificate: it is not in X.509's form") from None
 
     @classmethod
-    def of_pem(cls, text: str) -> Certificate:
+    def from_pem(cls, text: str) -> Certificate:
         """The first one in `text`. Raises InvalidArgument."""
-        return cls.of_der(next(iter(bundle(text))))
+        return cls.from_der(next(iter(parse_pem_bundle(text))))
 
 
-def title(name: bytes) -> str:
+def format_x509_name(name: bytes) -> str:
     """What people call the owner of a Name in DER: its organization with its common name, or the one that it has."""
     try:
-        _, whole, _ = next(_elements(name))
-        pairs = [[*_elements(pair)] for _, part, _ in _elements(whole) for _, pair, _ in _elements(part)]
-        known = {kind: _text(tag, value) for (_, kind, _), (tag, value, _) in pairs}
+        _, whole, _ = next(_der_elements(name))
+        pairs = [[*_der_elements(pair)] for _, part, _ in _der_elements(whole) for _, pair, _ in _der_elements(part)]
+        known = {kind: _decode_string(tag, value) for (_, kind, _), (tag, value, _) in pairs}
     except (IndexError, ValueError, StopIteration):
         return ""
     organization, common = known.get(_ORGANIZATION, ""), known.get(_COMMON_NAME, "")
     return f"{organization} ({common})" if organization and common else organization or common
 
 
-def _text(tag: int, value: bytes) -> str:
+def _decode_string(tag: int, value: bytes) -> str:
     return value.decode("utf-16-be" if tag == _BMP_STRING else "utf-8", errors="replace")
 
 
-def bundle(text: str) -> list[bytes]:
+def parse_pem_bundle(text: str) -> list[bytes]:
     """DER of all certificates in a PEM text. Raises InvalidArgument where there is none, or a broken one."""
     try:
         found = [base64.b64decode("".join(body.split()), validate=True) for body in _PEM.findall(text)]
@@ -80,18 +80,18 @@ def bundle(text: str) -> list[bytes]:
     return found
 
 
-def pem(der: bytes) -> str:
+def der_to_pem(der: bytes) -> str:
     text = base64.b64encode(der).decode()
     lines = "\n".join(text[at : at + 64] for at in range(0, len(text), 64))
     return f"-----BEGIN CERTIFICATE-----\n{lines}\n-----END CERTIFICATE-----\n"
 
 
-def digest(der: bytes) -> bytes:
+def certificate_digest(der: bytes) -> bytes:
     """What a join token tells of a root: SHA-256 of its DER."""
     return hashlib.sha256(der).digest()
 
 
-def _elements(data: bytes) -> Iterator[tuple[int, bytes, bytes]]:
+def _der_elements(data: bytes) -> Iterator[tuple[int, bytes, bytes]]:
     """(tag, content, all with its head) of each element. Raises ValueError, IndexError."""
     at = 0
     while at < len(data):
@@ -105,7 +105,7 @@ def _elements(data: bytes) -> Iterator[tuple[int, bytes, bytes]]:
         at = start + size
 
 
-def _moment(tag: int, value: bytes) -> float:
+def _parse_time(tag: int, value: bytes) -> float:
     """UTCTime YYMMDDhhmmssZ (of 1950 to 2049) or GeneralizedTime YYYYMMDDhhmmssZ."""
     text = value.decode("ascii")
     if tag == _UTC_TIME:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 
-def make_key() -> tuple[str, str]:
+def generate_key_and_csr() -> tuple[str, str]:
     """A new private key and a CSR by it, both PEM."""
     from cryptography.hazmat.primitives import serialization
     from cryptography.hazmat.primitives.asymmetric import ec

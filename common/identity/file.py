@@ -12,12 +12,12 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from common.durable import sync_folder, write_file
+from common.durable import sync_directory, write_file
 from common.errors import Unavailable
-from common.identity.identity import Identity, first_identity
-from common.identity.sealing import open_sealed, seal
+from common.identity.identity import Identity, standalone_identity
+from common.identity.sealing import decrypt_keys, encrypt_keys
 
-PLACE = "swarm/identity.json"
+IDENTITY_PATH = "swarm/identity.json"
 _encode = msgspec.json.Encoder().encode
 _decode = msgspec.json.Decoder(Identity).decode
 
@@ -25,7 +25,7 @@ _decode = msgspec.json.Decoder(Identity).decode
 def is_in_cluster(root: Path) -> bool:
     """Whether the node with its data below `root` is in a cluster with others, or was made one by `swarm init`."""
     with suppress(OSError, msgspec.DecodeError):
-        return bool(_decode((root / PLACE).read_bytes()).cluster_id)
+        return bool(_decode((root / IDENTITY_PATH).read_bytes()).cluster_id)
     return False
 
 
@@ -34,7 +34,7 @@ class IdentityFile:
 
     def __init__(self, root: Path) -> None:
         self._root = root
-        self.path = root / PLACE
+        self.path = root / IDENTITY_PATH
         self.unlock_key: str | None = None
 
     def load(self) -> Identity:
@@ -42,7 +42,7 @@ class IdentityFile:
         try:
             return _decode(self.path.read_bytes())
         except FileNotFoundError:
-            return self._first()
+            return self._create()
         except (msgspec.DecodeError, OSError) as error:
             raise Unavailable(
                 f"this node's identity in {self.path} cannot be read ({error}): restore the file from a backup, or move it away, "
@@ -52,7 +52,7 @@ class IdentityFile:
     def save(self, identity: Identity) -> None:
         """Durably; the keys are sealed where there is an unlock key."""
         if identity.keys is not None:
-            sealed = seal(identity.keys, self.unlock_key) if self.unlock_key else b""
+            sealed = encrypt_keys(identity.keys, self.unlock_key) if self.unlock_key else b""
             identity = replace(identity, keys=None if sealed else identity.keys, sealed=sealed)
         write_file(self.path, _encode(identity))
 
@@ -63,16 +63,16 @@ class IdentityFile:
 
     def unlock(self, identity: Identity, unlock_key: str) -> Identity:
         """`identity` with its keys; the file stays sealed. Raises Unauthorized."""
-        keys = open_sealed(identity.sealed, unlock_key)
+        keys = decrypt_keys(identity.sealed, unlock_key)
         self.unlock_key = unlock_key
         return replace(identity, keys=keys, sealed=b"")
 
-    def _first(self) -> Identity:
+    def _create(self) -> Identity:
         earlier = (self._root / "node-id", self._root / "cluster.key")
         node_id, key = (path.read_bytes() if path.exists() else b"" for path in earlier)
-        identity = first_identity(node_id.decode().strip(), key)
+        identity = standalone_identity(node_id.decode().strip(), key)
         self.path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        sync_folder(self._root)
+        sync_directory(self._root)
         self.save(identity)
         for path in earlier:
             path.unlink(missing_ok=True)

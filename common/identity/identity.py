@@ -8,11 +8,11 @@ from zlib import crc32
 
 import msgspec
 
-from common.identity.certificate import BACKDATED, Certificate
+from common.identity.certificate import BACKDATE_SECONDS, Certificate
 from common.ids import object_id
 
 KEY_SIZE = 32  # bytes: AES-256
-SPREAD = 0.1  # of a certificate's life: within this time after its half-life it is renewed
+RENEWAL_JITTER = 0.1  # of a certificate's life: within this time after its half-life it is renewed
 
 
 class Keys(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -57,19 +57,19 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
         """
         if not self.certificate:
             return float("inf")
-        own = Certificate.of_pem(self.certificate)
-        issued = own.not_before + BACKDATED
+        own = Certificate.from_pem(self.certificate)
+        issued = own.not_before + BACKDATE_SECONDS
         begin = issued if issued < own.not_after else own.not_before
         share = crc32(self.node_id.encode()) / (1 << 32)
-        return begin + (0.5 + SPREAD * share) * (own.not_after - begin)
+        return begin + (0.5 + RENEWAL_JITTER * share) * (own.not_after - begin)
 
     @property
     def known_keys(self) -> list[str]:
         """Digests of the cluster's keys that the node has, as a manager."""
-        return [digest_of(key) for key in (self.keys.cluster, *self.keys.others) if key] if self.keys else []
+        return [cluster_key_digest(key) for key in (self.keys.cluster, *self.keys.others) if key] if self.keys else []
 
 
-def digest_of(key: bytes) -> str:
+def cluster_key_digest(key: bytes) -> str:
     """What a cluster's key is called where it must not be told."""
     return sha256(b"shoal cluster key: " + key).hexdigest()[:16]
 
@@ -79,7 +79,7 @@ def new_key() -> bytes:
     return os.urandom(KEY_SIZE)
 
 
-def first_identity(node_id: str = "", cluster_key: bytes = b"") -> Identity:
+def standalone_identity(node_id: str = "", cluster_key: bytes = b"") -> Identity:
     """A cluster of one, as at a node's first start."""
     keys = Keys(cluster=cluster_key or new_key())
     return Identity(node_id=node_id or object_id(), keys=keys)

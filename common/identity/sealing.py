@@ -11,46 +11,48 @@ import msgspec
 from common.errors import Unauthorized
 from common.identity.identity import KEY_SIZE, Keys
 
-PREFIX = "SWMKEY-1-"
-NONCE = 12  # bytes before the sealed data
-_PURPOSE = b"shoal keys"
+UNLOCK_KEY_PREFIX = "SWMKEY-1-"
+NONCE_SIZE = 12  # bytes before the sealed data
+_ASSOCIATED_DATA = b"shoal keys"
 
 
 def make_unlock_key() -> str:
     """A new key in Docker's form."""
-    return PREFIX + base64.b64encode(os.urandom(KEY_SIZE)).decode().rstrip("=")
+    return UNLOCK_KEY_PREFIX + base64.b64encode(os.urandom(KEY_SIZE)).decode().rstrip("=")
 
 
-def seal(keys: Keys, unlock_key: str) -> bytes:
+def encrypt_keys(keys: Keys, unlock_key: str) -> bytes:
     """Raises Unauthorized where `unlock_key` is none."""
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-    nonce = os.urandom(NONCE)
-    return nonce + AESGCM(_raw(unlock_key)).encrypt(nonce, msgspec.json.encode(keys), _PURPOSE)
+    nonce = os.urandom(NONCE_SIZE)
+    return nonce + AESGCM(_decode_unlock_key(unlock_key)).encrypt(nonce, msgspec.json.encode(keys), _ASSOCIATED_DATA)
 
 
-def open_sealed(sealed: bytes, unlock_key: str) -> Keys:
+def decrypt_keys(sealed: bytes, unlock_key: str) -> Keys:
     """Raises Unauthorized where `unlock_key` is not the one they were sealed with."""
     from cryptography.exceptions import InvalidTag
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
     try:
-        data = AESGCM(_raw(unlock_key)).decrypt(sealed[:NONCE], sealed[NONCE:], _PURPOSE)
+        data = AESGCM(_decode_unlock_key(unlock_key)).decrypt(
+            sealed[:NONCE_SIZE], sealed[NONCE_SIZE:], _ASSOCIATED_DATA
+        )
     except InvalidTag:
-        raise _wrong() from None
+        raise _invalid_key_error() from None
     return msgspec.json.decode(data, type=Keys)
 
 
-def _raw(text: str) -> bytes:
-    body = text.removeprefix(PREFIX)
+def _decode_unlock_key(text: str) -> bytes:
+    body = text.removeprefix(UNLOCK_KEY_PREFIX)
     try:
         key = base64.b64decode(body + "=" * (-len(body) % 4), validate=True)
     except (binascii.Error, ValueError):
-        raise _wrong() from None
-    if not text.startswith(PREFIX) or len(key) != KEY_SIZE:
-        raise _wrong()
+        raise _invalid_key_error() from None
+    if not text.startswith(UNLOCK_KEY_PREFIX) or len(key) != KEY_SIZE:
+        raise _invalid_key_error()
     return key
 
 
-def _wrong() -> Unauthorized:
+def _invalid_key_error() -> Unauthorized:
     return Unauthorized("swarm could not be unlocked: invalid key provided")

@@ -5,20 +5,20 @@ from __future__ import annotations
 import base64
 from functools import lru_cache
 
-from common.identity.certificate import Certificate, bundle
+from common.identity.certificate import Certificate, parse_pem_bundle
 from common.identity.identity import Identity
 from common.model.node import TLSInfo
 
 
 def tls_info(identity: Identity) -> TLSInfo | None:
     """The trusted roots, and the issuer of the node's certificate; None without one."""
-    return _told(identity.certificate, identity.roots) if identity.certificate else None
+    return _build_tls_info(identity.certificate, identity.roots) if identity.certificate else None
 
 
 @lru_cache(2)  # each beat of a node looks whether it has changed
-def _told(certificate: str, trusted: str) -> TLSInfo:
-    issuer = Certificate.of_pem(certificate).issuer
-    roots = map(Certificate.of_der, bundle(trusted))
+def _build_tls_info(certificate: str, trusted: str) -> TLSInfo:
+    issuer = Certificate.from_pem(certificate).issuer
+    roots = map(Certificate.from_der, parse_pem_bundle(trusted))
     key = next((root.public_key for root in roots if root.subject == issuer), b"")
     return TLSInfo(
         trust_root=trusted,

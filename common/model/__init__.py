@@ -7,8 +7,17 @@ from common.model.account import RegistryAccount, RegistryAccountSpec
 from common.model.base import EPOCH, Object, Spec, Version
 from common.model.home import BackupPlan, VolumeHome, VolumeHomeSpec, VolumeState
 from common.model.network import IPAM, IPAMPool, Network, NetworkInspect, NetworkSpec
-from common.model.node import Cluster, ClusterSpec, Guest, Node, NodeDescription, NodeSpec, NodeStatus, WireGuard
-from common.model.receiver import Fault, Receiver, ReceiverSpec
+from common.model.node import (
+    AttachedContainer,
+    Cluster,
+    ClusterSpec,
+    Node,
+    NodeDescription,
+    NodeSpec,
+    NodeStatus,
+    WireGuard,
+)
+from common.model.receiver import Alert, Receiver, ReceiverSpec
 from common.model.registry import RegistryBlob, RegistryConfig, RegistryContent, RegistryManifest, RegistryTag
 from common.model.secret import Config, ConfigSpec, Secret, SecretSpec, Volume, VolumeSpec
 from common.model.service import (
@@ -26,16 +35,18 @@ from common.model.service import (
     UpdateStatus,
     VirtualIP,
 )
-from common.model.stack import Deployment, Follow, PinnedImage, Revision, Stack, StackSpec
+from common.model.stack import Deployment, GitOpsSource, PinnedImage, Revision, Stack, StackSpec
 from common.model.target import BackupTarget, BackupTargetSpec, Target
 from common.model.task import ContainerStatus, NetworkAttachment, Task, TaskState, TaskStatus
 from common.model.user import Credential, Token, User, UserSpec
-from common.model.web import Certificate, WebAddress, WebCertificate, WebCertificateSpec, WebConfig
+from common.model.web import Certificate, WebCertificate, WebCertificateSpec, WebConfig, WebRoute
 
 __all__ = [
     "EPOCH",
     "IPAM",
     "SECOND",
+    "Alert",
+    "AttachedContainer",
     "Autoscale",
     "BackupPlan",
     "BackupTarget",
@@ -51,9 +62,7 @@ __all__ = [
     "Deployment",
     "Endpoint",
     "EndpointSpec",
-    "Fault",
-    "Follow",
-    "Guest",
+    "GitOpsSource",
     "IPAMPool",
     "Network",
     "NetworkAttachment",
@@ -101,9 +110,9 @@ __all__ = [
     "VolumeHomeSpec",
     "VolumeSpec",
     "VolumeState",
-    "WebAddress",
     "WebCertificate",
     "WebCertificateSpec",
     "WebConfig",
+    "WebRoute",
     "WireGuard",
 ]

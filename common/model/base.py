@@ -13,7 +13,7 @@ import msgspec
 
 from common.limits import UINT32, UINT64
 
-_SWARM_WORDS = {
+_SWARM_ACRONYMS = {
     "id": "ID", "ids": "IDs", "ip": "IP", "ips": "IPs", "cpus": "CPUs", "dns": "DNS", "tls": "TLS", "ca": "CA",
     "os": "OS", "pid": "PID", "uid": "UID", "gid": "GID", "tty": "TTY", "ipam": "IPAM", "url": "URL", "se": "SE",
 }  # fmt: skip
@@ -26,7 +26,7 @@ Unsigned32 = Annotated[int, UINT32]
 
 def swarm_name(field: str) -> str:
     """nano_cpus → NanoCPUs: the spelling of Docker's Swarm types."""
-    return "".join(_SWARM_WORDS.get(word) or word.capitalize() for word in field.split("_"))
+    return "".join(_SWARM_ACRONYMS.get(word) or word.capitalize() for word in field.split("_"))
 
 
 def engine_name(field: str) -> str:

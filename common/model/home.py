@@ -6,7 +6,7 @@ from datetime import datetime
 
 from common.model.base import EPOCH, Object, Spec
 
-SILENCE = 60 * 10**9  # ns, where the volume does not say how long its home may be silent
+DEFAULT_FAILOVER_AFTER = 60 * 10**9  # ns, where the volume does not say how long its home may be silent
 
 
 class BackupPlan(Spec, frozen=True, kw_only=True):
@@ -28,7 +28,7 @@ class VolumeHomeSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
 
     name: str = ""
     copies: int = 0
-    after: int = SILENCE
+    after: int = DEFAULT_FAILOVER_AFTER
     pause: bool = True
     before: list[str] = []
     behind: list[str] = []

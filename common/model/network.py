@@ -11,7 +11,7 @@ from msgspec import UNSET, UnsetType, field
 
 from common.model.base import EPOCH, EngineSpec, Object, Spec
 
-_MAX = (1 << 64) - 1
+_MAX_UINT64 = (1 << 64) - 1
 ENCRYPTED = "encrypted"  # the option, whatever its value
 
 
@@ -100,7 +100,9 @@ def _subnet_status(pool: AddressPool) -> SubnetStatus:
     """Numbers end where Docker's do: at 64 bits."""
     low, high = int(pool.range.network_address), int(pool.range.broadcast_address)
     inside = sum(low <= number <= high for number in pool.taken)
-    return SubnetStatus(ips_in_use=min(len(pool.taken), _MAX), dynamic_ips_available=min(high - low + 1 - inside, _MAX))
+    return SubnetStatus(
+        ips_in_use=min(len(pool.taken), _MAX_UINT64), dynamic_ips_available=min(high - low + 1 - inside, _MAX_UINT64)
+    )
 
 
 class AddressPool(Protocol):

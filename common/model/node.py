@@ -111,7 +111,7 @@ class ManagerStatus(Spec, frozen=True, kw_only=True):
     addr: str = ""
 
 
-class Guest(Spec, frozen=True, kw_only=True):
+class AttachedContainer(Spec, frozen=True, kw_only=True):
     """A user's container of this node on a network of the cluster. Addresses have their prefix length; `names` answer there."""
 
     container_id: str
@@ -134,7 +134,7 @@ class Node(Object, frozen=True, kw_only=True):
     description: NodeDescription = NodeDescription()
     status: NodeStatus = NodeStatus()
     manager_status: ManagerStatus | None = None
-    guests: list[Guest] = []
+    guests: list[AttachedContainer] = []
     attachments: list[NetworkAttachment] = []
     manages: bool = False
     demoted_at: datetime = EPOCH

@@ -19,7 +19,7 @@ class ReceiverSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
     after: int = 60 * SECOND
 
 
-class Fault(Spec, frozen=True, kw_only=True):
+class Alert(Spec, frozen=True, kw_only=True):
     """`about`: the service's or the node's name, empty where it is about the cluster. `level` is a Finding's (common/checkup.py).
     `told`: it was in a message that arrived. `end`: what is to be told of its end, empty while it lasts."""
 
@@ -48,6 +48,6 @@ class Receiver(Object, frozen=True, kw_only=True):
     spec: ReceiverSpec
     server: str = ""
     sealed: bytes = b""
-    faults: dict[str, Fault] = {}
+    faults: dict[str, Alert] = {}
     trouble: str = ""
     failing_since: datetime = EPOCH

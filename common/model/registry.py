@@ -76,6 +76,6 @@ def tag_id(repository: str, tag: str) -> str:
     return f"{repository}:{tag}"
 
 
-def in_repository(repository: str, digest: str) -> str:
+def repository_object_id(repository: str, digest: str) -> str:
     """The id of a manifest or blob."""
     return f"{repository}@{digest}"

@@ -10,7 +10,7 @@ from msgspec import field
 from common.model.base import Object, Spec, Unsigned, Unsigned32, Version
 from common.model.container import DeviceMapping, DeviceRequest, ThrottleDevice, WeightDevice
 from common.model.shared import Driver, GenericResource, HealthConfig, Mount, Platform, Ulimit
-from common.model.web import WebAddress
+from common.model.web import WebRoute
 
 SECOND = 1_000_000_000
 
@@ -207,7 +207,7 @@ class PlacementPreference(Spec, frozen=True, kw_only=True):
     spread: SpreadOver | None = None
 
 
-class Pin(Spec, frozen=True, kw_only=True):
+class NodePin(Spec, frozen=True, kw_only=True):
     """The one node that will do, and why, as a user reads it: "./data is a folder of node laptop"."""
 
     node_id: str = ""
@@ -221,7 +221,7 @@ class Placement(Spec, frozen=True, kw_only=True):
     preferences: list[PlacementPreference] = []
     max_replicas: Unsigned = 0
     platforms: list[Platform] = []
-    pinned: Pin | None = None
+    pinned: NodePin | None = None
 
 
 class NetworkAttachmentConfig(Spec, frozen=True, kw_only=True):
@@ -373,7 +373,7 @@ class ServiceSpec(Spec, frozen=True, kw_only=True):
     endpoint_spec: EndpointSpec | None = None
     depends_on: list[Dependency] = []
     confined: bool = False
-    web: list[WebAddress] = []
+    web: list[WebRoute] = []
     one_by_one: bool = False
     canary: Canary | None = None
     autoscale: Autoscale | None = None
@@ -403,7 +403,7 @@ class UpdateStatus(Spec, frozen=True, kw_only=True):
     message: str = ""
 
 
-class Trial(Spec, frozen=True, kw_only=True):
+class CanaryState(Spec, frozen=True, kw_only=True):
     """An update that its canary alone has so far. `before`: the number of the version that the other tasks keep. `asked_at`: since when it
     waits for somebody's approval."""
 
@@ -412,7 +412,7 @@ class Trial(Spec, frozen=True, kw_only=True):
     asked_at: datetime | None = None
 
 
-class Run(Spec, frozen=True, kw_only=True):
+class JobRun(Spec, frozen=True, kw_only=True):
     """One run of a job, of which `number` is the iteration; 0 where none began: `state` is skipped then, and `err` says why.
 
     `state`: running, complete, failed, stopped or skipped. `due`: the time in the schedule, None where somebody asked for the run.
@@ -434,11 +434,11 @@ class JobStatus(Spec, frozen=True, kw_only=True):
 
     job_iteration: Version = Version()
     last_execution: datetime | None = None
-    runs: list[Run] = []
+    runs: list[JobRun] = []
     next_run: datetime | None = None
 
 
-class Scaling(Spec, frozen=True, kw_only=True):
+class ScalingStatus(Spec, frozen=True, kw_only=True):
     """The last change of the number of tasks by load: when, from which number, and why. `trouble`: why there is none at present."""
 
     at: datetime | None = None
@@ -467,11 +467,11 @@ class Service(Object, frozen=True, kw_only=True):
     past_templates: dict[int, TaskSpec] = field(default_factory=dict)
     respecified_at: int = 0
     scaled_at: int = 0
-    scaling: Scaling | None = None
+    scaling: ScalingStatus | None = None
     cleared: tuple[int, int] = (0, 0)
     followed: dict[str, tuple[int, int]] = {}
     account: bytes = b""
     previous_account: bytes = b""
     stopped: bool = False
-    trial: Trial | None = None
+    trial: CanaryState | None = None
     pending_delete: bool = False

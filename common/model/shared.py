@@ -61,8 +61,11 @@ class ImageOptions(EngineSpec, omit_defaults=True, frozen=True, kw_only=True):
     subpath: str = ""
 
 
-EXTERNAL = "shoal.external"  # a label of mounts
-EMPTY, ALLOWED = "shoal.empty", "allowed"  # another one: a task may begin without data that is on another node
+EXTERNAL_LABEL = "shoal.external"  # a label of mounts
+EMPTY_LABEL, EMPTY_ALLOWED = (
+    "shoal.empty",
+    "allowed",
+)  # another one: a task may begin without data that is on another node
 
 
 class Mount(EngineSpec, omit_defaults=True, frozen=True, kw_only=True):
@@ -87,7 +90,7 @@ class Mount(EngineSpec, omit_defaults=True, frozen=True, kw_only=True):
     @property
     def external(self) -> bool:
         """A volume that has to be there: none is made in its place."""
-        return self.volume_options is not None and EXTERNAL in self.volume_options.labels
+        return self.volume_options is not None and EXTERNAL_LABEL in self.volume_options.labels
 
 
 class NamedGenericResource(Spec, frozen=True, kw_only=True):

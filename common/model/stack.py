@@ -8,8 +8,8 @@ from typing import Any
 from common.model.base import EPOCH, Object, Spec
 from common.model.shared import Platform
 
-KEPT = 10  # revisions of a stack
-SPACE = 4 << 20  # bytes that they take together; the present one may take more
+MAX_REVISIONS = 10  # revisions of a stack
+MAX_REVISIONS_SIZE = 4 << 20  # bytes that they take together; the present one may take more
 Project = dict[
     str, dict[str, dict[str, Any]]
 ]  # section ("services", "networks", …) → name → what the normalized file says
@@ -59,7 +59,7 @@ class Revision(Spec, frozen=True, kw_only=True):
     note: str = ""
 
 
-class Follow(Spec, frozen=True, kw_only=True):
+class GitOpsSource(Spec, frozen=True, kw_only=True):
     """The git repository whose compose file at `path` a stack is to be like: at the tip of `branch`, or of the default one. `every`:
     nanoseconds between two looks; `secret`: the name of the cluster's secret that opens the repository, a token or an SSH key."""
 
@@ -83,12 +83,12 @@ class Stack(Object, frozen=True, kw_only=True):
     spec: StackSpec
     revisions: list[Revision] = []
     contents: dict[str, bytes] = {}
-    follow: Follow | None = None
+    follow: GitOpsSource | None = None
     commit: str = ""
     trouble: str = ""
     hosts: str = ""
     accounts: bytes = b""
 
     @property
-    def present(self) -> Revision:
+    def current_revision(self) -> Revision:
         return self.revisions[-1] if self.revisions else Revision(number=0)

@@ -5,9 +5,11 @@ from __future__ import annotations
 import msgspec
 
 from common.model.base import Object, Spec
-from common.reach import NodePlace
+from common.reach import NodeLocation
 
-NODES = "nodes:"  # begins the repository of a target that nodes of the cluster keep: their names follow, with commas
+NODES_PREFIX = (
+    "nodes:"  # begins the repository of a target that nodes of the cluster keep: their names follow, with commas
+)
 
 
 class Target(msgspec.Struct, frozen=True, kw_only=True):
@@ -27,13 +29,13 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     key: str = ""
     begun: bool = False
     shared: bool = False
-    places: list[NodePlace] = []
+    places: list[NodeLocation] = []
     keep: dict[str, dict[str, int]] = {}
 
     @property
-    def where(self) -> str:
+    def location(self) -> str:
         """The repository as people are told of it."""
-        return NODES + ",".join(place.host for place in self.places) if self.places else self.repository
+        return NODES_PREFIX + ",".join(place.host for place in self.places) if self.places else self.repository
 
 
 class BackupTargetSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):

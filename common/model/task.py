@@ -51,8 +51,8 @@ class PortStatus(Spec, frozen=True, kw_only=True):
     ports: list[PortConfig] = []
 
 
-UNHEALTHY = "unhealthy container"  # in `err` of a task that was stopped for that, or runs on in spite of it
-AGAIN = "starting again"  # `message` of a running task whose program is being restarted in its place, or is not healthy yet since
+UNHEALTHY_ERROR = "unhealthy container"  # in `err` of a task that was stopped for that, or runs on in spite of it
+RESTARTING_MESSAGE = "starting again"  # `message` of a running task whose program is being restarted in its place, or is not healthy yet since
 
 
 class TaskStatus(Spec, frozen=True, kw_only=True):

@@ -6,7 +6,7 @@ from datetime import datetime
 
 from common.model.base import EPOCH, Object, Spec
 
-TOKEN, CERTIFICATE, PAGE, LOGIN = "token", "certificate", "dashboard", "login"  # what a user signs in by
+TOKEN, CERTIFICATE, DASHBOARD, LOGIN = "token", "certificate", "dashboard", "login"  # what a user signs in by
 
 
 class UserSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):

@@ -7,10 +7,10 @@ from datetime import datetime
 from common.model.base import EPOCH, Object, Spec, Unsigned, Unsigned32
 
 LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory"
-HTTPS, PLAIN, BOTH, THROUGH = "", "off", "both", "passthrough"  # WebAddress.tls
+TLS_HTTPS, TLS_OFF, TLS_BOTH, TLS_PASSTHROUGH = "", "off", "both", "passthrough"  # WebAddress.tls
 
 
-class WebAddress(Spec, frozen=True, kw_only=True):
+class WebRoute(Spec, frozen=True, kw_only=True):
     """One address at which a service answers people: all paths of `host` that begin with `path`.
 
     `host`: lower case, in ASCII; *.example.com stands for one more label. `path`: "" or /api, without a slash at its end. `port`: of the
@@ -34,7 +34,7 @@ class WebAddress(Spec, frozen=True, kw_only=True):
     host: str = ""
     path: str = ""
     port: Unsigned32 = 0
-    tls: str = HTTPS
+    tls: str = TLS_HTTPS
     protocol: str = ""
     certificate: str = ""
     exact: bool = False
@@ -59,13 +59,13 @@ class WebAddress(Spec, frozen=True, kw_only=True):
     raw: list[str] = []
 
     @property
-    def at(self) -> str:
+    def host_path(self) -> str:
         """As people write it, without the port of the tasks."""
         return f"{self.host}{self.path}"
 
     @property
     def url(self) -> str:
-        return f"{'http' if self.tls == PLAIN else 'https'}://{self.at}"
+        return f"{'http' if self.tls == TLS_OFF else 'https'}://{self.host_path}"
 
 
 class Certificate(Spec, frozen=True, kw_only=True):
@@ -104,7 +104,11 @@ class WebCertificate(Object, frozen=True, kw_only=True):
 
 
 # What the secrets of a WebConfig are sealed for.
-SECRETS = {"sealed_account_key": "web/account", "sealed_binding_key": "web/binding", "sealed_dns": "web/dns"}
+WEB_SECRET_CONTEXTS = {
+    "sealed_account_key": "web/account",
+    "sealed_binding_key": "web/binding",
+    "sealed_dns": "web/dns",
+}
 
 
 class WebConfig(Spec, frozen=True, kw_only=True):
@@ -134,5 +138,5 @@ class WebConfig(Spec, frozen=True, kw_only=True):
     thumbprint: str = ""
 
     @property
-    def authority(self) -> str:
+    def directory_url(self) -> str:
         return self.directory or LETS_ENCRYPT

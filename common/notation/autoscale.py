@@ -20,7 +20,7 @@ def parse_percent(text: str) -> int:
         raise ValueError(f"invalid share {text!r}: write a whole number of percent, as 70%") from None
 
 
-def parse_amount(text: str) -> float:
+def parse_finite_float(text: str) -> float:
     try:
         found = float(text)
     except ValueError:
@@ -37,7 +37,7 @@ KEYS: dict[str, tuple[str, Callable[[str], Any]]] = {
     "memory": ("Memory", parse_percent),
     "url": ("URL", str),
     "metric": ("Metric", str),
-    "per_task": ("PerTask", parse_amount),
+    "per_task": ("PerTask", parse_finite_float),
     "down_after": ("DownAfter", parse_duration),
 }
 

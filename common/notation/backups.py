@@ -5,7 +5,7 @@ Compose files write the same as a map: {to: offsite, every: 6h, keep: {daily: 7,
 
 from __future__ import annotations
 
-from common.notation.fields import number
+from common.notation.fields import parse_int_field
 from common.notation.units import parse_duration
 
 TYPE_CHECKING = False
@@ -15,20 +15,20 @@ if TYPE_CHECKING:
 
     from common.model import BackupPlan
 
-LABEL = "shoal.backup"
-PERIODS = ("last", "hourly", "daily", "weekly", "monthly", "yearly")
+BACKUP_LABEL = "shoal.backup"
+RETENTION_PERIODS = ("last", "hourly", "daily", "weekly", "monthly", "yearly")
 _MINUTE = 60 * 10**9  # ns
 _DAY = 24 * 60 * _MINUTE
-_MOST = 10_000
-_FORM = "write a target and settings, as `offsite every=6h daily=7 weekly=4`"
+_MAX_RETAINED = 10_000
+_SYNTAX_HINT = "write a target and settings, as `offsite every=6h daily=7 weekly=4`"
 
 
-def backup_text(value: Mapping[str, Any] | str) -> str:
+def format_backup_label(value: Mapping[str, Any] | str) -> str:
     """What a compose file says, as the label has it. Raises ValueError."""
     if isinstance(value, str):
         text = value
     elif not isinstance(value, dict):
-        raise ValueError(f"invalid backup {value!r}: {_FORM}")
+        raise ValueError(f"invalid backup {value!r}: {_SYNTAX_HINT}")
     else:
         keep = value.get("keep") or {}
         if unknown := [*(value.keys() - {"to", "every", "keep"})]:
@@ -47,18 +47,18 @@ def parse_backup(text: str) -> BackupPlan:
 
     target, *settings = text.split(" ")
     if not target or "=" in target:
-        raise ValueError(f"invalid backup {text!r}: its target is missing: {_FORM}")
+        raise ValueError(f"invalid backup {text!r}: its target is missing: {_SYNTAX_HINT}")
     every, keep = _DAY, {}
     for setting in filter(None, settings):
         name, _, value = setting.partition("=")
         if name == "every":
             every = parse_duration(value)
-        elif name in PERIODS:
-            keep[name] = number(name, value)
+        elif name in RETENTION_PERIODS:
+            keep[name] = parse_int_field(name, value)
         else:
-            raise ValueError(f"unknown setting {name!r} of a backup: known are every, {', '.join(PERIODS)}")
+            raise ValueError(f"unknown setting {name!r} of a backup: known are every, {', '.join(RETENTION_PERIODS)}")
     if not _MINUTE <= every <= 366 * _DAY:
         raise ValueError("a volume can be saved once a minute at most, and once in 366 days at least")
-    if any(not 0 < count <= _MOST for count in keep.values()):
-        raise ValueError(f"a number of backups to keep is from 1 to {_MOST}")
+    if any(not 0 < count <= _MAX_RETAINED for count in keep.values()):
+        raise ValueError(f"a number of backups to keep is from 1 to {_MAX_RETAINED}")
     return BackupPlan(to=target, every=every, keep=keep)

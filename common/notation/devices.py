@@ -45,7 +45,7 @@ def parse_rate(text: str) -> dict[str, Any]:
     return {"Path": path, "Rate": parse_bytes(value)}
 
 
-def parse_operations(text: str) -> dict[str, Any]:
+def parse_iops(text: str) -> dict[str, Any]:
     path, value = _path_and_value(text, "COUNT")
     return {"Path": path, "Rate": parse_uint(value)}
 

@@ -27,7 +27,7 @@ def parse_fields(text: str, known: Iterable[str] = ()) -> list[tuple[str, str | 
     return fields
 
 
-def boolean(name: str, value: str | None) -> bool:
+def parse_bool_field(name: str, value: str | None) -> bool:
     """The value of a switch inside such settings: a bare name is true."""
     words = {"1": True, "true": True, "0": False, "false": False}
     found = True if value is None else words.get(value.lower())
@@ -36,7 +36,7 @@ def boolean(name: str, value: str | None) -> bool:
     return found
 
 
-def number(name: str, value: str | None, base: int = 10) -> int:
+def parse_int_field(name: str, value: str | None, base: int = 10) -> int:
     try:
         return int(value or "", base)
     except ValueError:

@@ -9,13 +9,13 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 
-_FORM = re.compile(r"([0-9a-fA-F]{2}[:-]){5}[0-9a-fA-F]{2}")
-_OWN = "02:42:"
+_MAC_PATTERN = re.compile(r"([0-9a-fA-F]{2}[:-]){5}[0-9a-fA-F]{2}")
+_DERIVED_PREFIX = "02:42:"
 
 
 def parse_mac(text: str) -> str:
     """Raises ValueError."""
-    if not _FORM.fullmatch(text):
+    if not _MAC_PATTERN.fullmatch(text):
         raise ValueError(f"invalid MAC address {text!r}: write it as 02:00:00:00:00:01")
     mac = text.lower().replace("-", ":")
     if int(mac[:2], 16) & 1 or mac == "00:00:00:00:00:00":
@@ -23,24 +23,24 @@ def parse_mac(text: str) -> str:
     return mac
 
 
-def mac_of_packed(address: bytes) -> str:
+def mac_from_ip(address: bytes) -> str:
     """The MAC address that follows from a packed IP address, so that a moved one keeps its neighbours' entries true."""
-    return _OWN + address[-4:].hex(":")
+    return _DERIVED_PREFIX + address[-4:].hex(":")
 
 
-def mac_taken(mac: str, owner: IPv4Address | IPv6Address, network: str) -> str:
+def mac_conflict_message(mac: str, owner: IPv4Address | IPv6Address, network: str) -> str:
     """Why a container cannot have it."""
     return f"invalid address {mac}: on network {network} it belongs to {owner}: choose that address with it, or let it begin with 02:00"
 
 
-def owner_of(mac: str, subnets: Iterable[IPv4Network | IPv6Network]) -> IPv4Address | IPv6Address | None:
+def ip_from_mac(mac: str, subnets: Iterable[IPv4Network | IPv6Network]) -> IPv4Address | IPv6Address | None:
     """The address from which `mac` follows on a network of these subnets."""
-    if not mac.startswith(_OWN):
+    if not mac.startswith(_DERIVED_PREFIX):
         return None
     from ipaddress import ip_address
 
     known = sorted(subnets, key=lambda subnet: subnet.version)
-    end = bytes.fromhex(mac.removeprefix(_OWN).replace(":", ""))
+    end = bytes.fromhex(mac.removeprefix(_DERIVED_PREFIX).replace(":", ""))
     for subnet in known:
         address = ip_address(subnet.network_address.packed[:-4] + end)
         if subnet.version == known[0].version and address in subnet:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 
-from common.notation.fields import boolean, number, parse_fields
+from common.notation.fields import parse_bool_field, parse_fields, parse_int_field
 from common.notation.units import parse_bytes
 
 TYPE_CHECKING = False
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     Mount = dict[str, Any]
     Setter = Callable[[Mount, str, str | None], None]
 
-TYPES = ("bind", "volume", "tmpfs", "image", "cluster", "npipe")
+MOUNT_TYPES = ("bind", "volume", "tmpfs", "image", "cluster", "npipe")
 
 
 def split_volumes(values: Iterable[str]) -> tuple[list[str], dict[str, dict[str, Any]]]:
@@ -47,11 +47,11 @@ def parse_mount(text: str) -> Mount:
     mount: Mount = {"Type": "volume"}
     for name, value in parse_fields(text, _FIELDS):
         _FIELDS[name](mount, name, value)
-    _check(mount, text)
+    _validate_mount(mount, text)
     return mount
 
 
-def _check(mount: Mount, text: str) -> None:
+def _validate_mount(mount: Mount, text: str) -> None:
     kind = mount["Type"]
     if not mount.get("Target"):
         raise ValueError(f"invalid mount {text!r}: target is required")
@@ -70,20 +70,20 @@ def _absolute(source: str) -> str:
     return os.path.abspath(source) if source.startswith(".") else source
 
 
-def _text(path: str) -> Setter:
+def _string_setter(path: str) -> Setter:
     def set_text(mount: Mount, name: str, value: str | None) -> None:
         if not value:
             raise ValueError(f"invalid mount: {name} needs a value")
-        _put(mount, path, value)
+        _set_nested(mount, path, value)
 
     return set_text
 
 
-def _flag(path: str) -> Setter:
-    return lambda mount, name, value: _put(mount, path, boolean(name, value))
+def _bool_setter(path: str) -> Setter:
+    return lambda mount, name, value: _set_nested(mount, path, parse_bool_field(name, value))
 
 
-def _pair(path: str) -> Setter:
+def _pair_setter(path: str) -> Setter:
     def set_pair(mount: Mount, name: str, value: str | None) -> None:
         key, _, setting = (value or "").partition("=")
         if not key:
@@ -94,19 +94,19 @@ def _pair(path: str) -> Setter:
     return set_pair
 
 
-def _driver_option(mount: Mount, name: str, value: str | None) -> None:
+def _set_driver_option(mount: Mount, name: str, value: str | None) -> None:
     key, _, setting = (value or "").partition("=")
     driver = mount.setdefault("VolumeOptions", {}).setdefault("DriverConfig", {})
     driver.setdefault("Options", {})[key] = setting
 
 
-def _type(mount: Mount, name: str, value: str | None) -> None:
-    if value not in TYPES:
-        raise ValueError(f"invalid mount type {value!r}: known are {', '.join(TYPES)}")
+def _set_type(mount: Mount, name: str, value: str | None) -> None:
+    if value not in MOUNT_TYPES:
+        raise ValueError(f"invalid mount type {value!r}: known are {', '.join(MOUNT_TYPES)}")
     mount["Type"] = value
 
 
-def _recursive(mount: Mount, name: str, value: str | None) -> None:
+def _set_recursive(mount: Mount, name: str, value: str | None) -> None:
     settings = {"enabled": {}, "disabled": {"NonRecursive": True}, "writable": {"ReadOnlyNonRecursive": True}}
     chosen = {**settings, "readonly": {"ReadOnlyForceRecursive": True}}.get(value or "")
     if chosen is None:
@@ -114,15 +114,15 @@ def _recursive(mount: Mount, name: str, value: str | None) -> None:
     mount.setdefault("BindOptions", {}).update(chosen)
 
 
-def _size(mount: Mount, name: str, value: str | None) -> None:
-    _put(mount, "TmpfsOptions.SizeBytes", parse_bytes(value or ""))
+def _set_tmpfs_size(mount: Mount, name: str, value: str | None) -> None:
+    _set_nested(mount, "TmpfsOptions.SizeBytes", parse_bytes(value or ""))
 
 
-def _mode(mount: Mount, name: str, value: str | None) -> None:
-    _put(mount, "TmpfsOptions.Mode", number(name, value, 8))
+def _set_tmpfs_mode(mount: Mount, name: str, value: str | None) -> None:
+    _set_nested(mount, "TmpfsOptions.Mode", parse_int_field(name, value, 8))
 
 
-def _put(mount: Mount, path: str, value: Any) -> None:
+def _set_nested(mount: Mount, path: str, value: Any) -> None:
     *sections, field = path.split(".")
     for section in sections:
         mount = mount.setdefault(section, {})
@@ -130,25 +130,25 @@ def _put(mount: Mount, path: str, value: Any) -> None:
 
 
 _FIELDS: dict[str, Setter] = {
-    "type": _type,
-    "source": _text("Source"),
-    "src": _text("Source"),
-    "target": _text("Target"),
-    "dst": _text("Target"),
-    "destination": _text("Target"),
-    "readonly": _flag("ReadOnly"),
-    "ro": _flag("ReadOnly"),
-    "consistency": _text("Consistency"),
-    "bind-propagation": _text("BindOptions.Propagation"),
-    "bind-nonrecursive": _flag("BindOptions.NonRecursive"),
-    "bind-recursive": _recursive,
-    "bind-create-src": _flag("BindOptions.CreateMountpoint"),
-    "volume-subpath": _text("VolumeOptions.Subpath"),
-    "volume-nocopy": _flag("VolumeOptions.NoCopy"),
-    "volume-label": _pair("VolumeOptions.Labels"),
-    "volume-driver": _text("VolumeOptions.DriverConfig.Name"),
-    "volume-opt": _driver_option,
-    "image-subpath": _text("ImageOptions.Subpath"),
-    "tmpfs-size": _size,
-    "tmpfs-mode": _mode,
+    "type": _set_type,
+    "source": _string_setter("Source"),
+    "src": _string_setter("Source"),
+    "target": _string_setter("Target"),
+    "dst": _string_setter("Target"),
+    "destination": _string_setter("Target"),
+    "readonly": _bool_setter("ReadOnly"),
+    "ro": _bool_setter("ReadOnly"),
+    "consistency": _string_setter("Consistency"),
+    "bind-propagation": _string_setter("BindOptions.Propagation"),
+    "bind-nonrecursive": _bool_setter("BindOptions.NonRecursive"),
+    "bind-recursive": _set_recursive,
+    "bind-create-src": _bool_setter("BindOptions.CreateMountpoint"),
+    "volume-subpath": _string_setter("VolumeOptions.Subpath"),
+    "volume-nocopy": _bool_setter("VolumeOptions.NoCopy"),
+    "volume-label": _pair_setter("VolumeOptions.Labels"),
+    "volume-driver": _string_setter("VolumeOptions.DriverConfig.Name"),
+    "volume-opt": _set_driver_option,
+    "image-subpath": _string_setter("ImageOptions.Subpath"),
+    "tmpfs-size": _set_tmpfs_size,
+    "tmpfs-mode": _set_tmpfs_mode,
 }

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from common.notation.fields import number, parse_fields
+from common.notation.fields import parse_fields, parse_int_field
 from common.notation.pairs import parse_pair
 
 TYPE_CHECKING = False
@@ -27,26 +27,26 @@ def parse_network(text: str) -> Attachment:
         if field == "name":
             name = value
         else:
-            _set(settings, field, value)
+            _set_endpoint_field(settings, field, value)
     if not name:
         raise ValueError(f"invalid network {text!r}: name is required")
     return name, settings
 
 
-def _set(settings: dict[str, Any], field: str, value: str) -> None:
+def _set_endpoint_field(settings: dict[str, Any], field: str, value: str) -> None:
     if field == "alias":
         settings.setdefault("Aliases", []).append(value)
     elif field == "driver-opt":
         settings.setdefault("DriverOpts", {}).update([parse_pair(value)])
     elif field == "gw-priority":
-        settings["GwPriority"] = number(field, value)
+        settings["GwPriority"] = parse_int_field(field, value)
     elif field == "mac-address":
         settings["MacAddress"] = value
     else:
-        address(settings, field, value)
+        set_endpoint_address(settings, field, value)
 
 
-def address(settings: dict[str, Any], field: str, value: str) -> None:
+def set_endpoint_address(settings: dict[str, Any], field: str, value: str) -> None:
     """Set "ip", "ip6" or "link-local-ip" of an endpoint."""
     config = settings.setdefault("IPAMConfig", {})
     if field == "link-local-ip":

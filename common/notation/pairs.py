@@ -37,10 +37,10 @@ def read_lines(path: str) -> list[str]:
         raise ValueError(f"cannot read {path}: {error}") from None
 
 
-def environment(files: Iterable[str], given: Iterable[str], env: Mapping[str, str] = os.environ) -> list[str]:
+def collect_environment(files: Iterable[str], given: Iterable[str], env: Mapping[str, str] = os.environ) -> list[str]:
     """The list for the API: files first, then options; a bare NAME takes its value from `env`, or is left out."""
-    settings = [_checked(line, path) for path in files for line in read_lines(path)]
-    settings += [_checked(text, "") for text in given]
+    settings = [_validate_variable(line, path) for path in files for line in read_lines(path)]
+    settings += [_validate_variable(text, "") for text in given]
     result = []
     for setting in settings:
         name, equals, _ = setting.partition("=")
@@ -51,12 +51,12 @@ def environment(files: Iterable[str], given: Iterable[str], env: Mapping[str, st
     return result
 
 
-def labels(files: Iterable[str], given: Iterable[tuple[str, str]]) -> dict[str, str]:
+def collect_labels(files: Iterable[str], given: Iterable[tuple[str, str]]) -> dict[str, str]:
     """Labels of files and options; options win."""
     return dict([*(parse_label(line) for path in files for line in read_lines(path)), *given])
 
 
-def _checked(setting: str, path: str) -> str:
+def _validate_variable(setting: str, path: str) -> str:
     name = setting.partition("=")[0]
     where = f" in {path}" if path else ""
     if not name:

@@ -7,15 +7,15 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
     from typing import Any
 
-_UNMASKED = "systempaths=unconfined"
-RESTARTS = ("no", "always", "unless-stopped", "on-failure")
+_UNCONFINED_SYSTEM_PATHS = "systempaths=unconfined"
+RESTART_POLICIES = ("no", "always", "unless-stopped", "on-failure")
 
 
 def parse_restart(text: str) -> dict[str, Any]:
     """ "on-failure:3" → the API's RestartPolicy."""
     name, colon, count = text.partition(":")
-    if name not in RESTARTS:
-        raise ValueError(f"invalid restart policy {text!r}: known are {', '.join(RESTARTS)}")
+    if name not in RESTART_POLICIES:
+        raise ValueError(f"invalid restart policy {text!r}: known are {', '.join(RESTART_POLICIES)}")
     if not colon:
         return {"Name": name}
     if not count.isdigit() or name != "on-failure":
@@ -23,27 +23,31 @@ def parse_restart(text: str) -> dict[str, Any]:
     return {"Name": name, "MaximumRetryCount": int(count)}
 
 
-def security(options: Iterable[str]) -> dict[str, Any]:
+def parse_security_options(options: Iterable[str]) -> dict[str, Any]:
     """--security-opt as HostConfig has it: seccomp profiles read from their files, systempaths made explicit."""
     given = list(options)
-    kept = with_profiles(option for option in given if option != _UNMASKED)
-    result: dict[str, Any] = {"MaskedPaths": [], "ReadonlyPaths": []} if _UNMASKED in given else {}
+    kept = inline_seccomp_profiles(option for option in given if option != _UNCONFINED_SYSTEM_PATHS)
+    result: dict[str, Any] = {"MaskedPaths": [], "ReadonlyPaths": []} if _UNCONFINED_SYSTEM_PATHS in given else {}
     return {**result, "SecurityOpt": kept} if kept else result
 
 
-def with_profiles(options: Iterable[str]) -> list[str]:
+def inline_seccomp_profiles(options: Iterable[str]) -> list[str]:
     """The options with the content of seccomp profiles instead of their paths: other machines have no such file."""
-    return [_with_profile(option) for option in options]
+    return [_inline_profile(option) for option in options]
 
 
-def _with_profile(option: str) -> str:
+def _inline_profile(option: str) -> str:
     name, _, value = option.partition("=")
     if not value and name != "no-new-privileges":
         name, _, value = option.partition(":")
-    return f"seccomp={_profile(value)}" if name == "seccomp" and value not in ("unconfined", "builtin", "") else option
+    return (
+        f"seccomp={_read_profile(value)}"
+        if name == "seccomp" and value not in ("unconfined", "builtin", "")
+        else option
+    )
 
 
-def effective(added: Iterable[str], dropped: Iterable[str]) -> tuple[list[str], list[str]]:
+def normalize_capabilities(added: Iterable[str], dropped: Iterable[str]) -> tuple[list[str], list[str]]:
     """Capabilities to add and to drop by their full names, sorted; adding goes before dropping, and ALL says it all."""
     add, drop = ({_capability(name) for name in names} for names in (added, dropped))
     add, drop = ({"ALL"} if "ALL" in names else names for names in (add, drop))
@@ -55,7 +59,7 @@ def _capability(name: str) -> str:
     return "ALL" if full in ("ALL", "CAP_ALL") else full if full.startswith("CAP_") else f"CAP_{full}"
 
 
-def _profile(path: str) -> str:
+def _read_profile(path: str) -> str:
     import json
 
     from common.textfiles import read_text

@@ -26,16 +26,16 @@ class Port:
 def parse_published(text: str) -> list[Port]:
     """A -p argument, ranges spread out. Raises ValueError."""
     if "=" in text:
-        return _long(text)
+        return _parse_long_syntax(text)
     ip, host, container = _split(text)
     container, _, protocol = container.partition("/")
     protocol = (protocol or "tcp").lower()
     if protocol not in PROTOCOLS:
         raise ValueError(f"invalid port {text!r}: known protocols are {', '.join(PROTOCOLS)}")
-    return [Port(private, protocol, public, ip) for private, public in _pairs(container, host, text)]
+    return [Port(private, protocol, public, ip) for private, public in _pair_ranges(container, host, text)]
 
 
-def bindings(ports: Iterable[Port]) -> dict[str, list[dict[str, str]]]:
+def port_bindings(ports: Iterable[Port]) -> dict[str, list[dict[str, str]]]:
     """HostConfig.PortBindings."""
     result: dict[str, list[dict[str, str]]] = {}
     for port in ports:
@@ -68,7 +68,7 @@ def _split(text: str) -> tuple[str, str, str]:
     raise ValueError(f"invalid port {text!r}: write [IP:][HOST:]PORT[/PROTOCOL]")
 
 
-def _pairs(container: str, host: str, text: str) -> Iterator[tuple[int, str]]:
+def _pair_ranges(container: str, host: str, text: str) -> Iterator[tuple[int, str]]:
     first, last = port_range(container, text)
     if host in ("", "0"):
         yield from ((port, "") for port in range(first, last + 1))
@@ -93,7 +93,7 @@ def port_range(text: str, whole: str) -> tuple[int, int]:
     return low, high
 
 
-def _long(text: str) -> list[Port]:
+def _parse_long_syntax(text: str) -> list[Port]:
     fields: dict[str, Any] = dict(parse_fields(text, ("target", "published", "protocol", "mode")))
     if not fields.get("target"):
         raise ValueError(f"invalid port {text!r}: target is required")

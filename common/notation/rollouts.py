@@ -6,13 +6,13 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
-DEFAULTS = {"Parallelism": 1, "Monitor": 5 * 10**9, "FailureAction": "pause", "Order": "stop-first"}
+ROLLOUT_DEFAULTS = {"Parallelism": 1, "Monitor": 5 * 10**9, "FailureAction": "pause", "Order": "stop-first"}
 
 
 APPROVE = "approve"
 
 
-def parse_then(text: str) -> int:
+def parse_canary_wait(text: str) -> int:
     """After which quiet while the other tasks follow a canary, in nanoseconds; 0: once somebody approves it."""
     if text == APPROVE:
         return 0
@@ -26,10 +26,10 @@ def parse_then(text: str) -> int:
     raise ValueError(f"invalid value {text!r}: write {APPROVE}, or for how long no task may fail, as 5m")
 
 
-def with_defaults(spec: dict[str, Any]) -> None:
+def apply_rollout_defaults(spec: dict[str, Any]) -> None:
     """Fill what a partly given rollout leaves out, so that 0 stays 0 and absence means the default."""
     for name in ("UpdateConfig", "RollbackConfig"):
         if spec.get(name) is not None:
-            spec[name] = {**DEFAULTS, **spec[name]}
+            spec[name] = {**ROLLOUT_DEFAULTS, **spec[name]}
     if (canary := spec.get("Canary")) is not None and canary.get("Tasks") == 0:
         del spec["Canary"]

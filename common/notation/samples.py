@@ -19,7 +19,7 @@ def parse_selector(text: str) -> Series:
     return _series(match)
 
 
-def total(page: str, selector: Series) -> float | None:
+def sum_samples(page: str, selector: Series) -> float | None:
     """The sum of all values of these series; None where there are none."""
     name, labels = selector
     found = []

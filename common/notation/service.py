@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from common.notation.fields import number, parse_fields
+from common.notation.fields import parse_fields, parse_int_field
 from common.notation.networks import parse_host, parse_network
 from common.notation.ports import PROTOCOLS, parse_published, port_range
 
@@ -10,11 +10,11 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
-MODES = ("ingress", "host")
-_WAYS = {"policy": "Policy", "health-port": "HealthPort", "proxy-protocol": "ProxyProtocol"}
+PUBLISH_MODES = ("ingress", "host")
+_ROUTING_FIELDS = {"policy": "Policy", "health-port": "HealthPort", "proxy-protocol": "ProxyProtocol"}
 
 
-def parse_file(text: str) -> dict[str, Any]:
+def parse_file_reference(text: str) -> dict[str, Any]:
     """A secret or config: NAME, or source=NAME,target=PATH,uid=U,gid=G,mode=0400 → {"Name": …, "File": {…}}."""
     if "=" not in text and "," not in text:
         given: dict[str, str | None] = {"source": text}
@@ -30,7 +30,7 @@ def parse_file(text: str) -> dict[str, Any]:
             "Name": given.get("target") or source,
             "UID": given.get("uid") or "0",
             "GID": given.get("gid") or "0",
-            "Mode": 0o444 if mode is None else number("mode", mode, 8 if mode.startswith("0") else 10),
+            "Mode": 0o444 if mode is None else parse_int_field("mode", mode, 8 if mode.startswith("0") else 10),
         },
     }
 
@@ -42,29 +42,31 @@ def parse_service_ports(text: str) -> list[dict[str, Any]]:
     the task's own node, so it means mode host; 0.0.0.0 and :: are all addresses, and say nothing.
     """
     if "=" not in text:
-        return [port for p in parse_published(text) for port in _ports(p.key, p.host, "ingress", p.ip)]
-    given = dict(parse_fields(text, ("target", "published", "protocol", "mode", "host-ip", *_WAYS)))
+        return [port for p in parse_published(text) for port in _port_configs(p.key, p.host, "ingress", p.ip)]
+    given = dict(parse_fields(text, ("target", "published", "protocol", "mode", "host-ip", *_ROUTING_FIELDS)))
     protocol, mode = given.get("protocol") or "tcp", given.get("mode") or "ingress"
-    if protocol not in PROTOCOLS or mode not in MODES:
+    if protocol not in PROTOCOLS or mode not in PUBLISH_MODES:
         raise ValueError(
-            f"invalid port {text!r}: protocol is one of {', '.join(PROTOCOLS)}, mode of {', '.join(MODES)}"
+            f"invalid port {text!r}: protocol is one of {', '.join(PROTOCOLS)}, mode of {', '.join(PUBLISH_MODES)}"
         )
     published = given.get("published")
     ports = parse_published(f"{published + ':' if published else ''}{given.get('target') or ''}/{protocol}")
     return [
-        {**port, **_way(text, given)} for p in ports for port in _ports(p.key, p.host, mode, given.get("host-ip") or "")
+        {**port, **_routing_options(text, given)}
+        for p in ports
+        for port in _port_configs(p.key, p.host, mode, given.get("host-ip") or "")
     ]
 
 
-def _way(text: str, given: dict[str, str | None]) -> dict[str, Any]:
+def _routing_options(text: str, given: dict[str, str | None]) -> dict[str, Any]:
     """What is said about how connections get to tasks; whether it makes sense is the manager's to say."""
-    way: dict[str, Any] = {_WAYS[name]: given[name] for name in _WAYS if given.get(name)}
+    way: dict[str, Any] = {_ROUTING_FIELDS[name]: given[name] for name in _ROUTING_FIELDS if given.get(name)}
     if "HealthPort" in way:
         way["HealthPort"], _ = port_range(way["HealthPort"], text)
     return way
 
 
-def _ports(key: str, host: str, mode: str, ip: str) -> list[dict[str, Any]]:
+def _port_configs(key: str, host: str, mode: str, ip: str) -> list[dict[str, Any]]:
     target, _, protocol = key.partition("/")
     port: dict[str, Any] = {"Protocol": protocol, "TargetPort": int(target), "PublishMode": mode}
     if ip not in ("", "0.0.0.0", "::"):

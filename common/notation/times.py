@@ -7,7 +7,7 @@ import time
 from common.notation.units import parse_duration
 
 
-def parse_moment(text: str, now: float | None = None) -> str:
+def parse_time_flag(text: str, now: float | None = None) -> str:
     """The API's form, "seconds.nanoseconds", of an RFC 3339 time, a UNIX time or a duration before `now`."""
     import re
     from datetime import datetime
@@ -26,7 +26,7 @@ def parse_moment(text: str, now: float | None = None) -> str:
         ) from None
 
 
-def seconds(text: str | None) -> float:
+def timestamp_seconds(text: str | None) -> float:
     """UNIX time of an API timestamp, 0.0 for none (also the year 1, Go's zero)."""
     if not text or text.startswith("0001-"):
         return 0.0

@@ -5,7 +5,7 @@ Compose files, flags and labels have the same settings (`SETTINGS`), each in its
 
 from __future__ import annotations
 
-from common.notation.fields import boolean, number, parse_fields
+from common.notation.fields import parse_bool_field, parse_fields, parse_int_field
 from common.notation.units import parse_bytes, parse_duration
 
 TYPE_CHECKING = False
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
     from typing import Any
 
-TEXT, SWITCH, NUMBER, SIZE, TIME, WORDS, PAIRS, LINES = (
+TEXT, BOOLEAN, NUMBER, SIZE, DURATION, STRING_LIST, PAIRS, LINES = (
     "text",
     "switch",
     "number",
@@ -23,38 +23,40 @@ TEXT, SWITCH, NUMBER, SIZE, TIME, WORDS, PAIRS, LINES = (
     "pairs",
     "lines",
 )
-SETTINGS = {  # (field of a WebAddress as the API has it, kind of its value)
+ROUTE_SETTINGS = {  # (field of a WebAddress as the API has it, kind of its value)
     "port": ("Port", NUMBER),
     "tls": ("TLS", TEXT),
     "protocol": ("Protocol", TEXT),
     "certificate": ("Certificate", TEXT),
-    "exact": ("Exact", SWITCH),
-    "strip": ("Strip", SWITCH),
+    "exact": ("Exact", BOOLEAN),
+    "strip": ("Strip", BOOLEAN),
     "weight": ("Weight", NUMBER),
     "redirect": ("Redirect", TEXT),
-    "also": ("Also", WORDS),
+    "also": ("Also", STRING_LIST),
     "headers": ("Headers", PAIRS),
     "request_headers": ("RequestHeaders", PAIRS),
     "accounts": ("Accounts", TEXT),
-    "users": ("Users", WORDS),
+    "users": ("Users", STRING_LIST),
     "login": ("Login", TEXT),
-    "allow": ("Allow", WORDS),
+    "allow": ("Allow", STRING_LIST),
     "rate": ("Rate", TEXT),
     "max_body": ("MaxBody", SIZE),
-    "timeout": ("Timeout", TIME),
-    "compress": ("Compress", SWITCH),
-    "sticky": ("Sticky", SWITCH),
+    "timeout": ("Timeout", DURATION),
+    "compress": ("Compress", BOOLEAN),
+    "sticky": ("Sticky", BOOLEAN),
     "errors": ("Errors", PAIRS),
-    "maintenance": ("Maintenance", SWITCH),
+    "maintenance": ("Maintenance", BOOLEAN),
     "proxy_protocol": ("ProxyProtocol", TEXT),
     "raw": ("Raw", LINES),
 }
-_NOT_BY_LABEL = ("certificate", "accounts", "errors", "raw")  # who may name them is looked at in the spec alone
-LABEL = "shoal.web"  # and shoal.web.port, shoal.web.headers.NAME, …: one address, or several with commas between them
+_SPEC_ONLY_SETTINGS = ("certificate", "accounts", "errors", "raw")  # who may name them is looked at in the spec alone
+WEB_LABEL = (
+    "shoal.web"  # and shoal.web.port, shoal.web.headers.NAME, …: one address, or several with commas between them
+)
 _SCHEMES = {"http://": "off", "https://": ""}
 
 
-def parse_address(text: str) -> dict[str, Any]:
+def parse_route(text: str) -> dict[str, Any]:
     """The short form → a WebAddress as the API has it. Raises ValueError."""
     given = text.strip()
     scheme = next((known for known in _SCHEMES if given.lower().startswith(known)), "")
@@ -64,7 +66,7 @@ def parse_address(text: str) -> dict[str, Any]:
         raise ValueError(
             f"invalid web address {text!r}: write a name, the tasks' port and a path as needed: shop.example.com:8000/api"
         )
-    found: dict[str, Any] = {"Host": _ascii(host, text)}
+    found: dict[str, Any] = {"Host": _to_ascii_hostname(host, text)}
     if slash and path.strip("/"):
         found["Path"] = f"/{path.rstrip('/')}"
     if port:
@@ -77,56 +79,56 @@ def parse_address(text: str) -> dict[str, Any]:
 def normalize_hostname(name: str) -> str:
     """Return the lowercase ASCII form of a hostname, or "" if `name` is not a bare hostname."""
     try:
-        return _ascii(name.strip(), name)
+        return _to_ascii_hostname(name.strip(), name)
     except ValueError:
         return ""
 
 
-def parse_web(text: str) -> dict[str, Any]:
+def parse_web_flag(text: str) -> dict[str, Any]:
     """What --web takes: the short form, or address=…,port=…,header=NAME:VALUE. Raises ValueError."""
     if "=" not in text.partition("/")[0]:
-        return parse_address(text)
-    known = ("address", *(name.replace("_", "-") for name in SETTINGS))
+        return parse_route(text)
+    known = ("address", *(name.replace("_", "-") for name in ROUTE_SETTINGS))
     fields = parse_fields(text, known)
     address = next((value for name, value in fields if name == "address"), None)
     if not address:
         raise ValueError(f"invalid web address {text!r}: address is required")
-    found = parse_address(address)
+    found = parse_route(address)
     for name, value in fields:
         if name != "address":
-            _add(found, name.replace("-", "_"), value)
+            _add_setting(found, name.replace("-", "_"), value)
     return found
 
 
-def from_labels(labels: Mapping[str, str]) -> list[dict[str, Any]]:
+def parse_route_labels(labels: Mapping[str, str]) -> list[dict[str, Any]]:
     """The web addresses that a service's labels give it. Raises ValueError."""
-    addresses = labels.get(LABEL, "")
-    found = [parse_address(address) for address in addresses.split(",") if address.strip()]
+    addresses = labels.get(WEB_LABEL, "")
+    found = [parse_route(address) for address in addresses.split(",") if address.strip()]
     for label, value in labels.items() if found else ():
-        if label.startswith(f"{LABEL}."):
-            name, _, key = label.removeprefix(f"{LABEL}.").replace("-", "_").partition(".")
-            if name not in SETTINGS:
+        if label.startswith(f"{WEB_LABEL}."):
+            name, _, key = label.removeprefix(f"{WEB_LABEL}.").replace("-", "_").partition(".")
+            if name not in ROUTE_SETTINGS:
                 raise ValueError(
-                    f"unknown label {label}: known are {', '.join(f'{LABEL}.{known}' for known in SETTINGS)}"
+                    f"unknown label {label}: known are {', '.join(f'{WEB_LABEL}.{known}' for known in ROUTE_SETTINGS)}"
                 )
-            if name in _NOT_BY_LABEL:
+            if name in _SPEC_ONLY_SETTINGS:
                 raise ValueError(
                     f"{name} cannot be set by label {label}: use --web address=…,{name}=…, or a compose file"
                 )
             for address in found:
-                _add(address, name, f"{label.rpartition('.')[2]}:{value}" if key else value)
+                _add_setting(address, name, f"{label.rpartition('.')[2]}:{value}" if key else value)
     return found
 
 
-def _add(found: dict[str, Any], name: str, value: str | None) -> None:
+def _add_setting(found: dict[str, Any], name: str, value: str | None) -> None:
     """One setting in a text, beside those that are there. Lists may come in parts; pairs are NAME:VALUE."""
-    field, kind = SETTINGS[name]
-    if kind == SWITCH:
-        found[field] = boolean(name, value)
+    field, kind = ROUTE_SETTINGS[name]
+    if kind == BOOLEAN:
+        found[field] = parse_bool_field(name, value)
         return
     if not value:
         raise ValueError(f"invalid web address: {name} needs a value")
-    if kind == WORDS:
+    if kind == STRING_LIST:
         found[field] = [*found.get(field, ()), *value.replace(",", " ").split()]
     elif kind == LINES:
         found[field] = [*found.get(field, ()), value]
@@ -136,18 +138,18 @@ def _add(found: dict[str, Any], name: str, value: str | None) -> None:
             raise ValueError(f"invalid value {value!r} of {name}: write NAME:VALUE")
         found[field] = {**found.get(field, {}), key.strip(): rest.strip()}
     else:
-        found[field] = _one(kind, name, value)
+        found[field] = _parse_scalar(kind, name, value)
 
 
-def _one(kind: str, name: str, value: str) -> int | str:
+def _parse_scalar(kind: str, name: str, value: str) -> int | str:
     if kind == NUMBER:
-        return number(name, value)
+        return parse_int_field(name, value)
     if kind == SIZE:
         return parse_bytes(value)
-    return parse_duration(value) if kind == TIME else value
+    return parse_duration(value) if kind == DURATION else value
 
 
-def _ascii(host: str, text: str) -> str:
+def _to_ascii_hostname(host: str, text: str) -> str:
     """As it stands in DNS and in requests: lower case, other alphabets by their ASCII form."""
     star, name = ("*.", host[2:]) if host.startswith("*.") else ("", host)
     name = name.rstrip(".").lower()
@@ -157,10 +159,10 @@ def _ascii(host: str, text: str) -> str:
         except UnicodeError:
             raise ValueError(f"invalid web address {text!r}: {host!r} is no name that DNS knows") from None
     parts = name.split(".")
-    if len(name) > 253 or not all(0 < len(part) < 64 and _is_label(part) for part in parts):
+    if len(name) > 253 or not all(0 < len(part) < 64 and _is_dns_label(part) for part in parts):
         raise ValueError(f"invalid web address {text!r}: {host!r} is no name that DNS knows")
     return f"{star}{name}"
 
 
-def _is_label(part: str) -> bool:
+def _is_dns_label(part: str) -> bool:
     return part.replace("-", "").isalnum() and part[0] != "-" and part[-1] != "-"

@@ -10,15 +10,15 @@ from contextlib import contextmanager
 from typing import Any
 
 from common.template.evaluate import Scope, execute
-from common.template.functions import DOCKER, GO
+from common.template.functions import DOCKER_FUNCTIONS, GO_FUNCTIONS
 from common.template.parser import parse
-from common.template.rules import Misfit, Rules, TemplateError
+from common.template.rules import Rules, TemplateArgumentError, TemplateError
 
-__all__ = ["DOCKER", "GO", "Misfit", "Rules", "Template", "TemplateError"]
+__all__ = ["DOCKER_FUNCTIONS", "GO_FUNCTIONS", "Rules", "Template", "TemplateArgumentError", "TemplateError"]
 
 
 @contextmanager
-def _shallow() -> Iterator[None]:
+def _limit_nesting() -> Iterator[None]:
     try:
         yield
     except RecursionError:
@@ -28,12 +28,12 @@ def _shallow() -> Iterator[None]:
 class Template:
     """A parsed template. Raises TemplateError where the text is wrong or does not fit the value."""
 
-    @_shallow()
+    @_limit_nesting()
     def __init__(self, text: str, rules: Rules | None = None) -> None:
-        self._rules = rules or Rules(DOCKER)
+        self._rules = rules or Rules(DOCKER_FUNCTIONS)
         self._nodes = parse(text, self._rules)
 
-    @_shallow()
+    @_limit_nesting()
     def render(self, value: Any) -> str:
         out: list[str] = []
         execute(self._nodes, value, Scope({"$": value}, self._rules), out)

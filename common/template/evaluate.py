@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from common.template.nodes import Block, Call, Expression, Leave, Literal, Node, Path, Pipe, Show, Text
+from common.template.nodes import Block, Call, Expression, Literal, LoopControl, Node, Output, Path, Pipe, Text
 from common.template.rules import Rules, TemplateError
-from common.template.values import Missing, lookup, show, truth, type_name
+from common.template.values import MissingField, format_value, is_truthy, lookup, type_name
 
-_NOTHING = object()
+_NO_VALUE = object()
 
 
 class Scope:
@@ -20,7 +20,7 @@ class Scope:
         self.rules = rules
         self._outer = outer
 
-    def inner(self, names: dict[str, Any]) -> Scope:
+    def child(self, names: dict[str, Any]) -> Scope:
         return Scope(names, self.rules, self)
 
     def get(self, name: str) -> Any:
@@ -37,7 +37,7 @@ class Scope:
         return self._outer._owner(name)
 
 
-class _Left(TemplateError):
+class _LoopExit(TemplateError):
     """{{break}} or {{continue}} on its way to its loop."""
 
     def __init__(self, kind: str) -> None:
@@ -49,48 +49,48 @@ def execute(nodes: tuple[Node, ...], dot: Any, scope: Scope, out: list[str]) -> 
     """Append the output of `nodes` to `out`."""
     for node in nodes:
         if isinstance(node, Text):
-            scope.rules.step(node.text)
+            scope.rules.charge(node.text)
             out.append(node.text)
-        elif isinstance(node, Show):
-            value = _pipe(node.pipe, dot, scope)
+        elif isinstance(node, Output):
+            value = _evaluate_pipe(node.pipe, dot, scope)
             if not node.pipe.declares:
-                out.append(show(value))
-                scope.rules.step(value, out[-1])
-        elif isinstance(node, Leave):
-            raise _Left(node.kind)
+                out.append(format_value(value))
+                scope.rules.charge(value, out[-1])
+        elif isinstance(node, LoopControl):
+            raise _LoopExit(node.kind)
         else:
-            _block(node, dot, scope, out)
+            _execute_block(node, dot, scope, out)
 
 
-def _block(node: Block, dot: Any, scope: Scope, out: list[str]) -> None:
-    inner = scope.inner({})
+def _execute_block(node: Block, dot: Any, scope: Scope, out: list[str]) -> None:
+    inner = scope.child({})
     if node.kind == "range":
-        _range(node, dot, inner, out)
+        _execute_range(node, dot, inner, out)
         return
-    value = _pipe(node.pipe, dot, inner)
-    chosen = node.body if truth(value) else node.otherwise
-    execute(chosen, value if node.kind == "with" and truth(value) else dot, inner, out)
+    value = _evaluate_pipe(node.pipe, dot, inner)
+    chosen = node.body if is_truthy(value) else node.otherwise
+    execute(chosen, value if node.kind == "with" and is_truthy(value) else dot, inner, out)
 
 
-def _range(node: Block, dot: Any, scope: Scope, out: list[str]) -> None:
+def _execute_range(node: Block, dot: Any, scope: Scope, out: list[str]) -> None:
     names, empty = node.pipe.declares, True
-    values = _pipe(node.pipe._replace(declares=()), dot, scope)
-    scope.rules.step(values)
-    for key, value in _items(values):
-        scope.rules.step()
+    values = _evaluate_pipe(node.pipe._replace(declares=()), dot, scope)
+    scope.rules.charge(values)
+    for key, value in _range_items(values):
+        scope.rules.charge()
         empty = False
         given = {names[0]: value} if len(names) == 1 else dict(zip(names, (key, value), strict=False))
         try:
-            execute(node.body, value, scope.inner(given), out)
-        except _Left as left:
+            execute(node.body, value, scope.child(given), out)
+        except _LoopExit as left:
             if left.kind == "break":
                 break
     if empty:
         execute(node.otherwise, dot, scope, out)
 
 
-def _items(value: Any) -> Iterable[tuple[Any, Any]]:
-    if value is None or isinstance(value, Missing):
+def _range_items(value: Any) -> Iterable[tuple[Any, Any]]:
+    if value is None or isinstance(value, MissingField):
         return []
     if isinstance(value, Mapping):
         return sorted(value.items())
@@ -101,8 +101,8 @@ def _items(value: Any) -> Iterable[tuple[Any, Any]]:
     raise TemplateError(f"range can't iterate over a {type_name(value)}")
 
 
-def _pipe(pipe: Pipe, dot: Any, scope: Scope) -> Any:
-    value: Any = _NOTHING
+def _evaluate_pipe(pipe: Pipe, dot: Any, scope: Scope) -> Any:
+    value: Any = _NO_VALUE
     for step in pipe.steps:
         value = _evaluate(step, dot, scope, value)
     for name in pipe.declares:
@@ -113,34 +113,34 @@ def _pipe(pipe: Pipe, dot: Any, scope: Scope) -> Any:
     return value
 
 
-def _evaluate(node: Expression, dot: Any, scope: Scope, piped: Any = _NOTHING) -> Any:
-    scope.rules.step()
+def _evaluate(node: Expression, dot: Any, scope: Scope, piped: Any = _NO_VALUE) -> Any:
+    scope.rules.charge()
     if isinstance(node, Call):
         arguments = [_evaluate(argument, dot, scope) for argument in node.arguments]
-        arguments += [] if piped is _NOTHING else [piped]
+        arguments += [] if piped is _NO_VALUE else [piped]
         if isinstance(node.function, str):
             return scope.rules.call(node.function, arguments)
-        function = _path(node.function, dot, scope)  # as .Label "key"
+        function = _evaluate_path(node.function, dot, scope)  # as .Label "key"
         if not callable(function):
             raise TemplateError(f"{node.function.fields[-1]} is not a function but has arguments")
         return function(*arguments)
-    if piped is not _NOTHING:
+    if piped is not _NO_VALUE:
         raise TemplateError("only functions can follow '|'")
     if isinstance(node, Literal):
         return node.value
-    return _pipe(node, dot, scope) if isinstance(node, Pipe) else _path(node, dot, scope)
+    return _evaluate_pipe(node, dot, scope) if isinstance(node, Pipe) else _evaluate_path(node, dot, scope)
 
 
-def _path(node: Path, dot: Any, scope: Scope) -> Any:
-    value = _start(node, dot, scope)
+def _evaluate_path(node: Path, dot: Any, scope: Scope) -> Any:
+    value = _path_root(node, dot, scope)
     for name in node.fields:
         value = lookup(value, name)
-    if scope.rules.strict and isinstance(value, Missing):
+    if scope.rules.strict and isinstance(value, MissingField):
         raise value.error()
     return value
 
 
-def _start(node: Path, dot: Any, scope: Scope) -> Any:
+def _path_root(node: Path, dot: Any, scope: Scope) -> Any:
     if isinstance(node.start, Pipe):
-        return _pipe(node.start, dot, scope)
+        return _evaluate_pipe(node.start, dot, scope)
     return dot if node.start == "." else scope.get(node.start)

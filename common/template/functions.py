@@ -7,15 +7,15 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from common.template.rules import Misfit
-from common.template.values import Missing, show, truth, type_name
+from common.template.rules import TemplateArgumentError
+from common.template.values import MissingField, format_value, is_truthy, type_name
 
-_WIDEST = 1_000_000  # characters that a function may add, as in Go
+_MAX_ADDED_LENGTH = 1_000_000  # characters that a function may add, as in Go
 _VERB = re.compile(r"%([-+ 0#]*+)([1-9]\d*+)?(?:\.(\d++))?([a-zA-Z%])")  # flags, width, precision, kind
 
 
 def _json(value: Any) -> str:
-    if isinstance(value, Missing):
+    if isinstance(value, MissingField):
         raise value.error()
     plain = dict(value) if isinstance(value, Mapping) else value
     return json.dumps(plain, ensure_ascii=False, separators=(",", ":"))
@@ -27,17 +27,17 @@ def _index(value: Any, *keys: Any) -> Any:
             value = value.get(key, "")
         elif isinstance(value, (list, tuple, str)) and isinstance(key, int):
             if not 0 <= key < len(value):
-                raise Misfit(f"index out of range: {key} of {len(value)} elements")
+                raise TemplateArgumentError(f"index out of range: {key} of {len(value)} elements")
             value = value[key]
         else:
-            raise Misfit(f"cannot index a {type_name(value)} by {key!r}")
+            raise TemplateArgumentError(f"cannot index a {type_name(value)} by {key!r}")
     return value
 
 
 def _length(value: Any) -> int:
     if isinstance(value, (Mapping, list, tuple, str)):
         return len(value)
-    raise Misfit(f"a {type_name(value)} has no length")
+    raise TemplateArgumentError(f"a {type_name(value)} has no length")
 
 
 def _printf(form: str, *values: Any) -> str:
@@ -47,88 +47,88 @@ def _printf(form: str, *values: Any) -> str:
         if match[4] == "%":
             return "%"
         if not given:
-            raise Misfit(f"printf: too few values for {form!r}")
+            raise TemplateArgumentError(f"printf: too few values for {form!r}")
         value = given.pop(0)
         kind = match[4] if match[4] in "dfeEgGxX" else "s"
-        text = json.dumps(show(value)) if match[4] == "q" else value if kind != "s" else show(value)
+        text = json.dumps(format_value(value)) if match[4] == "q" else value if kind != "s" else format_value(value)
         try:
             return f"{match[0][:-1]}{kind}" % text
         except (TypeError, ValueError):
-            raise Misfit(f"printf: {match[0]} does not fit {value!r}") from None
+            raise TemplateArgumentError(f"printf: {match[0]} does not fit {value!r}") from None
 
     _check_size(sum(int(match[2] or 0) + int(match[3] or 0) for match in _VERB.finditer(form)))
     return _VERB.sub(verb, form)
 
 
 def _check_size(size: int) -> None:
-    if size > _WIDEST:
-        raise Misfit(f"a text of {size:,} characters is too long: {_WIDEST:,} is the limit")
+    if size > _MAX_ADDED_LENGTH:
+        raise TemplateArgumentError(f"a text of {size:,} characters is too long: {_MAX_ADDED_LENGTH:,} is the limit")
 
 
 def _equal(first: Any, *others: Any) -> bool:
     if not others:
-        raise Misfit("eq needs two values")
+        raise TemplateArgumentError("eq needs two values")
     return any(first == other for other in others)
 
 
-def _ordered(compare: Callable[[Any, Any], bool]) -> Callable[[Any, Any], bool]:
+def _comparison(compare: Callable[[Any, Any], bool]) -> Callable[[Any, Any], bool]:
     def check(a: Any, b: Any) -> bool:
         try:
             return compare(a, b)
         except TypeError:
-            raise Misfit(f"cannot compare a {type_name(a)} with a {type_name(b)}") from None
+            raise TemplateArgumentError(f"cannot compare a {type_name(a)} with a {type_name(b)}") from None
 
     return check
 
 
 def _and(first: Any, *others: Any) -> Any:
-    return next((value for value in (first, *others) if not truth(value)), (first, *others)[-1])
+    return next((value for value in (first, *others) if not is_truthy(value)), (first, *others)[-1])
 
 
 def _or(first: Any, *others: Any) -> Any:
-    return next((value for value in (first, *others) if truth(value)), (first, *others)[-1])
+    return next((value for value in (first, *others) if is_truthy(value)), (first, *others)[-1])
 
 
 def join(separator: str, *values: Any) -> str:
     _check_size(len(separator) * len(values))
-    return separator.join(show(value) for value in values)
+    return separator.join(format_value(value) for value in values)
 
 
 def _pad(text: Any, left: int, right: int) -> str:
     _check_size(max(left, right))
-    return " " * left + show(text) + " " * right if show(text) else ""
+    return " " * left + format_value(text) + " " * right if format_value(text) else ""
 
 
 def _slice(value: Any, start: int = 0, end: int | None = None) -> Any:
     return value[start:end]
 
 
-GO: dict[str, Callable[..., Any]] = {
+GO_FUNCTIONS: dict[str, Callable[..., Any]] = {
     "and": _and,
     "or": _or,
-    "not": lambda value: not truth(value),
+    "not": lambda value: not is_truthy(value),
     "eq": _equal,
     "ne": lambda a, b: a != b,
-    "lt": _ordered(lambda a, b: a < b),
-    "le": _ordered(lambda a, b: a <= b),
-    "gt": _ordered(lambda a, b: a > b),
-    "ge": _ordered(lambda a, b: a >= b),
+    "lt": _comparison(lambda a, b: a < b),
+    "le": _comparison(lambda a, b: a <= b),
+    "gt": _comparison(lambda a, b: a > b),
+    "ge": _comparison(lambda a, b: a >= b),
     "index": _index,
     "len": _length,
     "slice": _slice,
-    "print": lambda *values: "".join(show(value) for value in values),
-    "println": lambda *values: " ".join(show(value) for value in values) + "\n",
+    "print": lambda *values: "".join(format_value(value) for value in values),
+    "println": lambda *values: " ".join(format_value(value) for value in values) + "\n",
     "printf": _printf,
 }
-DOCKER: dict[str, Callable[..., Any]] = {
-    **GO,
+DOCKER_FUNCTIONS: dict[str, Callable[..., Any]] = {
+    **GO_FUNCTIONS,
     "json": _json,
     "join": lambda values, separator: join(separator, *values or ()),
     "split": lambda text, separator: text.split(separator),
-    "lower": lambda text: show(text).lower(),
-    "upper": lambda text: show(text).upper(),
-    "title": lambda text: re.sub(r"\b\w", lambda m: m[0].upper(), show(text)),
-    "trim": lambda text, marks=None: show(text).strip(marks),
+    "lower": lambda text: format_value(text).lower(),
+    "upper": lambda text: format_value(text).upper(),
+    "title": lambda text: re.sub(r"\b\w", lambda m: m[0].upper(), format_value(text)),
+    "trim": lambda text, marks=None: format_value(text).strip(marks),
     "pad": _pad,
-    "truncate": lambda text, length: show(text)[:length],
+    "truncate": lambda text, length: format_value(text)[:length],
 }

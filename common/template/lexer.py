@@ -24,7 +24,7 @@ _TOKEN = re.compile(
     re.VERBOSE,
 )
 
-_ACTION = 3  # steps that reading one takes, beside its tokens
+_ACTION_STEPS = 3  # steps that reading one takes, beside its tokens
 _COMMENT = re.compile(r"\s*/\*.*?\*/\s*(-)?\}\}", re.DOTALL)
 _CLOSING = re.compile(r"(\s+-)?\}\}")
 
@@ -37,7 +37,7 @@ class Token(NamedTuple):
     spaced: bool = False
 
 
-def pieces(text: str, rules: Rules) -> Iterator[tuple[str, list[Token] | None]]:
+def tokenize_template(text: str, rules: Rules) -> Iterator[tuple[str, list[Token] | None]]:
     """(literal, tokens of the action behind it); the last one has None. `{{-` and `-}}` trim the text beside them."""
     position, trim = 0, False
     while True:
@@ -48,12 +48,12 @@ def pieces(text: str, rules: Rules) -> Iterator[tuple[str, list[Token] | None]]:
             yield literal, None
             return
         trim_left = text.startswith("-", start + 2) and text[start + 3 : start + 4].isspace()
-        inside, position, trim = _action(text, start + (3 if trim_left else 2), rules)
-        rules.step(count=_ACTION)
+        inside, position, trim = _tokenize_action(text, start + (3 if trim_left else 2), rules)
+        rules.charge(count=_ACTION_STEPS)
         yield literal.rstrip() if trim_left else literal, inside
 
 
-def _action(text: str, position: int, rules: Rules) -> tuple[list[Token], int, bool]:
+def _tokenize_action(text: str, position: int, rules: Rules) -> tuple[list[Token], int, bool]:
     """Tokens up to the closing braces, the place behind them, and whether they trim what follows."""
     comment = _COMMENT.match(text, position)
     if comment:
@@ -69,7 +69,7 @@ def _action(text: str, position: int, rules: Rules) -> tuple[list[Token], int, b
             rest = text[position : position + 20]
             raise TemplateError(f"unexpected {rest!r} in an action" if rest else "an action has no closing '}}'")
         position = match.end()
-        rules.step()
+        rules.charge()
         if match.lastgroup == "space":
             spaced = True
             continue

@@ -38,7 +38,7 @@ class Text(NamedTuple):
     text: str
 
 
-class Show(NamedTuple):
+class Output(NamedTuple):
     pipe: Pipe
 
 
@@ -51,10 +51,10 @@ class Block(NamedTuple):
     otherwise: tuple[Node, ...]
 
 
-class Leave(NamedTuple):
+class LoopControl(NamedTuple):
     """break or continue."""
 
     kind: str
 
 
-Node = Text | Show | Block | Leave
+Node = Text | Output | Block | LoopControl

@@ -4,31 +4,31 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from common.template.lexer import Token, pieces, unquote
-from common.template.nodes import Block, Call, Expression, Leave, Literal, Node, Path, Pipe, Show, Text
+from common.template.lexer import Token, tokenize_template, unquote
+from common.template.nodes import Block, Call, Expression, Literal, LoopControl, Node, Output, Path, Pipe, Text
 from common.template.rules import Rules, TemplateError
 
 _BLOCKS = ("if", "with", "range")
-_REFUSED = ("define", "template", "block")
+_UNSUPPORTED_ACTIONS = ("define", "template", "block")
 _END = Token("end", "")
 _CONSTANTS = {"true": True, "false": False, "nil": None}
 
 
 def parse(text: str, rules: Rules) -> tuple[Node, ...]:
     """Raises TemplateError."""
-    reader = _Nodes(pieces(text, rules))
-    nodes, stop = reader.until(())
+    reader = _NodeParser(tokenize_template(text, rules))
+    nodes, stop = reader.parse_until(())
     assert not stop
     return nodes
 
 
-class _Nodes:
+class _NodeParser:
     """Reads literal text and actions in order, blocks within blocks."""
 
     def __init__(self, parts: Iterator[tuple[str, list[Token] | None]]) -> None:
         self._parts = parts
 
-    def until(self, stops: tuple[str, ...]) -> tuple[tuple[Node, ...], list[Token]]:
+    def parse_until(self, stops: tuple[str, ...]) -> tuple[tuple[Node, ...], list[Token]]:
         """Nodes up to an action that starts with one of `stops`, and that action's tokens."""
         nodes: list[Node] = []
         for literal, tokens in self._parts:
@@ -48,59 +48,59 @@ class _Nodes:
         if word in _BLOCKS:
             return self._block(word, tokens[1:])
         if word in ("break", "continue"):
-            return Leave(word)
+            return LoopControl(word)
         if word in ("end", "else"):
             raise TemplateError(f"unexpected {{{{{word}}}}}")
-        if word in _REFUSED:
+        if word in _UNSUPPORTED_ACTIONS:
             raise TemplateError(f"{{{{{word}}}}} is not supported in formats")
-        return Show(_pipeline(tokens))
+        return Output(_pipeline(tokens))
 
     def _block(self, kind: str, tokens: list[Token]) -> Block:
         pipe = _pipeline(tokens)
-        body, stop = self.until(("else", "end"))
+        body, stop = self.parse_until(("else", "end"))
         otherwise: tuple[Node, ...] = ()
         if stop[0].text == "else":
             if len(stop) > 1 and stop[1].text in ("if", "with"):
                 otherwise = (self._block(stop[1].text, stop[2:]),)
             else:
-                otherwise, _ = self.until(("end",))
+                otherwise, _ = self.parse_until(("end",))
         return Block(kind, pipe, body, otherwise)
 
 
 def _pipeline(tokens: list[Token]) -> Pipe:
-    reader = _Expressions(tokens)
+    reader = _PipelineParser(tokens)
     pipe = reader.pipe()
     if reader.next != _END:
         raise TemplateError(f"unexpected {reader.next.text!r}")
     return pipe
 
 
-class _Expressions:
+class _PipelineParser:
     """Reads the pipeline of one action."""
 
     def __init__(self, tokens: list[Token]) -> None:
         self._tokens = [*tokens, _END]
-        self._at = 0
+        self._position = 0
 
     @property
     def next(self) -> Token:
-        return self._tokens[self._at]
+        return self._tokens[self._position]
 
     def pipe(self) -> Pipe:
         names, assigns = self._declaration()
         steps = [self._step()]
-        while self._take("|"):
+        while self._accept("|"):
             steps.append(self._step())
         return Pipe(tuple(steps), names, assigns)
 
     def _declaration(self) -> tuple[tuple[str, ...], bool]:
         """`$a :=`, `$a, $b :=` or `$a =` at the front."""
-        head = self._tokens[self._at : self._at + 4]
+        head = self._tokens[self._position : self._position + 4]
         kinds = " ".join(token.text if token.text == "," else token.kind for token in head)
         for form in ("variable assign", "variable , variable assign"):
             if kinds.startswith(form):
                 length = form.count(" ")
-                self._at += length + 1
+                self._position += length + 1
                 return tuple(token.text for token in head[:length:2]), head[length].text == "="
         return (), False
 
@@ -121,7 +121,7 @@ class _Expressions:
         token = self.next
         if token == _END:
             raise TemplateError("an action lacks its value")
-        self._at += 1
+        self._position += 1
         if token.kind in ("string", "raw", "char"):
             return Literal(unquote(token))
         if token.kind == "number":
@@ -137,7 +137,7 @@ class _Expressions:
 
     def _parenthesis(self) -> Expression:
         inner = self.pipe()
-        if not self._take(")"):
+        if not self._accept(")"):
             raise TemplateError("a closing ')' is missing")
         fields = self._fields()
         return Path(inner, fields) if fields else inner
@@ -146,13 +146,13 @@ class _Expressions:
         names = []
         while self.next.kind == "field" and not self.next.spaced:
             names.append(self.next.text[1:])
-            self._at += 1
+            self._position += 1
         return tuple(names)
 
-    def _take(self, mark: str) -> bool:
+    def _accept(self, mark: str) -> bool:
         if self.next.kind != "mark" or self.next.text != mark:
             return False
-        self._at += 1
+        self._position += 1
         return True
 
 

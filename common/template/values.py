@@ -8,7 +8,7 @@ from typing import Any
 from common.template.rules import TemplateError
 
 
-class Missing:
+class MissingField:
     """A field that is not there. It is false; printing it is an error for a field of an object (upper case, as Go's
     fields), and "<no value>" for a key of a map."""
 
@@ -22,17 +22,17 @@ class Missing:
 
 def lookup(value: Any, name: str) -> Any:
     """The field `name` of a value. Raises TemplateError where the value has no fields at all."""
-    if isinstance(value, Missing):
+    if isinstance(value, MissingField):
         raise value.error()
     if isinstance(value, Mapping):
-        return value[name] if name in value else Missing(name, value)
+        return value[name] if name in value else MissingField(name, value)
     if value is None:
         raise TemplateError(f"nil pointer: no object here has the field {name}")
     raise TemplateError(f"can't evaluate field {name} in a {type_name(value)}")
 
 
-def truth(value: Any) -> bool:
-    return not isinstance(value, Missing) and bool(value)
+def is_truthy(value: Any) -> bool:
+    return not isinstance(value, MissingField) and bool(value)
 
 
 def type_name(value: Any) -> str:
@@ -40,9 +40,9 @@ def type_name(value: Any) -> str:
     return names.get(type(value), "map" if isinstance(value, Mapping) else type(value).__name__)
 
 
-def show(value: Any, nested: bool = False) -> str:
+def format_value(value: Any, nested: bool = False) -> str:
     """The text of a value as Go's fmt prints it."""
-    if isinstance(value, Missing):
+    if isinstance(value, MissingField):
         if value.name[:1].isupper():
             raise value.error()
         return "<no value>"
@@ -53,7 +53,7 @@ def show(value: Any, nested: bool = False) -> str:
     if isinstance(value, float):
         return f"{value:.0f}" if value.is_integer() and abs(value) < 1e21 else repr(value)
     if isinstance(value, Mapping):
-        return f"map[{' '.join(f'{key}:{show(value[key], True)}' for key in sorted(value))}]"
+        return f"map[{' '.join(f'{key}:{format_value(value[key], True)}' for key in sorted(value))}]"
     if isinstance(value, (list, tuple)):
-        return f"[{' '.join(show(item, True) for item in value)}]"
+        return f"[{' '.join(format_value(item, True) for item in value)}]"
     return str(value)

@@ -11,10 +11,10 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 _TOKENS = re.compile(r"""\s*(&&|\|\||[!(),]|`[^`]*`|"[^"]*"|\w+)""")
-_MOST = 100  # places of one rule
+_MAX_COMBINATIONS = 100  # places of one rule
 
 
-class Place(NamedTuple):
+class HostPath(NamedTuple):
     """`exact`: this path alone, not those below it."""
 
     host: str
@@ -30,93 +30,93 @@ class Matcher(NamedTuple):
         return f"{self.name}(`{self.value}`)"
 
 
-All = tuple[Matcher, ...]  # one way to fulfil a rule
+Conjunction = tuple[Matcher, ...]  # one way to fulfil a rule
 
 
-def places(rule: str) -> list[Place]:
+def parse_rule(rule: str) -> list[HostPath]:
     """Raises ValueError for what cannot be said by hosts and paths: nothing of the rule holds then, as the rest may be for others."""
-    ways = _Reader(rule).read()
-    return list(dict.fromkeys(place for way in ways for place in _place(way)))
+    ways = _RuleParser(rule).parse()
+    return list(dict.fromkeys(place for way in ways for place in _resolve_conjunction(way)))
 
 
-def find_possible_places(rule: str) -> list[Place]:
+def find_possible_matches(rule: str) -> list[HostPath]:
     """Return places that cover every request the rule could match. An empty host stands for any host.
 
     Negations and unsupported matchers are assumed to match, and so is a rule that cannot be parsed.
     """
     try:
-        alternatives = _Reader(rule, ignore_negations=True).read()
+        alternatives = _RuleParser(rule, ignore_negations=True).parse()
     except (ValueError, RecursionError):
-        return [Place("")]
-    found: list[Place] = []
+        return [HostPath("")]
+    found: list[HostPath] = []
     for alternative in alternatives:
         matchers = tuple(filter(_is_supported, alternative))
         has_host = any(matcher.name.lower() == "host" for matcher in matchers)
-        found += _place(matchers if has_host else (*matchers, Matcher("host", "")))
+        found += _resolve_conjunction(matchers if has_host else (*matchers, Matcher("host", "")))
     return found
 
 
-class _Reader:
+class _RuleParser:
     def __init__(self, rule: str, *, ignore_negations: bool = False) -> None:
-        self._words = [*_words(rule)]
+        self._tokens = [*_tokenize(rule)]
         self._ignore_negations = ignore_negations
 
-    def read(self) -> list[All]:
-        found = self._either()
-        if self._words:
-            raise ValueError(f"{self._words[0]!r} is not expected there")
+    def parse(self) -> list[Conjunction]:
+        found = self._parse_or()
+        if self._tokens:
+            raise ValueError(f"{self._tokens[0]!r} is not expected there")
         return found
 
-    def _either(self) -> list[All]:
-        found = self._both()
-        while self._took("||"):
-            found = [*found, *self._both()]
+    def _parse_or(self) -> list[Conjunction]:
+        found = self._parse_and()
+        while self._accept("||"):
+            found = [*found, *self._parse_and()]
         return found
 
-    def _both(self) -> list[All]:
-        found = self._one()
-        while self._took("&&"):
-            more = self._one()
-            if len(found) * len(more) > _MOST:
-                raise ValueError(f"it has more than {_MOST} combinations")
+    def _parse_and(self) -> list[Conjunction]:
+        found = self._parse_term()
+        while self._accept("&&"):
+            more = self._parse_term()
+            if len(found) * len(more) > _MAX_COMBINATIONS:
+                raise ValueError(f"it has more than {_MAX_COMBINATIONS} combinations")
             found = [(*one, *other) for one in found for other in more]
         return found
 
-    def _one(self) -> list[All]:
-        if self._ignore_negations and self._took("!"):
-            self._one()
+    def _parse_term(self) -> list[Conjunction]:
+        if self._ignore_negations and self._accept("!"):
+            self._parse_term()
             return [()]
-        if self._took("("):
-            found = self._either()
-            self._need(")")
+        if self._accept("("):
+            found = self._parse_or()
+            self._expect(")")
             return found
         name = self._next()
         if not name.isalnum():
             raise ValueError(f"{name!r} is not understood")
-        self._need("(")
+        self._expect("(")
         values = [self._next()]
-        while self._took(","):
+        while self._accept(","):
             values.append(self._next())
-        self._need(")")
+        self._expect(")")
         return [(Matcher(name, value[1:-1]),) for value in values]
 
     def _next(self) -> str:
-        if not self._words:
+        if not self._tokens:
             raise ValueError("it ends too early")
-        return self._words.pop(0)
+        return self._tokens.pop(0)
 
-    def _took(self, word: str) -> bool:
-        found = self._words[:1] == [word]
+    def _accept(self, word: str) -> bool:
+        found = self._tokens[:1] == [word]
         if found:
-            self._words.pop(0)
+            self._tokens.pop(0)
         return found
 
-    def _need(self, word: str) -> None:
-        if not self._took(word):
+    def _expect(self, word: str) -> None:
+        if not self._accept(word):
             raise ValueError(f"{word!r} is missing")
 
 
-def _words(rule: str) -> Iterator[str]:
+def _tokenize(rule: str) -> Iterator[str]:
     at, rule = 0, rule.strip()
     while at < len(rule):
         found = _TOKENS.match(rule, at)
@@ -126,7 +126,7 @@ def _words(rule: str) -> Iterator[str]:
         at = found.end()
 
 
-def _place(way: All) -> Iterator[Place]:
+def _resolve_conjunction(way: Conjunction) -> Iterator[HostPath]:
     """None where no request fulfils all of it."""
     for matcher in way:
         if not _is_supported(matcher):
@@ -134,16 +134,16 @@ def _place(way: All) -> Iterator[Place]:
     hosts = {matcher.value.lower() for matcher in way if matcher.name.lower() == "host"}
     if not hosts:
         raise ValueError("it names no host")
-    prefixes = [_bare(matcher.value) for matcher in way if matcher.name.lower() == "pathprefix"]
-    paths = {_bare(matcher.value) for matcher in way if matcher.name.lower() == "path"}
+    prefixes = [_strip_trailing_slash(matcher.value) for matcher in way if matcher.name.lower() == "pathprefix"]
+    paths = {_strip_trailing_slash(matcher.value) for matcher in way if matcher.name.lower() == "path"}
     longest = max((*prefixes, *paths), key=len, default="")
     if len(hosts) == 1 and len(paths) < 2 and all(f"{longest}/".startswith(f"{path}/") for path in (*prefixes, *paths)):
-        yield Place(hosts.pop(), longest, bool(paths))
+        yield HostPath(hosts.pop(), longest, bool(paths))
 
 
 def _is_supported(matcher: Matcher) -> bool:
     return matcher.name.lower() in ("host", "pathprefix", "path") and "{" not in matcher.value
 
 
-def _bare(path: str) -> str:
+def _strip_trailing_slash(path: str) -> str:
     return path.rstrip("/")

@@ -12,31 +12,31 @@ import os
 import socket
 import sys
 
-BIND, DETACH = 4096, 2  # mount(2), umount2(2)
+MS_BIND, MNT_DETACH = 4096, 2  # mount(2), umount2(2)
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
 def mount(kind: str, target: str, options: str = "", *, source: str = "", flags: int = 0) -> None:
     words = (os.fsencode(word) for word in (source or kind, target, kind))
-    _check(_libc.mount(*words, ctypes.c_ulong(flags), os.fsencode(options)), target)
+    _check_errno(_libc.mount(*words, ctypes.c_ulong(flags), os.fsencode(options)), target)
 
 
-def _check(code: int, path: str) -> None:
+def _check_errno(code: int, path: str) -> None:
     if code:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), path)
 
 
-def write(path: str, text: str) -> None:
+def write_text(path: str, text: str) -> None:
     with open(path, "w") as file:
         file.write(text)
 
 
-def read(path: str) -> str:
+def read_text(path: str) -> str:
     with open(path) as file:
         return file.read()
 
 
-def settle(name: str, disk: str, disks: str, code: str) -> None:
+def set_up_host(name: str, disk: str, disks: str, code: str) -> None:
     """Everything but control groups and /proc, which is still the machine's."""
     socket.sethostname(name)
     for folder in ("shoal", "etc", "etc.work", "lib", "lib.work", "tmp"):
@@ -45,20 +45,20 @@ def settle(name: str, disk: str, disks: str, code: str) -> None:
     for own, shared in (("etc", "/etc"), ("lib", "/var/lib")):
         mount("overlay", shared, f"lowerdir={shared},upperdir={disk}/{own},workdir={disk}/{own}.work")
     os.makedirs("/var/lib/shoal", exist_ok=True)
-    mount("none", "/var/lib/shoal", source=f"{disk}/shoal", flags=BIND)
+    mount("none", "/var/lib/shoal", source=f"{disk}/shoal", flags=MS_BIND)
 
     # The code stays to be seen where the host's own mounts would hide it.
     kept = os.open(code, os.O_RDONLY)
     for other in os.listdir(disks):
         if f"{disks}/{other}" != disk:
-            _check(_libc.umount2(os.fsencode(f"{disks}/{other}"), DETACH), other)
-    mount("none", "/tmp", source=f"{disk}/tmp", flags=BIND)
+            _check_errno(_libc.umount2(os.fsencode(f"{disks}/{other}"), MNT_DETACH), other)
+    mount("none", "/tmp", source=f"{disk}/tmp", flags=MS_BIND)
     mount("tmpfs", "/run", "mode=755")
     mount("tmpfs", "/dev/shm", "mode=1777")
     _libc.mount(b"mqueue", b"/dev/mqueue", b"mqueue", ctypes.c_ulong(0), None)  # not every kernel has them
     if not os.path.isdir(f"{code}/examples"):
         os.makedirs(code, exist_ok=True)
-        mount("none", code, source=f"/proc/self/fd/{kept}", flags=BIND)
+        mount("none", code, source=f"/proc/self/fd/{kept}", flags=MS_BIND)
     os.close(kept)
 
 
@@ -76,22 +76,22 @@ def mount_cgroups(hierarchies: list[list[str]]) -> None:
                 os.symlink(os.path.basename(point), f"{top}/{one}")
     if os.path.exists(f"{top}/cgroup.controllers"):
         os.mkdir(f"{top}/init")
-        write(f"{top}/init/cgroup.procs", str(os.getpid()))
-        for one in read(f"{top}/cgroup.controllers").split():
+        write_text(f"{top}/init/cgroup.procs", str(os.getpid()))
+        for one in read_text(f"{top}/cgroup.controllers").split():
             try:
-                write(f"{top}/cgroup.subtree_control", f"+{one}")
+                write_text(f"{top}/cgroup.subtree_control", f"+{one}")
             except OSError:  # some cannot be passed on everywhere
                 continue
 
 
 def main(name: str, disk: str, disks: str, code: str, hosts: str, cgroups: str) -> None:
     pid = os.readlink("/proc/self")  # as the machine sees it
-    names = read(hosts)
-    settle(name, disk, disks, code)
+    names = read_text(hosts)
+    set_up_host(name, disk, disks, code)
     mount_cgroups(json.loads(cgroups))
     mount("proc", "/proc")
-    write("/etc/hostname", f"{name}\n")
-    write("/etc/hosts", f"127.0.0.1 localhost\n::1 localhost\n{names}")
+    write_text("/etc/hostname", f"{name}\n")
+    write_text("/etc/hosts", f"127.0.0.1 localhost\n::1 localhost\n{names}")
     os.chdir("/")
     print("ready", pid, flush=True)
     os.execvp("catatonit", ["catatonit", "-P"])

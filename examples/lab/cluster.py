@@ -13,11 +13,11 @@ from dataclasses import dataclass
 from typing import Any, Generic, Protocol, TypeVar
 
 from examples.lab.layout import LabError
-from examples.lab.processes import until
+from examples.lab.processes import wait_for_condition
 
 PORT = 2377
-PATIENCE = 5.0  # seconds after which a manager that does not answer is passed over
-_TASK = "{{.Name}} on {{.Node}}, wanted {{.DesiredState}}: {{.CurrentState}} {{.Error}}"
+MANAGER_TIMEOUT = 5.0  # seconds after which a manager that does not answer is passed over
+_TASK_FORMAT = "{{.Name}} on {{.Node}}, wanted {{.DesiredState}}: {{.CurrentState}} {{.Error}}"
 
 
 class Machine(Protocol):
@@ -80,7 +80,7 @@ class Cluster(Generic[M]):
             joining = [
                 machine for machine in self.machines if machine is not first and machine.is_manager == is_manager
             ]
-            token = _token(first, joining[0]) if joining else ""
+            token = _join_token(first, joining[0]) if joining else ""
             for machine in joining:
                 _join(machine, first, token)
         self.until_ready()
@@ -92,11 +92,11 @@ class Cluster(Generic[M]):
     def join(self, machine: M, by: M | None = None) -> None:
         """Let a machine join in its role, by a manager that is a member (the first that answers, by default)."""
         by = by or self.speaker()
-        _join(machine, by, _token(by, machine))
+        _join(machine, by, _join_token(by, machine))
 
     # Asking
 
-    def ask(self, *arguments: str, timeout: float = PATIENCE, without: Sequence[M] = ()) -> str:
+    def ask(self, *arguments: str, timeout: float = MANAGER_TIMEOUT, without: Sequence[M] = ()) -> str:
         """The docker command line against the first manager that answers. Raises LabError with every manager's reason."""
         return self.first(lambda machine: machine.docker(*arguments, timeout=timeout * self.pace), without)
 
@@ -117,14 +117,14 @@ class Cluster(Generic[M]):
         return next(machine for machine in self.managers if machine.name == name)
 
     def nodes(self) -> list[Node]:
-        lines = self._table("node", "ls")
+        lines = self._query_rows("node", "ls")
         return [Node(v["ID"], v["Hostname"], v["Status"], v["Availability"], v["ManagerStatus"]) for v in lines]
 
     def leader(self) -> M:
         """Raises LabError while there is none."""
-        return self._named(next((node.host for node in self.nodes() if node.manager == "Leader"), ""))
+        return self._find_machine(next((node.host for node in self.nodes() if node.manager == "Leader"), ""))
 
-    def _named(self, host: str) -> M:
+    def _find_machine(self, host: str) -> M:
         for machine in self.machines:
             if machine.name == host:
                 return machine
@@ -132,7 +132,7 @@ class Cluster(Generic[M]):
 
     def tasks(self, service: str) -> list[Task]:
         """All that are known, those of the past too."""
-        lines = self._table("service", "ps", "--no-trunc", service)
+        lines = self._query_rows("service", "ps", "--no-trunc", service)
         return [
             Task(v["ID"], v["Name"], v["Node"], v["DesiredState"], v["CurrentState"].partition(" ")[0], v["Error"])
             for v in lines
@@ -142,7 +142,7 @@ class Cluster(Generic[M]):
         """Those that should run and do."""
         return [task for task in self.tasks(service) if (task.desired, task.state) == ("Running", "Running")]
 
-    def _table(self, *arguments: str) -> list[dict[str, Any]]:
+    def _query_rows(self, *arguments: str) -> list[dict[str, Any]]:
         return [json.loads(line) for line in self.ask(*arguments, "--format", "{{json .}}").splitlines()]
 
     # Waiting
@@ -151,7 +151,7 @@ class Cluster(Generic[M]):
         """Wait for a condition, which may fail with LabError meanwhile; the seconds it took. Raises LabError naming `what`."""
         started, last = time.monotonic(), ""
 
-        def holds() -> object:
+        def check_condition() -> object:
             nonlocal last
             try:
                 return condition()
@@ -160,7 +160,7 @@ class Cluster(Generic[M]):
                 return False
 
         try:
-            until(holds, what, timeout=timeout * self.pace, every=0.05)
+            wait_for_condition(check_condition, what, timeout=timeout * self.pace, every=0.05)
         except LabError as error:
             raise LabError(f"{error}\n{last}\n{self.picture()}".rstrip()) from None
         return time.monotonic() - started
@@ -169,22 +169,22 @@ class Cluster(Generic[M]):
         """Until so many nodes (all, by default) are Ready, every manager among them is a member, and one leads."""
         wanted = len(self.machines) if count is None else count
 
-        def ready() -> bool:
+        def is_ready() -> bool:
             nodes = [node for node in self.nodes() if node.status == "Ready" and node.manager != "Unreachable"]
             return len(nodes) == wanted and any(node.manager == "Leader" for node in nodes)
 
-        return self.until(ready, f"{wanted} nodes are ready", timeout=timeout)
+        return self.until(is_ready, f"{wanted} nodes are ready", timeout=timeout)
 
     def until_running(self, service: str, count: int, *, without: Sequence[M] = (), timeout: float = 60.0) -> float:
         """Until exactly `count` tasks of the service run and are wanted, none of them on the hosts `without`."""
         names = [machine.name for machine in without]
 
-        def running() -> bool:
+        def is_running() -> bool:
             wanted = [task for task in self.tasks(service) if task.desired == "Running"]
             good = [task for task in wanted if task.state == "Running" and task.host not in names]
             return len(wanted) == len(good) == count
 
-        return self.until(running, f"{count} tasks of {service} run", timeout=timeout)
+        return self.until(is_running, f"{count} tasks of {service} run", timeout=timeout)
 
     def picture(self) -> str:
         """Nodes, services and tasks as a manager sees them, for a reader whose wait was in vain."""
@@ -192,13 +192,13 @@ class Cluster(Generic[M]):
         try:
             parts += [self.ask("node", "ls"), self.ask("service", "ls")]
             if services := self.ask("service", "ls", "--quiet").split():
-                parts.append(self.ask("service", "ps", "--no-trunc", "--format", _TASK, *services))
+                parts.append(self.ask("service", "ps", "--no-trunc", "--format", _TASK_FORMAT, *services))
         except LabError as error:
             parts.append(str(error))
         return "\n".join(parts)
 
 
-def _token(by: Machine, joining: Machine) -> str:
+def _join_token(by: Machine, joining: Machine) -> str:
     return by.docker("swarm", "join-token", "--quiet", "manager" if joining.is_manager else "worker").strip()
 
 

@@ -23,14 +23,14 @@ from typing import NamedTuple
 
 import msgspec
 
-from examples.lab.layout import Address, Folder
+from examples.lab.layout import Folder, HostAddress
 from examples.lab.links import TAP, Faults, Link
 
 _TUNSETIFF, _TAP_WITHOUT_HEADER = 0x400454CA, 0x1002
 _MAC = struct.Struct("6s6s")
-_LANES = 1 << 16  # HTB classes are 1:<the sender's number>
-_BURST = 64  # frames read before due ones are sent
-_HELD = 20_000  # frames; what comes beyond is lost, as in a full queue
+_HTB_MAJOR = 1 << 16  # HTB classes are 1:<the sender's number>
+_READ_BATCH_SIZE = 64  # frames read before due ones are sent
+_MAX_QUEUED_FRAMES = 20_000  # frames; what comes beyond is lost, as in a full queue
 
 
 class Frame(NamedTuple):
@@ -43,49 +43,49 @@ class Frame(NamedTuple):
     data: bytes
 
 
-class Line:
+class DelayQueue:
     """Frames on their way: in by `put`, out by `due` when their time has come. Pure: the clock is the caller's."""
 
-    def __init__(self, hosts: list[Address], faults: Faults) -> None:
+    def __init__(self, hosts: list[HostAddress], faults: Faults) -> None:
         self._hosts = {bytes.fromhex(host.mac.replace(":", "")): host for host in hosts}
-        self._held: list[Frame] = []
-        self._count = 0
-        self.retime(faults)
+        self._queue: list[Frame] = []
+        self._sequence = 0
+        self.set_delays(faults)
 
-    def retime(self, faults: Faults) -> None:
+    def set_delays(self, faults: Faults) -> None:
         """Take other delays from now on; frames that are held keep theirs."""
         self._delays = {link: fault.delay / 1000 for link, fault in faults.entries if fault.delay}
 
     def put(self, data: bytes, now: float) -> None:
         target, source = (self._hosts.get(mac) for mac in _MAC.unpack_from(data))
-        if target and source and len(self._held) < _HELD:
-            self._count += 1
+        if target and source and len(self._queue) < _MAX_QUEUED_FRAMES:
+            self._sequence += 1
             due = now + self._delays.get(Link(source.name, target.name), 0.0)
-            heapq.heappush(self._held, Frame(due, self._count, target.name, _LANES | source.number, data))
+            heapq.heappush(self._queue, Frame(due, self._sequence, target.name, _HTB_MAJOR | source.number, data))
 
-    def due(self, now: float) -> list[Frame]:
+    def pop_due(self, now: float) -> list[Frame]:
         """All that have waited long enough, in order."""
         out = []
-        while self._held and self._held[0].due <= now:
-            out.append(heapq.heappop(self._held))
+        while self._queue and self._queue[0].due <= now:
+            out.append(heapq.heappop(self._queue))
         return out
 
-    def next(self) -> float | None:
+    def next_due_time(self) -> float | None:
         """When the next frame is due; None while none is held."""
-        return self._held[0].due if self._held else None
+        return self._queue[0].due if self._queue else None
 
 
-def _tap() -> int:
+def _open_tap() -> int:
     fd = os.open("/dev/net/tun", os.O_RDWR | os.O_NONBLOCK | os.O_CLOEXEC)
     fcntl.ioctl(fd, _TUNSETIFF, struct.pack("16sH22x", TAP.encode(), _TAP_WITHOUT_HEADER))
     return fd
 
 
-def _load(folder: Folder) -> Faults:
+def _load_faults(folder: Folder) -> Faults:
     return msgspec.json.decode(folder.faults.read_bytes(), type=Faults)
 
 
-class _Out:
+class _FrameSender:
     """Sends frames out of the ports."""
 
     def __init__(self) -> None:
@@ -106,8 +106,8 @@ class _Out:
 def main(path: str) -> None:
     """Run until killed. Says "ready PID" once frames can come."""
     folder = Folder(Path(path))
-    line = Line(folder.load().hosts(), _load(folder))
-    tap, out = _tap(), _Out()
+    line = DelayQueue(folder.load().hosts(), _load_faults(folder))
+    tap, out = _open_tap(), _FrameSender()
     wake, waker = socket.socketpair()
     waker.setblocking(False)
     signal.signal(signal.SIGHUP, lambda *_: None)
@@ -119,20 +119,20 @@ def main(path: str) -> None:
         selector.register(tap, selectors.EVENT_READ)
         selector.register(wake, selectors.EVENT_READ)
         while True:
-            at = line.next()
+            at = line.next_due_time()
             ready = {key.fd for key, _ in selector.select(None if at is None else max(0.0, at - time.monotonic()))}
             if wake.fileno() in ready:
                 wake.recv(64)
-                line.retime(_load(folder))
+                line.set_delays(_load_faults(folder))
             if tap in ready:
-                _read(tap, line)
-            for frame in line.due(time.monotonic()):
+                _read_frames(tap, line)
+            for frame in line.pop_due(time.monotonic()):
                 out.send(frame)
 
 
-def _read(tap: int, line: Line) -> None:
+def _read_frames(tap: int, line: DelayQueue) -> None:
     now = time.monotonic()
-    for _ in range(_BURST):
+    for _ in range(_READ_BATCH_SIZE):
         try:
             line.put(os.read(tap, 65536), now)
         except BlockingIOError:

@@ -8,27 +8,27 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Protocol
 
-Run = Callable[..., str]  # a command where the disks are mounted
+CommandRunner = Callable[..., str]  # a command where the disks are mounted
 _BALLAST = "ballast"  # the file that makes a disk smaller
-_OWN = 1 << 18  # bytes that ext4 may need to note where that file is
+_BALLAST_OVERHEAD = 1 << 18  # bytes that ext4 may need to note where that file is
 
 
-class Disks(Protocol):
+class DiskBackend(Protocol):
     """`place`: where a disk is mounted. Sizes in bytes."""
 
     def mount(self, place: Path, size: int) -> None: ...
     def resize(self, place: Path, size: int) -> None:
         """Not below what lies there. Raises LabError."""
 
-    def used(self, place: Path) -> tuple[int, int]:
+    def usage(self, place: Path) -> tuple[int, int]:
         """(used, free), by a path to it from here."""
 
     def discard(self) -> None:
         """Take away what is left when nothing is mounted any more. Idempotent."""
 
 
-class Memory:
-    def __init__(self, run: Run) -> None:
+class TmpfsDisks:
+    def __init__(self, run: CommandRunner) -> None:
         self._run = run
 
     def mount(self, place: Path, size: int) -> None:
@@ -37,17 +37,17 @@ class Memory:
     def resize(self, place: Path, size: int) -> None:
         self._run("mount", "-o", f"remount,size={size}", str(place))
 
-    def used(self, place: Path) -> tuple[int, int]:
-        return _used(place)
+    def usage(self, place: Path) -> tuple[int, int]:
+        return _disk_usage(place)
 
     def discard(self) -> None:
         pass
 
 
-class Images:
+class ImageFileDisks:
     """`folder`: on a real disk, and of this lab alone. The files are ext4, and take as much as is written."""
 
-    def __init__(self, run: Run, folder: Path) -> None:
+    def __init__(self, run: CommandRunner, folder: Path) -> None:
         self._run = run
         self._folder = folder
 
@@ -64,11 +64,11 @@ class Images:
         whole = int(self._run("stat", "-f", "-c", "%b", str(place))) * int(
             self._run("stat", "-f", "-c", "%S", str(place))
         )
-        if size + _OWN < whole:
-            self._run("fallocate", "-l", str(whole - size - _OWN), ballast)
+        if size + _BALLAST_OVERHEAD < whole:
+            self._run("fallocate", "-l", str(whole - size - _BALLAST_OVERHEAD), ballast)
 
-    def used(self, place: Path) -> tuple[int, int]:
-        used, free = _used(place)
+    def usage(self, place: Path) -> tuple[int, int]:
+        used, free = _disk_usage(place)
         ballast = place / _BALLAST
         return used - (ballast.stat().st_blocks * 512 if ballast.exists() else 0), free
 
@@ -76,7 +76,7 @@ class Images:
         shutil.rmtree(self._folder, ignore_errors=True)
 
 
-def _used(place: Path) -> tuple[int, int]:
+def _disk_usage(place: Path) -> tuple[int, int]:
     """What ext4 keeps for itself counts as used."""
     found = os.statvfs(place)
     return (found.f_blocks - found.f_bavail) * found.f_frsize, found.f_bavail * found.f_frsize

@@ -12,13 +12,13 @@ import shlex
 from collections.abc import Iterator
 from pathlib import Path
 
-from examples.lab.processes import Process, until
-from worker.runtime.cgroups import Cgroup, hierarchies, read
+from examples.lab.processes import Process, wait_for_condition
+from worker.runtime.cgroups import Cgroup, cgroup_hierarchies, read_cgroup_file
 
 
-def mounts() -> list[tuple[str, str, str]]:
+def cgroup_mounts() -> list[tuple[str, str, str]]:
     """(mount point, file system, options) of each hierarchy, as a host mounts them again for itself."""
-    where = hierarchies()
+    where = cgroup_hierarchies()
     found = []
     for path in sorted(set(where.v1.values())):
         names = sorted(name for name, mount in where.v1.items() if mount == path)
@@ -26,41 +26,41 @@ def mounts() -> list[tuple[str, str, str]]:
     return found + ([(str(where.v2), "cgroup2", "rw")] if where.v2 else [])
 
 
-class Group:
+class LabCgroup:
     """One host's group, or (with only the lab's name) the one above all of them."""
 
     def __init__(self, *parts: str) -> None:
         self.path = "/".join(parts)
-        self.where = hierarchies()
+        self.hierarchies = cgroup_hierarchies()
         self.cgroup = Cgroup(self.path)
 
     def create(self) -> None:
         """Make it in every hierarchy, ready to hold processes. Idempotent."""
-        for mount in self.where.mounts():
+        for mount in self.hierarchies.mount_points():
             above = mount
             for part in self.path.split("/"):
-                if self.where.version == 2:
-                    _pass_on(above)
+                if self.hierarchies.version == 2:
+                    _delegate_controllers(above)
                 above = above / part
                 above.mkdir(exist_ok=True)
-                if mount == self.where.v1.get("cpuset"):
+                if mount == self.hierarchies.v1.get("cpuset"):
                     _inherit_cpuset(above)
 
-    def join(self, *command: str, leaf: bool = True) -> list[str]:
+    def wrap_command(self, *command: str, leaf: bool = True) -> list[str]:
         """The command line that runs `command` inside the group: the child moves itself, so nobody else is moved."""
-        files = " ".join(shlex.quote(str(file)) for file in self.entrances(leaf=leaf))
+        files = " ".join(shlex.quote(str(file)) for file in self.procs_files(leaf=leaf))
         script = f'for group in {files}; do echo $$ >"$group" || exit 1; done; exec "$@"'
         return ["sh", "-c", script, "join", *command]
 
-    def entrances(self, *, leaf: bool = True) -> list[Path]:
+    def procs_files(self, *, leaf: bool = True) -> list[Path]:
         """The files that take the pid of a process that joins."""
-        below = "init" if leaf and self.where.version == 2 else ""
-        return [mount / self.path / below / "cgroup.procs" for mount in sorted(self.where.mounts())]
+        below = "init" if leaf and self.hierarchies.version == 2 else ""
+        return [mount / self.path / below / "cgroup.procs" for mount in sorted(self.hierarchies.mount_points())]
 
-    def own(self, *, leaf: bool = True) -> list[Process]:
+    def direct_processes(self, *, leaf: bool = True) -> list[Process]:
         """The processes that joined it: those of a host outside of its containers."""
-        folder = self.cgroup.folder("pids") / ("init" if leaf and self.where.version == 2 else "")
-        found = (Process.of(int(pid)) for pid in read(folder / "cgroup.procs").split())
+        folder = self.cgroup.controller_dir("pids") / ("init" if leaf and self.hierarchies.version == 2 else "")
+        found = (Process.from_pid(int(pid)) for pid in read_cgroup_file(folder / "cgroup.procs").split())
         return [process for process in found if process]
 
     def pids(self) -> list[int]:
@@ -69,43 +69,43 @@ class Group:
 
     def freeze(self) -> None:
         """Stop everything in it at once; returns when all stand still."""
-        file, word = ("cgroup.freeze", "1") if self.where.version == 2 else ("freezer.state", "FROZEN")
-        (self.cgroup.folder("freezer") / file).write_text(word)
-        until(self.frozen, f"everything in {self.path} is frozen")
+        file, word = ("cgroup.freeze", "1") if self.hierarchies.version == 2 else ("freezer.state", "FROZEN")
+        (self.cgroup.controller_dir("freezer") / file).write_text(word)
+        wait_for_condition(self.is_frozen, f"everything in {self.path} is frozen")
 
-    def frozen(self) -> bool:
-        if self.where.version == 2:
-            return "frozen 1" in read(self.cgroup.folder("freezer") / "cgroup.events")
-        return read(self.cgroup.folder("freezer") / "freezer.state").strip() == "FROZEN"
+    def is_frozen(self) -> bool:
+        if self.hierarchies.version == 2:
+            return "frozen 1" in read_cgroup_file(self.cgroup.controller_dir("freezer") / "cgroup.events")
+        return read_cgroup_file(self.cgroup.controller_dir("freezer") / "freezer.state").strip() == "FROZEN"
 
     def thaw(self) -> None:
         self.cgroup.thaw()
 
     def thaw_all(self) -> None:
         """Thaw paused containers too: on v1 nothing frozen can die."""
-        top = self.cgroup.folder("freezer")
+        top = self.cgroup.controller_dir("freezer")
         mount = top.parents[self.path.count("/")]
-        for folder in _below(top):
+        for folder in _walk_bottom_up(top):
             Cgroup(str(folder.relative_to(mount))).thaw()
 
     def remove(self) -> None:
         """Take it and all below it away once its processes are gone."""
-        until(
+        wait_for_condition(
             self.cgroup.remove, f"the processes of {self.path} are gone, so that its cgroup can be removed", timeout=10
         )
 
 
-def _below(top: Path) -> Iterator[Path]:
+def _walk_bottom_up(top: Path) -> Iterator[Path]:
     with contextlib.suppress(FileNotFoundError):
         for entry in top.iterdir():
             if entry.is_dir():
-                yield from _below(entry)
+                yield from _walk_bottom_up(entry)
         yield top
 
 
-def _pass_on(group: Path) -> None:
+def _delegate_controllers(group: Path) -> None:
     """Give a v2 group's children all its controllers, one by one: some cannot be passed on everywhere."""
-    for name in read(group / "cgroup.controllers").split():
+    for name in read_cgroup_file(group / "cgroup.controllers").split():
         with contextlib.suppress(OSError):
             (group / "cgroup.subtree_control").write_text(f"+{name}")
 
@@ -113,5 +113,5 @@ def _pass_on(group: Path) -> None:
 def _inherit_cpuset(group: Path) -> None:
     """A new v1 cpuset is empty, and takes no processes before it has CPUs and memory nodes."""
     for file in ("cpuset.cpus", "cpuset.mems"):
-        if not read(group / file).strip():
-            (group / file).write_text(read(group.parent / file))
+        if not read_cgroup_file(group / file).strip():
+            (group / file).write_text(read_cgroup_file(group.parent / file))

@@ -12,16 +12,16 @@ from examples.lab.host import REPO, Host
 from examples.lab.processes import run
 from examples.lab.scenario import IMAGE
 
-_FOLDER = REPO / "examples/hello"
+_SOURCE_DIR = REPO / "examples/hello"
 
 
-def publish(base: Path, builder: Host, *others: Host) -> None:
+def publish_hello_image(base: Path, builder: Host, *others: Host) -> None:
     """`base`: where the base image's archive is, or is to be. Raises LabError."""
     with _locked(base):
         if not base.exists():
-            run(str(_FOLDER / "base-image"), str(base))
+            run(str(_SOURCE_DIR / "base-image"), str(base))
     builder.docker("load", "--quiet", "-i", str(base))
-    run("env", "DOCKER_BUILDKIT=0", "docker", "-H", builder.url, "build", "--quiet", "--tag", IMAGE, str(_FOLDER))
+    run("env", "DOCKER_BUILDKIT=0", "docker", "-H", builder.url, "build", "--quiet", "--tag", IMAGE, str(_SOURCE_DIR))
     builder.docker("push", "--quiet", IMAGE)
     with ThreadPoolExecutor(max_workers=16) as pool:
         for pulled in [pool.submit(host.docker, "pull", "--quiet", IMAGE) for host in others]:

@@ -12,32 +12,32 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Literal
 
 from examples.lab import clock, groups
-from examples.lab.groups import Group
-from examples.lab.layout import Address, LabError
-from examples.lab.processes import Process, run, until
-from examples.lab.rack import spawn
+from examples.lab.groups import LabCgroup
+from examples.lab.layout import HostAddress, LabError
+from examples.lab.processes import Process, run, wait_for_condition
+from examples.lab.rack import spawn_detached
 
 if TYPE_CHECKING:
     from examples.lab.hosts import Lab
 
 REPO = Path(__file__).resolve().parents[2]
 SOCKET = "/run/shoal/shoal.sock"
-_GONE = 0.5  # seconds without a sign of shoald after which it has ended
-Part = Literal["all", "shoald", "manager"]
+_EXIT_GRACE_PERIOD = 0.5  # seconds without a sign of shoald after which it has ended
+ProcessScope = Literal["all", "shoald", "manager"]
 State = Literal["off", "on", "running", "frozen"]
 
 
 class Host:
     """One host. It is off (after a power cut), on (without a shoald), running (with one) or frozen."""
 
-    def __init__(self, lab: Lab, address: Address) -> None:
+    def __init__(self, lab: Lab, address: HostAddress) -> None:
         self.lab = lab
         self.address = address
         self.name, self.ip, self.ip6 = address.name, address.ip, address.ip6
         self.is_manager = address.is_manager
         self.folder = lab.folder.host(address.name)
         self.log = self.folder / "shoald.log"
-        self.group = Group(lab.folder.group, address.name)
+        self.group = LabCgroup(lab.folder.group, address.name)
 
     def __repr__(self) -> str:
         return f"<Host {self.name} {self.state()}>"
@@ -49,22 +49,22 @@ class Host:
 
     @property
     def shoald(self) -> Process | None:
-        return self._find("daemon")
+        return self._find_process("daemon")
 
     @property
     def manager(self) -> Process | None:
         """shoald's child, the control plane."""
-        return self._find("manager")
+        return self._find_process("manager")
 
-    def _find(self, word: str) -> Process | None:
+    def _find_process(self, word: str) -> Process | None:
         """The oldest one: a child has its parent's command line until it becomes a program of its own."""
-        found = (process for process in self.group.own() if _runs(process, word))
+        found = (process for process in self.group.direct_processes() if _runs_subcommand(process, word))
         return min(found, key=lambda process: process.started, default=None)
 
     @property
     def root(self) -> Path:
         """Its file system as seen from here. Raises LabError while it is off."""
-        return Path(f"/proc/{self._on().pid}/root")
+        return Path(f"/proc/{self._require_init().pid}/root")
 
     @property
     def url(self) -> str:
@@ -74,11 +74,11 @@ class Host:
     def state(self) -> State:
         if self.init is None:
             return "off"
-        if self.group.frozen():
+        if self.group.is_frozen():
             return "frozen"
         return "running" if self.shoald else "on"
 
-    def _on(self) -> Process:
+    def _require_init(self) -> Process:
         process = self.init
         if process is None:
             raise LabError(f"{self.name} is off: `lab start {self.name}` boots it")
@@ -88,9 +88,9 @@ class Host:
 
     def command(self, *command: str) -> list[str]:
         """The command line that runs `command` as a process of this host, in its root folder."""
-        target = f"--target={self._on().pid}"
+        target = f"--target={self._require_init().pid}"
         enter = ["nsenter", target, "--mount", "--uts", "--ipc", "--net", "--pid", "--cgroup", "--wd=/", "--"]
-        return self.group.join(*enter, *command)
+        return self.group.wrap_command(*enter, *command)
 
     def run(self, *command: str, stdin: str | None = None, timeout: float = 120) -> str:
         """Run a command in the host; its output. Raises LabError where it fails."""
@@ -117,15 +117,15 @@ class Host:
         hosts = self.folder / "hosts"
         hosts.write_text("".join(f"{host.ip} {host.name}\n{host.ip6} {host.name}\n" for host in self.lab.addresses))
         boot = [sys.executable, "-I", "-S", str(REPO / "examples/lab/boot.py"), self.name, str(disk), str(disk.parent)]
-        boot += [str(REPO), str(hosts), json.dumps(groups.mounts())]
+        boot += [str(REPO), str(hosts), json.dumps(groups.cgroup_mounts())]
         unshare = ["unshare", "--mount", "--uts", "--ipc", "--net", "--pid", "--cgroup", "--fork", "--"]
         inside = ["setsid", "--fork", *unshare, *boot]
-        rack = self.lab.rack.alive()
+        rack = self.lab.rack.require_init()
         enter = ["nsenter", f"--target={rack.pid}", "--mount", "--net", "--pid", "--", *inside]
-        init = spawn(self.group.join(*enter, leaf=False), self.folder / "boot.log")
+        init = spawn_detached(self.group.wrap_command(*enter, leaf=False), self.folder / "boot.log")
         init.save(self.folder / "init.json")
-        self.lab.rack.plug(self.address, init)
-        self.lab.wires.apply()
+        self.lab.rack.connect_host(self.address, init)
+        self.lab.wires.reapply()
 
     def spawn(self) -> None:
         """Boot it where it is off, and start its shoald where none runs, without waiting for that."""
@@ -144,7 +144,7 @@ class Host:
         """Until its API answers. Raises LabError with the end of its log where shoald has ended or does not answer."""
         answers, missed_since = False, 0.0
 
-        def settled() -> bool:
+        def is_up_or_exited() -> bool:
             """A ping may take longer than `_GONE`: only looks at the process count for that."""
             nonlocal answers, missed_since
             answers = self.answers()
@@ -152,10 +152,10 @@ class Host:
                 missed_since = 0.0
                 return answers
             missed_since = missed_since or time.monotonic()
-            return time.monotonic() - missed_since > _GONE
+            return time.monotonic() - missed_since > _EXIT_GRACE_PERIOD
 
         try:
-            until(settled, f"{self.name} answers", timeout=timeout)
+            wait_for_condition(is_up_or_exited, f"{self.name} answers", timeout=timeout)
         except LabError as error:
             raise LabError(f"{error}; the end of its log:\n{self.tail()}") from None
         if not answers:
@@ -172,8 +172,8 @@ class Host:
         if self.state() == "frozen":
             raise LabError(f"{self.name} is frozen: `lab thaw {self.name}` first")
         if process is not None:
-            process.send(signal.SIGTERM)
-            until(
+            process.send_signal(signal.SIGTERM)
+            wait_for_condition(
                 lambda: self.shoald is None and self.manager is None,
                 f"shoald has ended on {self.name}",
                 timeout=timeout,
@@ -183,36 +183,38 @@ class Host:
         """Cut its power: everything in it ends at once, only its disk stays. Idempotent."""
         process = self.init
         if process is not None:
-            self.lab.rack.unplug(self.address)  # first of all: the kernel would say goodbye to every peer
-            process.send(signal.SIGKILL)
+            self.lab.rack.disconnect_host(self.address)  # first of all: the kernel would say goodbye to every peer
+            process.send_signal(signal.SIGKILL)
             self.group.thaw_all()
-            until(lambda: not process.alive() and not self.group.pids(), f"nothing of {self.name} is left", timeout=10)
+            wait_for_condition(
+                lambda: not process.is_alive() and not self.group.pids(), f"nothing of {self.name} is left", timeout=10
+            )
 
-    def kill_daemon(self, part: Part = "shoald") -> None:
+    def kill_daemon(self, part: ProcessScope = "shoald") -> None:
         """SIGKILL for shoald, or for its manager child alone."""
-        process = self._part(part)
-        process.send(signal.SIGKILL)
-        until(lambda: not process.alive(), f"{part} of {self.name} has ended", timeout=10)
+        process = self._require_process(part)
+        process.send_signal(signal.SIGKILL)
+        wait_for_condition(lambda: not process.is_alive(), f"{part} of {self.name} has ended", timeout=10)
 
-    def freeze(self, part: Part = "all") -> None:
+    def freeze(self, part: ProcessScope = "all") -> None:
         """Let the whole host stand still, containers too, or stop only one of its daemons by SIGSTOP."""
         if part == "all":
-            self._on()
+            self._require_init()
             self.group.freeze()
         else:
-            process = self._part(part)
-            process.send(signal.SIGSTOP)
-            until(process.stopped, f"{part} of {self.name} stands still", timeout=10)
+            process = self._require_process(part)
+            process.send_signal(signal.SIGSTOP)
+            wait_for_condition(process.is_stopped, f"{part} of {self.name} stands still", timeout=10)
 
     def thaw(self) -> None:
         """Let go on what was frozen, all of it or a part."""
-        self._on()
+        self._require_init()
         self.group.thaw()
         for process in (self.shoald, self.manager):
             if process is not None:
-                process.send(signal.SIGCONT)
+                process.send_signal(signal.SIGCONT)
 
-    def _part(self, part: Part) -> Process:
+    def _require_process(self, part: ProcessScope) -> Process:
         process = self.manager if part == "manager" else self.shoald
         if process is None:
             raise LabError(f"no {part} runs on {self.name}: it is {self.state()}")
@@ -226,7 +228,7 @@ class Host:
 
     def used(self) -> tuple[int, int]:
         """(used, free) bytes of its disk."""
-        return self.lab.rack.used(self.name)
+        return self.lab.rack.disk_usage(self.name)
 
     def discard(self) -> None:
         """Take away what of it lies outside of the lab's folder, when the lab has ended."""
@@ -234,18 +236,18 @@ class Host:
     def fill(self, leave: int = 0) -> None:
         """Make its disk full but for `leave` bytes, until `unfill`."""
 
-        def full() -> bool:
-            used, _ = self.lab.rack.used(self.name)
+        def try_shrink() -> bool:
+            used, _ = self.lab.rack.disk_usage(self.name)
             try:
-                self.lab.rack.resize(self.name, max(used + leave, 4096))
+                self.lab.rack.resize_disk(self.name, max(used + leave, 4096))
             except LabError:  # somebody wrote in between
                 return False
             return True
 
-        until(full, f"the disk of {self.name} is full", timeout=10)
+        wait_for_condition(try_shrink, f"the disk of {self.name} is full", timeout=10)
 
     def unfill(self) -> None:
-        self.lab.rack.resize(self.name, self.lab.blueprint.disk)
+        self.lab.rack.resize_disk(self.name, self.lab.blueprint.disk)
 
     def answers(self) -> bool:
         """Whether its Docker API answers a ping within a second."""
@@ -265,6 +267,6 @@ class Host:
         return "\n".join(self.log.read_text(errors="replace").splitlines()[-lines:]) if self.log.exists() else ""
 
 
-def _runs(process: Process, word: str) -> bool:
-    words = process.words()
+def _runs_subcommand(process: Process, word: str) -> bool:
+    words = process.cmdline()
     return any(words[at : at + 3] == ["-m", "shoal", word] for at in range(len(words)))

@@ -10,16 +10,16 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Self
 
-from examples.lab.groups import Group
-from examples.lab.host import REPO, Host, Part
+from examples.lab.groups import LabCgroup
+from examples.lab.host import REPO, Host, ProcessScope
 from examples.lab.layout import DEFAULT_FOLDER, Blueprint, Folder, LabError
-from examples.lab.links import OTHERS, Faults, Link, between, members
-from examples.lab.processes import until
+from examples.lab.links import OTHERS, Faults, Link, expand_group, links_between
+from examples.lab.processes import wait_for_condition
 from examples.lab.rack import Rack
 from examples.lab.vms.host import VmHost
-from examples.lab.wires import Wires
+from examples.lab.wires import FaultInjector
 
-__all__ = ["REPO", "Host", "Lab", "Part"]
+__all__ = ["REPO", "Host", "Lab", "ProcessScope"]
 
 
 class Lab:
@@ -32,7 +32,7 @@ class Lab:
         self.blueprint = blueprint
         self.addresses = blueprint.hosts()
         self.rack = Rack(folder, blueprint.disks)
-        self.wires = Wires(folder, self.rack, self.addresses)
+        self.wires = FaultInjector(folder, self.rack, self.addresses)
         kind = VmHost if blueprint.vms else self.host_kind
         self.hosts = [kind(self, address) for address in self.addresses]
 
@@ -69,8 +69,10 @@ class Lab:
         self.rack.kill()
         for host in self.hosts:
             host.group.thaw_all()
-        whole = Group(self.folder.group)
-        until(lambda: self.rack.process is None and not whole.pids(), "nothing of the lab is left", timeout=20)
+        whole = LabCgroup(self.folder.group)
+        wait_for_condition(
+            lambda: self.rack.process is None and not whole.pids(), "nothing of the lab is left", timeout=20
+        )
         whole.remove()
         for host in self.hosts:
             host.discard()
@@ -89,11 +91,11 @@ class Lab:
 
     def host(self, name: str) -> Host:
         """Raises LabError where there is none of this name."""
-        return next(host for host in self.hosts if host.name == members(self.addresses, name)[0])
+        return next(host for host in self.hosts if host.name == expand_group(self.addresses, name)[0])
 
     def some(self, group: str) -> list[Host]:
         """The hosts of a group: "manager1", "manager1,worker2", "workers", "all". Raises LabError for unknown ones."""
-        names = members(self.addresses, group)
+        names = expand_group(self.addresses, group)
         return [host for host in self.hosts if host.name in names]
 
     def each(self, work: Callable[[Host], object], hosts: Iterable[Host] | None = None) -> None:
@@ -114,30 +116,32 @@ class Lab:
     # What goes wrong between hosts
 
     def cut(self, group: str, other: str = OTHERS, *, one_way: bool = False) -> None:
-        self._change(lambda faults, links: faults.set(links, cut=True), group, other, one_way)
+        self._update_faults(lambda faults, links: faults.set(links, cut=True), group, other, one_way)
 
     def drop(self, group: str, other: str, percent: float, *, one_way: bool = False) -> None:
         """Lose this part of the packets, at random."""
         if not 0 <= percent <= 100:
             raise LabError(f"a loss is 0 to 100 percent, not {percent:g}")
-        self._change(lambda faults, links: faults.set(links, drop=percent), group, other, one_way)
+        self._update_faults(lambda faults, links: faults.set(links, drop=percent), group, other, one_way)
 
     def slow(self, group: str, other: str, rate: int, *, one_way: bool = False) -> None:
         """Let no more than this many bits per second through, each way; 0: as fast as it goes."""
-        self._change(lambda faults, links: faults.set(links, rate=rate), group, other, one_way)
+        self._update_faults(lambda faults, links: faults.set(links, rate=rate), group, other, one_way)
 
     def delay(self, group: str, other: str, milliseconds: float, *, one_way: bool = False) -> None:
         """Let packets take so much longer, each way."""
-        self._change(lambda faults, links: faults.set(links, delay=milliseconds), group, other, one_way)
+        self._update_faults(lambda faults, links: faults.set(links, delay=milliseconds), group, other, one_way)
 
     def heal(self, group: str = "all", other: str = "all", *, one_way: bool = False) -> None:
         """Put links in order again, all of them or those between two groups."""
-        self._change(lambda faults, links: faults.heal(links), group, other, one_way)
+        self._update_faults(lambda faults, links: faults.heal(links), group, other, one_way)
 
     def faults(self) -> Faults:
         """What is wrong between hosts now."""
         return self.wires.faults()
 
-    def _change(self, change: Callable[[Faults, list[Link]], None], group: str, other: str, one_way: bool) -> None:
-        links = between(self.addresses, group, other, one_way=one_way)
-        self.wires.change(lambda faults: change(faults, links))
+    def _update_faults(
+        self, change: Callable[[Faults, list[Link]], None], group: str, other: str, one_way: bool
+    ) -> None:
+        links = links_between(self.addresses, group, other, one_way=one_way)
+        self.wires.update(lambda faults: change(faults, links))

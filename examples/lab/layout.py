@@ -15,14 +15,14 @@ BRIDGE = "lab0"
 OUTSIDE = "10.77.0.1"  # the bridge's own address: where clients outside of all hosts live
 OUTSIDE6 = "fd77::1"
 OUTSIDE_MAC = "02:6c:61:62:00:01"  # a bridge without one takes that of a port, and another one when hosts come and go
-_MOST = 80  # hosts of one role
+_MAX_HOSTS_PER_ROLE = 80  # hosts of one role
 
 
 class LabError(Exception):
     """What a user of the lab reads: what is wrong, with what, what to do."""
 
 
-class Vms(msgspec.Struct, frozen=True, kw_only=True):
+class VmConfig(msgspec.Struct, frozen=True, kw_only=True):
     """What hosts that are virtual machines are made of. Paths are absolute."""
 
     image: str  # folder of a finished image
@@ -41,18 +41,18 @@ class Blueprint(msgspec.Struct, frozen=True, kw_only=True):
     disks: str = ""  # a folder on the real disk for them; "": they are in memory
     flags: list[str] = []  # of every host's shoald
     clocks: bool = False  # whether hosts have clocks of their own, which may jump
-    vms: Vms | None = None  # None: the hosts are made of namespaces
+    vms: VmConfig | None = None  # None: the hosts are made of namespaces
 
-    def hosts(self) -> list[Address]:
+    def hosts(self) -> list[HostAddress]:
         """All hosts, managers first. Raises LabError where there are too many."""
         for role, count in (("managers", self.managers), ("workers", self.workers)):
-            if not 0 <= count <= _MOST:
-                raise LabError(f"a lab has 0 to {_MOST} {role}, not {count}")
-        managers = [Address(f"manager{n}", n, 10 + n) for n in range(1, self.managers + 1)]
-        return managers + [Address(f"worker{n}", self.managers + n, 100 + n) for n in range(1, self.workers + 1)]
+            if not 0 <= count <= _MAX_HOSTS_PER_ROLE:
+                raise LabError(f"a lab has 0 to {_MAX_HOSTS_PER_ROLE} {role}, not {count}")
+        managers = [HostAddress(f"manager{n}", n, 10 + n) for n in range(1, self.managers + 1)]
+        return managers + [HostAddress(f"worker{n}", self.managers + n, 100 + n) for n in range(1, self.workers + 1)]
 
 
-class Address(msgspec.Struct, frozen=True):
+class HostAddress(msgspec.Struct, frozen=True):
     """One host's name and place on the bridge. `number` counts all hosts from 1."""
 
     name: str

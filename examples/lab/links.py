@@ -11,10 +11,10 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
-from examples.lab.layout import Address, LabError
+from examples.lab.layout import HostAddress, LabError
 
 OTHERS = "others"
-_QUEUE = 128 << 10  # bytes that may wait for a slow link at least, else what it carries in a tenth of a second
+_MIN_QUEUE_SIZE = 128 << 10  # bytes that may wait for a slow link at least, else what it carries in a tenth of a second
 TAP = "delay0"  # where delay.py takes the frames that it holds back
 _ROLES = ("managers", "workers")
 
@@ -38,7 +38,7 @@ class Faults(msgspec.Struct):
 
     entries: list[tuple[Link, Fault]] = []
 
-    def on(self, link: Link) -> Fault:
+    def for_link(self, link: Link) -> Fault:
         return dict(self.entries).get(link, Fault())
 
     def set(self, links: Iterable[Link], **changes: bool | float | int) -> None:
@@ -52,44 +52,46 @@ class Faults(msgspec.Struct):
         healed = set(links)
         self.entries = [(link, fault) for link, fault in self.entries if link not in healed]
 
-    def delayed(self) -> bool:
+    def has_delays(self) -> bool:
         return any(fault.delay for _, fault in self.entries)
 
-    def ruleset(self, hosts: Sequence[Address], ports: Iterable[str] = ()) -> str:
+    def nft_ruleset(self, hosts: Sequence[HostAddress], ports: Iterable[str] = ()) -> str:
         """nftables commands that replace what was in force by these faults. `ports` are those of the hosts that are on."""
-        chains = [_chain("links", "type filter hook forward priority 0", self._rules(hosts))]
+        chains = [_chain("links", "type filter hook forward priority 0", self._forward_rules(hosts))]
         macs = {host.name: host.mac for host in hosts}
         aside = [
             _chain(port, f'type filter hook ingress device "{port}" priority 0', rules)
             for port in ports
-            if (rules := self._aside(port, macs))
+            if (rules := self._delay_rules(port, macs))
         ]
         return _table("bridge", chains) + _table("netdev", aside)
 
-    def _rules(self, hosts: Sequence[Address]) -> list[str]:
+    def _forward_rules(self, hosts: Sequence[HostAddress]) -> list[str]:
         rules = (
-            [f"iifname . oifname {{ {_pairs(cut)} }} drop"] if (cut := [k for k, f in self.entries if f.cut]) else []
+            [f"iifname . oifname {{ {_interface_pairs(cut)} }} drop"]
+            if (cut := [k for k, f in self.entries if f.cut])
+            else []
         )
         for percent in sorted({fault.drop for _, fault in self.entries if fault.drop}):
             lossy = [link for link, fault in self.entries if fault.drop == percent]
-            rules.append(f"iifname . oifname {{ {_pairs(lossy)} }} {_chance(percent)} drop")
+            rules.append(f"iifname . oifname {{ {_interface_pairs(lossy)} }} {_random_match(percent)} drop")
         numbers = {host.name: host.number for host in hosts}
         if slow := [link for link, fault in self.entries if fault.rate]:
-            lanes = ", ".join(f'"{k.source}" . "{k.target}" : {_lane(numbers[k.source])}' for k in slow)
+            lanes = ", ".join(f'"{k.source}" . "{k.target}" : {_htb_class(numbers[k.source])}' for k in slow)
             rules.append(f"meta priority set iifname . oifname map {{ {lanes} }}")
         return rules
 
-    def _aside(self, port: str, macs: dict[str, str]) -> list[str]:
+    def _delay_rules(self, port: str, macs: dict[str, str]) -> list[str]:
         """What is delayed does not pass the bridge, so it is lost here; what is cut goes on to the bridge and its end."""
         rules = []
         for link, fault in self.entries:
             if link.source == port and fault.delay and not fault.cut:
                 mac = f"ether daddr {macs[link.target]}"
-                rules += [f"{mac} {_chance(fault.drop)} drop"] * bool(fault.drop)
+                rules += [f"{mac} {_random_match(fault.drop)} drop"] * bool(fault.drop)
                 rules.append(f'{mac} fwd to "{TAP}"')
         return rules
 
-    def shaping(self, hosts: Sequence[Address]) -> str:
+    def tc_commands(self, hosts: Sequence[HostAddress]) -> str:
         """tc commands for `tc -force -batch` that give the hosts' ports their rates. Ports without any fail to lose theirs."""
         lines = []
         for host in hosts:
@@ -98,17 +100,17 @@ class Faults(msgspec.Struct):
             if slow:
                 lines.append(f"qdisc add dev {host.name} root handle 1: htb")
             for source, rate in slow:
-                lane = _lane(next(h.number for h in hosts if h.name == source))
+                lane = _htb_class(next(h.number for h in hosts if h.name == source))
                 lines.append(f"class add dev {host.name} parent 1: classid {lane} htb rate {rate}bit quantum 20000")
-                lines.append(f"qdisc add dev {host.name} parent {lane} bfifo limit {max(rate // 80, _QUEUE)}")
+                lines.append(f"qdisc add dev {host.name} parent {lane} bfifo limit {max(rate // 80, _MIN_QUEUE_SIZE)}")
         return "".join(f"{line}\n" for line in lines)
 
 
-def _lane(number: int) -> str:
+def _htb_class(number: int) -> str:
     return f"1:{number:x}"
 
 
-def _chance(percent: float) -> str:
+def _random_match(percent: float) -> str:
     return f"numgen random mod 100000 < {round(percent * 1000)}"
 
 
@@ -123,18 +125,20 @@ def _table(family: str, chains: Sequence[str]) -> str:
     return f"{name}\ndelete {name}\n{name} {{\n{''.join(chains)}}}\n"
 
 
-def _pairs(links: Iterable[Link]) -> str:
+def _interface_pairs(links: Iterable[Link]) -> str:
     return ", ".join(f'"{link.source}" . "{link.target}"' for link in links)
 
 
-def between(hosts: Sequence[Address], group: str, other: str = OTHERS, *, one_way: bool = False) -> list[Link]:
+def links_between(
+    hosts: Sequence[HostAddress], group: str, other: str = OTHERS, *, one_way: bool = False
+) -> list[Link]:
     """The links from all of one group to all of the other, and back unless `one_way`.
 
     A group is written as hosts and roles with commas: "manager1", "manager1,worker2", "workers", "all"; the other one may be "others".
     Raises LabError for unknown hosts and where no link is left.
     """
-    here = members(hosts, group)
-    there = [host.name for host in hosts if host.name not in here] if other == OTHERS else members(hosts, other)
+    here = expand_group(hosts, group)
+    there = [host.name for host in hosts if host.name not in here] if other == OTHERS else expand_group(hosts, other)
     links = {Link(a, b) for a in here for b in there if a != b}
     if not one_way:
         links |= {Link(link.target, link.source) for link in links}
@@ -143,7 +147,7 @@ def between(hosts: Sequence[Address], group: str, other: str = OTHERS, *, one_wa
     return sorted(links)
 
 
-def members(hosts: Sequence[Address], group: str) -> list[str]:
+def expand_group(hosts: Sequence[HostAddress], group: str) -> list[str]:
     """The hosts that a group's text names. Raises LabError for one that does not exist."""
     names = [host.name for host in hosts]
     found: list[str] = []

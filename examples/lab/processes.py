@@ -15,7 +15,7 @@ import msgspec
 from common.durable import write_file
 from examples.lab.layout import LabError
 
-_PAUSE = 0.25  # seconds between two looks at what is waited for, at most
+_MAX_POLL_INTERVAL = 0.25  # seconds between two looks at what is waited for, at most
 
 
 class Process(msgspec.Struct, frozen=True):
@@ -25,7 +25,7 @@ class Process(msgspec.Struct, frozen=True):
     started: int  # clock ticks after the machine's start
 
     @classmethod
-    def of(cls, pid: int) -> Process | None:
+    def from_pid(cls, pid: int) -> Process | None:
         """The process that has this pid now; None for none and for one that has ended."""
         try:
             fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
@@ -40,34 +40,34 @@ class Process(msgspec.Struct, frozen=True):
             saved = msgspec.json.decode(path.read_bytes(), type=Process)
         except FileNotFoundError:
             return None
-        return saved if saved.alive() else None
+        return saved if saved.is_alive() else None
 
     def save(self, path: Path) -> None:
         write_file(path, msgspec.json.encode(self), durable=False)
 
-    def alive(self) -> bool:
-        return Process.of(self.pid) == self
+    def is_alive(self) -> bool:
+        return Process.from_pid(self.pid) == self
 
-    def stopped(self) -> bool:
+    def is_stopped(self) -> bool:
         """Whether it stands still because of SIGSTOP."""
         try:
             return "\nState:\tT" in Path(f"/proc/{self.pid}/status").read_text()
         except OSError:
             return False
 
-    def send(self, number: signal.Signals) -> None:
-        if self.alive():
+    def send_signal(self, number: signal.Signals) -> None:
+        if self.is_alive():
             with contextlib.suppress(ProcessLookupError):
                 os.kill(self.pid, number)
 
-    def words(self) -> list[str]:
+    def cmdline(self) -> list[str]:
         """Its command line; [] once it has ended."""
         try:
             return Path(f"/proc/{self.pid}/cmdline").read_bytes().decode(errors="replace").split("\0")[:-1]
         except OSError:
             return []
 
-    def namespace(self, kind: str) -> int:
+    def namespace_inode(self, kind: str) -> int:
         """The inode number of one of its namespaces: net, pid, mnt, uts, ipc or cgroup."""
         return os.stat(f"/proc/{self.pid}/ns/{kind}").st_ino
 
@@ -84,23 +84,25 @@ def run(*command: str, stdin: str | None = None, timeout: float = 120) -> str:
     return done.stdout
 
 
-def until(condition: Callable[[], object], what: str, *, timeout: float = 30.0, every: float = 0.02) -> None:
+def wait_for_condition(
+    condition: Callable[[], object], what: str, *, timeout: float = 30.0, every: float = 0.02
+) -> None:
     """Wait until `condition` returns something true. Raises LabError naming `what` after `timeout` seconds; later where the
     machine has more work than processors."""
     began = asked = time.monotonic()
     while not condition():
-        if (passed := time.monotonic() - began) > timeout * crowd():
+        if (passed := time.monotonic() - began) > timeout * load_factor():
             raise LabError(f"not so after {passed:.0f} s: {what}")
-        rest(asked, every)
+        sleep_between_polls(asked, every)
         asked = time.monotonic()
 
 
-def rest(asked: float, every: float) -> None:
+def sleep_between_polls(asked: float, every: float) -> None:
     """Pause before the next look, the longer the more the last one took, which began at `asked`: a look by a command line costs as
     much as what it looks at, and what is waited for needs the processors too."""
-    time.sleep(max(every, min(4 * (time.monotonic() - asked), _PAUSE)))
+    time.sleep(max(every, min(4 * (time.monotonic() - asked), _MAX_POLL_INTERVAL)))
 
 
-def crowd() -> float:
+def load_factor() -> float:
     """How many times longer than alone things may take now: processes that want to run for each processor, at least 1."""
     return max(1.0, os.getloadavg()[0] / (os.cpu_count() or 1))

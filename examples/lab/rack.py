@@ -9,28 +9,28 @@ import subprocess
 from pathlib import Path
 
 from examples.lab import layout
-from examples.lab.disks import Disks, Images, Memory
-from examples.lab.groups import Group
-from examples.lab.layout import Address, Folder, LabError
-from examples.lab.processes import Process, run, until
+from examples.lab.disks import DiskBackend, ImageFileDisks, TmpfsDisks
+from examples.lab.groups import LabCgroup
+from examples.lab.layout import Folder, HostAddress, LabError
+from examples.lab.processes import Process, run, wait_for_condition
 
-_START = 'trap "echo failed" EXIT; mount --make-rprivate / && read -r pid _ </proc/self/stat && echo "ready $pid" && exec catatonit -P'
+_INIT_SCRIPT = 'trap "echo failed" EXIT; mount --make-rprivate / && read -r pid _ </proc/self/stat && echo "ready $pid" && exec catatonit -P'
 
 
-def spawn(command: list[str], output: Path) -> Process:
+def spawn_detached(command: list[str], output: Path) -> Process:
     """Start what forks off by setsid and says "ready PID" when it is. Raises LabError with its output where it fails."""
     with open(output, "wb") as file:
         starter = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=file, stderr=file)
     code = starter.wait(30)
 
-    def settled() -> list[str]:
+    def final_output() -> list[str]:
         words = output.read_text().split()
         return words if code or words[-1:] == ["failed"] or words[-2:-1] == ["ready"] else []
 
     with contextlib.suppress(LabError):
-        until(settled, "it is ready", timeout=10, every=0.005)
-    words = settled()
-    process = Process.of(int(words[-1])) if words[-2:-1] == ["ready"] else None
+        wait_for_condition(final_output, "it is ready", timeout=10, every=0.005)
+    words = final_output()
+    process = Process.from_pid(int(words[-1])) if words[-2:-1] == ["ready"] else None
     if process is None:
         raise LabError(f"it did not start:\n{output.read_text()}".rstrip())
     return process
@@ -40,20 +40,24 @@ class Rack:
     def __init__(self, folder: Folder, disks: str = "") -> None:
         """`disks`: see Blueprint."""
         self.folder = folder
-        self.disks: Disks = Images(self.run, Path(disks, folder.group)) if disks else Memory(self.run)
-        self.group = Group(folder.group, "rack")  # finds its processes even where nobody could note down which they are
+        self.disks: DiskBackend = ImageFileDisks(self.run, Path(disks, folder.group)) if disks else TmpfsDisks(self.run)
+        self.group = LabCgroup(
+            folder.group, "rack"
+        )  # finds its processes even where nobody could note down which they are
 
     @property
     def process(self) -> Process | None:
         return Process.load(self.folder.rack)
 
-    def start(self, disk: int, hosts: list[Address]) -> None:
+    def start(self, disk: int, hosts: list[HostAddress]) -> None:
         """Make namespaces, bridge and disks. The lab's folder exists already."""
         self.group.create()
-        unshare = ["unshare", "--mount", "--net", "--pid", "--fork", "--", "sh", "-c", _START]
-        process = spawn(self.group.join("setsid", "--fork", *unshare, leaf=False), self.folder.path / "rack.log")
+        unshare = ["unshare", "--mount", "--net", "--pid", "--fork", "--", "sh", "-c", _INIT_SCRIPT]
+        process = spawn_detached(
+            self.group.wrap_command("setsid", "--fork", *unshare, leaf=False), self.folder.path / "rack.log"
+        )
         process.save(self.folder.rack)
-        self.run("ip", "-force", "-batch", "-", stdin=_bridge())
+        self.run("ip", "-force", "-batch", "-", stdin=_bridge_commands())
         for host in hosts:
             path = self.folder.disk(host.name)
             path.mkdir(parents=True)
@@ -61,13 +65,13 @@ class Rack:
 
     def command(self, *command: str) -> list[str]:
         """The command line that runs `command` outside of all hosts, on the bridge; it ends with the lab. Raises LabError."""
-        return ["nsenter", f"--target={self.alive().pid}", "--mount", "--net", "--pid", "--", *command]
+        return ["nsenter", f"--target={self.require_init().pid}", "--mount", "--net", "--pid", "--", *command]
 
     def spawn(self, *command: str, output: Path) -> Process:
         """Start a process outside of all hosts that says "ready PID". It ends with the lab. Raises LabError."""
-        return spawn(self.command("setsid", "--fork", *command), output)
+        return spawn_detached(self.command("setsid", "--fork", *command), output)
 
-    def alive(self) -> Process:
+    def require_init(self) -> Process:
         """Its init. Raises LabError where that has died."""
         process = self.process
         if process is None:
@@ -77,22 +81,22 @@ class Rack:
     def run(self, *command: str, stdin: str | None = None) -> str:
         return run(*self.command(*command), stdin=stdin)
 
-    def plug(self, host: Address, init: Process) -> None:
+    def connect_host(self, host: HostAddress, init: Process) -> None:
         """Lead a wire from the bridge to a host that has just booted."""
-        self.unplug(host)  # the kernel takes its time to clear away the wire of a host that ended by itself
+        self.disconnect_host(host)  # the kernel takes its time to clear away the wire of a host that ended by itself
         bridge = [
             "nsenter",
-            f"--target={self.alive().pid}",
+            f"--target={self.require_init().pid}",
             "--net",
             "--",
         ]  # in the PID namespace that the init's pid is of
-        run(*bridge, "ip", "-batch", "-", stdin=_port(host, init.pid))
+        run(*bridge, "ip", "-batch", "-", stdin=_port_commands(host, init.pid))
         inside = ["nsenter", f"--target={init.pid}", "--net", "--", "ip", "-batch", "-"]
-        run(*inside, stdin=_wire(host))
+        run(*inside, stdin=_host_interface_commands(host))
 
-    def unplug(self, host: Address) -> None:
+    def disconnect_host(self, host: HostAddress) -> None:
         """Pull the wire, so that nothing comes from the host any more. Idempotent."""
-        if f"{host.name}:" not in Path(f"/proc/{self.alive().pid}/net/dev").read_text():
+        if f"{host.name}:" not in Path(f"/proc/{self.require_init().pid}/net/dev").read_text():
             return
         command = self.command("ip", "link", "del", "dev", host.name)
         subprocess.run(command, stderr=subprocess.DEVNULL, check=False)
@@ -101,24 +105,24 @@ class Rack:
         """Of the hosts that are on."""
         return [link["ifname"] for link in json.loads(self.run("ip", "-json", "link", "show", "master", layout.BRIDGE))]
 
-    def resize(self, host: str, size: int) -> None:
+    def resize_disk(self, host: str, size: int) -> None:
         """Give a host's disk another size in bytes; not below what lies on it."""
         self.disks.resize(self.folder.disk(host), size)
 
-    def used(self, host: str) -> tuple[int, int]:
+    def disk_usage(self, host: str) -> tuple[int, int]:
         """(used, free) bytes of a host's disk."""
         process = self.process
         if process is None:
             return 0, 0
-        return self.disks.used(Path(f"/proc/{process.pid}/root{self.folder.disk(host)}"))
+        return self.disks.usage(Path(f"/proc/{process.pid}/root{self.folder.disk(host)}"))
 
     def kill(self) -> None:
         """End every process of the lab at once. Idempotent."""
-        for process in self.group.own(leaf=False):
-            process.send(signal.SIGKILL)
+        for process in self.group.direct_processes(leaf=False):
+            process.send_signal(signal.SIGKILL)
 
 
-def _bridge() -> str:
+def _bridge_commands() -> str:
     return f"""\
 link set lo up
 link add {layout.BRIDGE} address {layout.OUTSIDE_MAC} type bridge
@@ -128,14 +132,14 @@ link set {layout.BRIDGE} up
 """
 
 
-def _port(host: Address, init: int) -> str:
+def _port_commands(host: HostAddress, init: int) -> str:
     return f"""\
 link add name {host.name} type veth peer name eth0 address {host.mac} netns {init}
 link set dev {host.name} master {layout.BRIDGE} up
 """
 
 
-def _wire(host: Address) -> str:
+def _host_interface_commands(host: HostAddress) -> str:
     return f"""\
 link set lo up
 addr add {host.ip}/24 broadcast + dev eth0

@@ -12,23 +12,23 @@ from typing import Generic, Protocol, TypeVar
 
 from examples.lab.cluster import Cluster, Machine
 from examples.lab.layout import LabError
-from examples.lab.processes import until
+from examples.lab.processes import wait_for_condition
 
 IMAGE = "localhost:5000/hello:latest"
-SERVICE, NEXT = "scenario-web", "scenario-next"
+SERVICE, SECOND_SERVICE = "scenario-web", "scenario-next"
 # The image's health check would have the first word on when a task runs, five seconds after its start.
-_CREATE = ("service", "create", "--detach", "--no-resolve-image", "--no-healthcheck")
-_BOLD, _PLAIN = ("\x1b[1m", "\x1b[0m") if sys.stdout.isatty() else ("", "")
+_CREATE_ARGS = ("service", "create", "--detach", "--no-resolve-image", "--no-healthcheck")
+_BOLD, _RESET = ("\x1b[1m", "\x1b[0m") if sys.stdout.isatty() else ("", "")
 
 
-class Breakable(Machine, Protocol):
+class KillableMachine(Machine, Protocol):
     """A machine whose power can be cut."""
 
     def kill(self) -> None: ...
     def start(self) -> None: ...
 
 
-B = TypeVar("B", bound=Breakable)
+B = TypeVar("B", bound=KillableMachine)
 
 
 class Scenario(Generic[B]):
@@ -43,43 +43,43 @@ class Scenario(Generic[B]):
             self.deploy()
             leader = self.kill_the_leader()
             worker = self.kill_a_worker(leader)
-            self.bring_back(leader, worker)
+            self.restart_hosts(leader, worker)
         finally:
-            self.clear()
-        say("Measured")
+            self.remove_services()
+        print_heading("Measured")
         for what, seconds in self.timings.items():
             print(f"{seconds:7.2f} s  {what}")
 
     def deploy(self) -> None:
-        say(f"Deploy {self.replicas} replicas")
+        print_heading(f"Deploy {self.replicas} replicas")
         self.show_nodes()
-        self.cluster.ask(*_CREATE, "--name", SERVICE, "--replicas", str(self.replicas), IMAGE)
-        self.note("service create → all replicas run", self.cluster.until_running(SERVICE, self.replicas))
+        self.cluster.ask(*_CREATE_ARGS, "--name", SERVICE, "--replicas", str(self.replicas), IMAGE)
+        self.record_timing("service create → all replicas run", self.cluster.until_running(SERVICE, self.replicas))
         self.show_tasks()
 
     def kill_the_leader(self) -> B:
         leader = self.cluster.leader()
-        say(f"Cut the power of the leader, {leader.name}")
+        print_heading(f"Cut the power of the leader, {leader.name}")
         leader.kill()
         started = time.monotonic()
-        until(
-            lambda: self._create_next(leader),
+        wait_for_condition(
+            lambda: self._try_create_service(leader),
             "another manager acknowledges a service",
             timeout=30 * self.cluster.pace,
             every=0.02,
         )
-        self.note("leader dead → next service create acknowledged", time.monotonic() - started)
-        self.cluster.until_running(NEXT, 1, without=[leader])
+        self.record_timing("leader dead → next service create acknowledged", time.monotonic() - started)
+        self.cluster.until_running(SECOND_SERVICE, 1, without=[leader])
         print(f"{self.cluster.leader().name} leads now, and the new service runs")
         self.cluster.until_running(SERVICE, self.replicas, without=[leader])
-        self.note("leader dead → its tasks run elsewhere", time.monotonic() - started)
+        self.record_timing("leader dead → its tasks run elsewhere", time.monotonic() - started)
         self.show_tasks()
         return leader
 
-    def _create_next(self, dead: B) -> bool:
+    def _try_create_service(self, dead: B) -> bool:
         """A name that is taken is an acknowledgement too: of an earlier attempt that was given up."""
         try:
-            self.cluster.ask(*_CREATE, "--name", NEXT, IMAGE, timeout=2, without=[dead])
+            self.cluster.ask(*_CREATE_ARGS, "--name", SECOND_SERVICE, IMAGE, timeout=2, without=[dead])
         except LabError as error:
             return "already" in str(error) or "conflicts" in str(error)
         return True
@@ -90,34 +90,34 @@ class Scenario(Generic[B]):
         if not workers:
             raise LabError("there is no worker in this lab that could be killed")
         victim = max(workers, key=lambda machine: busy[machine.name])
-        say(f"Cut the power of {victim.name}, which runs {busy[victim.name]} of the tasks")
+        print_heading(f"Cut the power of {victim.name}, which runs {busy[victim.name]} of the tasks")
         victim.kill()
         seconds = self.cluster.until_running(SERVICE, self.replicas, without=[*dead, victim])
-        self.note("worker dead → its tasks run elsewhere", seconds)
+        self.record_timing("worker dead → its tasks run elsewhere", seconds)
         self.show_nodes()
         self.show_tasks()
         return victim
 
-    def bring_back(self, *dead: B) -> None:
-        say(f"Boot {' and '.join(machine.name for machine in dead)} again")
+    def restart_hosts(self, *dead: B) -> None:
+        print_heading(f"Boot {' and '.join(machine.name for machine in dead)} again")
         started = time.monotonic()
         for machine in dead:
             machine.start()
         self.cluster.until_ready(timeout=60)
         self.cluster.until_running(SERVICE, self.replicas)
-        self.note("switched on → all nodes are ready again, the service is whole", time.monotonic() - started)
+        self.record_timing("switched on → all nodes are ready again, the service is whole", time.monotonic() - started)
         self.show_nodes()
 
-    def clear(self) -> None:
-        for service in (SERVICE, NEXT):
+    def remove_services(self) -> None:
+        for service in (SERVICE, SECOND_SERVICE):
             try:
                 self.cluster.ask("service", "rm", service)
             except LabError:
                 continue
 
-    def note(self, what: str, seconds: float) -> None:
+    def record_timing(self, what: str, seconds: float) -> None:
         self.timings[what] = seconds
-        print(f"{_BOLD}{seconds:.2f} s{_PLAIN}: {what}")
+        print(f"{_BOLD}{seconds:.2f} s{_RESET}: {what}")
 
     def show_nodes(self) -> None:
         for node in self.cluster.nodes():
@@ -128,5 +128,5 @@ class Scenario(Generic[B]):
         print("  " + "  ".join(f"{host}: {count}" for host, count in sorted(places.items())))
 
 
-def say(text: str) -> None:
-    print(f"\n{_BOLD}» {text}{_PLAIN}", flush=True)
+def print_heading(text: str) -> None:
+    print(f"\n{_BOLD}» {text}{_RESET}", flush=True)

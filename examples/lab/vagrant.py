@@ -13,15 +13,15 @@ from pathlib import Path
 
 from examples.lab.cluster import Cluster
 from examples.lab.layout import LabError
-from examples.lab.processes import run, until
-from examples.lab.scenario import Scenario, say
+from examples.lab.processes import run, wait_for_condition
+from examples.lab.scenario import Scenario, print_heading
 
 _HERE = Path(__file__).resolve().parent
 _SSH_CONFIG = _HERE / ".vagrant" / "ssh-config"
-_BOOT = 300.0  # seconds
+_BOOT_TIMEOUT = 300.0  # seconds
 
 
-class VirtualHost:
+class VagrantHost:
     """A machine of the Vagrantfile, by its name."""
 
     def __init__(self, name: str, ssh_config: Path = _SSH_CONFIG) -> None:
@@ -30,22 +30,22 @@ class VirtualHost:
         self.is_manager = name.startswith("manager")
         self.ip = f"192.168.56.{(10 if self.is_manager else 100) + int(re.sub('[a-z]', '', name))}"
 
-    def ssh(self, *command: str) -> list[str]:
+    def ssh_command(self, *command: str) -> list[str]:
         """The command line that runs `command` there as root."""
         options = ["-F", str(self.ssh_config), "-o", "ConnectTimeout=3", "-o", "BatchMode=yes"]
         return ["ssh", *options, self.name, "--", f"sudo {shlex.join(command)}"]
 
     def docker(self, *arguments: str, timeout: float = 120) -> str:
-        return run(*self.ssh("docker", "-H", "unix:///run/shoal/shoal.sock", *arguments), timeout=timeout)
+        return run(*self.ssh_command("docker", "-H", "unix:///run/shoal/shoal.sock", *arguments), timeout=timeout)
 
     def kill(self) -> None:
         _vagrant("halt", "--force", self.name)
 
     def start(self) -> None:
         _vagrant("up", "--no-provision", self.name)
-        until(self._answers, f"shoald answers on {self.name}", timeout=_BOOT, every=1.0)
+        wait_for_condition(self._is_responding, f"shoald answers on {self.name}", timeout=_BOOT_TIMEOUT, every=1.0)
 
-    def _answers(self) -> bool:
+    def _is_responding(self) -> bool:
         try:
             return bool(self.docker("version", timeout=10))
         except LabError:
@@ -53,10 +53,10 @@ class VirtualHost:
 
 
 def _vagrant(*arguments: str) -> str:
-    return run("env", f"VAGRANT_CWD={_HERE}", "vagrant", *arguments, timeout=_BOOT)
+    return run("env", f"VAGRANT_CWD={_HERE}", "vagrant", *arguments, timeout=_BOOT_TIMEOUT)
 
 
-def running(status: str) -> list[str]:
+def parse_running_machines(status: str) -> list[str]:
     """Names of the machines that run, by `vagrant status --machine-readable`, managers first."""
     lines = [line.split(",") for line in status.splitlines()]
     names = {words[1] for words in lines if words[2:4] == ["state", "running"]}
@@ -69,13 +69,13 @@ def main(arguments: Sequence[str]) -> int:
         print(f"usage: vagrant-scenario (it takes no arguments, not {arguments[0]!r})", file=sys.stderr)
         return 2
     try:
-        hosts = [VirtualHost(name) for name in running(_vagrant("status", "--machine-readable"))]
+        hosts = [VagrantHost(name) for name in parse_running_machines(_vagrant("status", "--machine-readable"))]
         if not hosts:
             raise LabError("no machine runs: `vagrant up` in examples/lab starts them")
         _SSH_CONFIG.write_text(_vagrant("ssh-config", *(host.name for host in hosts)))
         cluster = Cluster(hosts)
         if len(cluster.nodes()) == 1:
-            say("Form the cluster")
+            print_heading("Form the cluster")
             cluster.form()
         Scenario(cluster).run()
     except (LabError, OSError) as error:

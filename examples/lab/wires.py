@@ -13,16 +13,16 @@ import msgspec
 
 from common.durable import write_file
 from examples.lab.host import REPO
-from examples.lab.layout import Address, Folder
+from examples.lab.layout import Folder, HostAddress
 from examples.lab.links import TAP, Faults
 from examples.lab.processes import Process
 from examples.lab.rack import Rack
 
 
-class Wires:
+class FaultInjector:
     """The links of one lab. Several processes may change them at the same time."""
 
-    def __init__(self, folder: Folder, rack: Rack, hosts: Sequence[Address]) -> None:
+    def __init__(self, folder: Folder, rack: Rack, hosts: Sequence[HostAddress]) -> None:
         self.folder = folder
         self.rack = rack
         self.hosts = hosts
@@ -33,7 +33,7 @@ class Wires:
         except FileNotFoundError:
             return Faults()
 
-    def change(self, change: Callable[[Faults], None]) -> None:
+    def update(self, change: Callable[[Faults], None]) -> None:
         """Change what is wrong, in force when this returns. Raises LabError."""
         with self._locked():
             faults = self.faults()
@@ -41,25 +41,25 @@ class Wires:
             write_file(self.folder.faults, msgspec.json.encode(faults), durable=False)
             self._enforce(faults)
 
-    def apply(self) -> None:
+    def reapply(self) -> None:
         """Put what is wrong, if anything is, into force again, for a port that is new."""
         with self._locked():
             if (faults := self.faults()).entries:
                 self._enforce(faults)
 
     def _enforce(self, faults: Faults) -> None:
-        if faults.delayed():
-            self._delay()
-        ports = self.rack.ports() if faults.delayed() else []
-        self.rack.run("nft", "-f", "-", stdin=faults.ruleset(self.hosts, ports))
+        if faults.has_delays():
+            self._reload_delayer()
+        ports = self.rack.ports() if faults.has_delays() else []
+        self.rack.run("nft", "-f", "-", stdin=faults.nft_ruleset(self.hosts, ports))
         commands = self.rack.command("tc", "-force", "-batch", "-")
-        subprocess.run(commands, input=faults.shaping(self.hosts), text=True, capture_output=True, check=False)
+        subprocess.run(commands, input=faults.tc_commands(self.hosts), text=True, capture_output=True, check=False)
 
-    def _delay(self) -> None:
+    def _reload_delayer(self) -> None:
         """Let the process that delays read the delays; start it where there is none."""
         process = Process.load(self.folder.delayer)
         if process is not None:
-            process.send(signal.SIGHUP)
+            process.send_signal(signal.SIGHUP)
             return
         delayer = ["env", f"PYTHONPATH={REPO}", sys.executable, "-m", "examples.lab.delay", str(self.folder.path)]
         self.rack.spawn(*delayer, output=self.folder.path / "delay.log").save(self.folder.delayer)

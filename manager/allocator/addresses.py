@@ -20,10 +20,10 @@ from common.model.network import NetworkStatus, network_status
 from manager.store.base import View
 
 Subnet = IPv4Network | IPv6Network
-_LONGEST_PAIRED = 96  # bits of a prefix behind which an IPv4 address has room
+_MAX_PAIRED_PREFIX_LENGTH = 96  # bits of a prefix behind which an IPv4 address has room
 
 
-def to_int(address: str) -> int:
+def address_to_int(address: str) -> int:
     """An address, with or without prefix length, as a number; -1 where it is none."""
     bare = address.partition("/")[0]
     try:
@@ -32,56 +32,56 @@ def to_int(address: str) -> int:
         return -1
 
 
-class Pool:
+class AddressPool:
     """One IPAM pool. `take()` marks what it returns as taken."""
 
     def __init__(self, pool: IPAMPool) -> None:
         self.subnet: Subnet = ip_network(pool.subnet)
         self.range: Subnet = ip_network(pool.ip_range) if pool.ip_range else self.subnet
         self._low, self._high = int(self.range.network_address), int(self.range.broadcast_address)
-        self.taken = {int(self.subnet.network_address), to_int(pool.gateway)}
-        self.taken.update(map(to_int, pool.auxiliary_addresses.values()))
+        self.taken = {int(self.subnet.network_address), address_to_int(pool.gateway)}
+        self.taken.update(map(address_to_int, pool.auxiliary_addresses.values()))
         if self.subnet.version == 4:
             self.taken.add(int(self.subnet.broadcast_address))
-        self._next = self._low
+        self._cursor = self._low
 
     def reserve(self, address: int) -> None:
         self.taken.add(address)
 
-    def go_on_behind(self, address: int) -> None:
+    def resume_after(self, address: int) -> None:
         if self._low <= address < self._high:
-            self._next = address + 1
+            self._cursor = address + 1
 
-    def has(self, address: int, version: int) -> bool:
+    def contains(self, address: int, version: int) -> bool:
         """Whether the address is one of this subnet."""
         low, high = int(self.subnet.network_address), int(self.subnet.broadcast_address)
         return self.subnet.version == version and low <= address <= high
 
-    def take_this(self, address: int) -> str | None:
+    def allocate_exact(self, address: int) -> str | None:
         """The address with the subnet's prefix length; None where it is taken. It may lie outside of the range."""
         if address in self.taken:
             return None
         self.taken.add(address)
-        return f"{_text(address, self.subnet.version)}/{self.subnet.prefixlen}"
+        return f"{_format_address(address, self.subnet.version)}/{self.subnet.prefixlen}"
 
-    def take_paired(self, address: int) -> str | None:
+    def allocate_paired(self, address: int) -> str | None:
         """The address that ends with this IPv4 address; None where the range has none, or it is taken."""
         first = int(self.subnet.network_address)
         paired = first + address
-        room = self.subnet.version == 6 and self.subnet.prefixlen <= _LONGEST_PAIRED
-        return self.take_this(paired) if room and self._low <= paired <= self._high else None
+        room = self.subnet.version == 6 and self.subnet.prefixlen <= _MAX_PAIRED_PREFIX_LENGTH
+        return self.allocate_exact(paired) if room and self._low <= paired <= self._high else None
 
-    def take(self) -> str | None:
+    def allocate(self) -> str | None:
         """The next free address with the subnet's prefix length; None where all are taken."""
-        for candidate in chain(range(self._next, self._high + 1), range(self._low, self._next)):
+        for candidate in chain(range(self._cursor, self._high + 1), range(self._low, self._cursor)):
             if candidate not in self.taken:
                 self.taken.add(candidate)
-                self._next = candidate + 1 if candidate < self._high else self._low
-                return f"{_text(candidate, self.subnet.version)}/{self.subnet.prefixlen}"
+                self._cursor = candidate + 1 if candidate < self._high else self._low
+                return f"{_format_address(candidate, self.subnet.version)}/{self.subnet.prefixlen}"
         return None
 
 
-class Addresses:
+class AddressAllocator:
     """All addresses of one network at the moment of `view`, and what is taken from it afterwards.
 
     `but`: a guest whose addresses count as free.
@@ -89,92 +89,92 @@ class Addresses:
 
     def __init__(self, view: View, network: Network, *, but: str = "") -> None:
         self.network = network
-        self._pools = [Pool(pool) for pool in network.ipam.config if pool.subnet]
-        for address in _used(view, network.id, but):
+        self._pools = [AddressPool(pool) for pool in network.ipam.config if pool.subnet]
+        for address in _used_addresses(view, network.id, but):
             for pool in self._pools:
                 pool.reserve(address)
         newest = max(view.find(Task, "network", network.id), key=lambda task: task.created_at, default=None)
         for text in _task_addresses(newest, network.id) if newest else ():
             for pool in self._pools:
-                pool.go_on_behind(to_int(text))
+                pool.resume_after(address_to_int(text))
 
     def status(self) -> NetworkStatus:
         return network_status(self._pools)
 
-    def take(self) -> list[str] | None:
+    def allocate(self) -> list[str] | None:
         """One address of each family that the network has; None where one of them is exhausted."""
-        families = self._families()
+        families = self._pools_by_family()
         found: dict[int, str] = {}
         for version in families:
-            if address := self._next(version, found):
+            if address := self._allocate_in_family(version, found):
                 found[version] = address
         return list(found.values()) if found and len(found) == len(families) else None
 
-    def take_these(self, wishes: Sequence[str]) -> list[str]:
+    def allocate_requested(self, wishes: Sequence[str]) -> list[str]:
         """The same, with the `wishes` (without prefix length) for their families.
 
         Raises InvalidArgument (a wish of no subnet), Forbidden (it is taken), Conflict (exhausted).
         """
         name = self.network.spec.name
-        given = {6 if ":" in wish else 4: self._wished(wish) for wish in wishes}
-        for version in self._families():
+        given = {6 if ":" in wish else 4: self._allocate_exact(wish) for wish in wishes}
+        for version in self._pools_by_family():
             if version not in given:
-                if not (address := self._next(version, given)):
+                if not (address := self._allocate_in_family(version, given)):
                     raise Conflict(f"no address is free on network {name}: remove containers or use a larger subnet")
                 given[version] = address
         return list(given.values())
 
-    def _next(self, version: int, given: Mapping[int, str]) -> str | None:
+    def _allocate_in_family(self, version: int, given: Mapping[int, str]) -> str | None:
         """A free address; one of IPv6 that goes with the IPv4 address that was given, if there is one."""
-        pools = self._families()[version]
+        pools = self._pools_by_family()[version]
         if version == 6 and 4 in given:
-            paired = (pool.take_paired(to_int(given[4])) for pool in pools)
-            return next(filter(None, paired), None) or _next(pools)
-        return _next(pools)
+            paired = (pool.allocate_paired(address_to_int(given[4])) for pool in pools)
+            return next(filter(None, paired), None) or _allocate_from_pools(pools)
+        return _allocate_from_pools(pools)
 
-    def _wished(self, wish: str) -> str:
-        number, version = to_int(wish), 6 if ":" in wish else 4
-        pool = next((pool for pool in self._pools if pool.has(number, version)), None)
+    def _allocate_exact(self, wish: str) -> str:
+        number, version = address_to_int(wish), 6 if ":" in wish else 4
+        pool = next((pool for pool in self._pools if pool.contains(number, version)), None)
         if pool is None:
             raise InvalidArgument(f"invalid address {wish}: It does not belong to any of this network's subnets")
-        taken = pool.take_this(number)
+        taken = pool.allocate_exact(number)
         if taken is None:
             raise Forbidden(f"Address already in use: {wish}")
         return taken
 
-    def _families(self) -> dict[int, list[Pool]]:
-        families: dict[int, list[Pool]] = {}
+    def _pools_by_family(self) -> dict[int, list[AddressPool]]:
+        families: dict[int, list[AddressPool]] = {}
         for pool in sorted(self._pools, key=lambda pool: pool.subnet.version):
             families.setdefault(pool.subnet.version, []).append(pool)
         return families
 
 
-def _next(pools: Iterable[Pool]) -> str | None:
-    return next(filter(None, (pool.take() for pool in pools)), None)
+def _allocate_from_pools(pools: Iterable[AddressPool]) -> str | None:
+    return next(filter(None, (pool.allocate() for pool in pools)), None)
 
 
-def _used(view: View, network_id: str, but: str) -> Iterator[int]:
+def _used_addresses(view: View, network_id: str, but: str) -> Iterator[int]:
     for service in view.find(Service, "network", network_id):
         for vip in service.endpoint.virtual_ips:
             if vip.network_id == network_id:
-                yield to_int(vip.addr)
+                yield address_to_int(vip.addr)
     for task in view.find(Task, "network", network_id):
         if not task.status.state.terminal:
-            yield from map(to_int, _task_addresses(task, network_id))
+            yield from map(address_to_int, _task_addresses(task, network_id))
     for node in view.find(Node, "network", network_id):
         for guest in node.guests:
             if guest.network_id == network_id and guest.container_id != but:
-                yield from map(to_int, guest.addresses)
+                yield from map(address_to_int, guest.addresses)
         for attachment in node.attachments:
             if attachment.network_id == network_id:
-                yield from map(to_int, attachment.addresses)
+                yield from map(address_to_int, attachment.addresses)
 
 
 def _task_addresses(task: Task, network_id: str) -> Iterable[str]:
     return (address for a in task.networks_attachments if a.network_id == network_id for address in a.addresses)
 
 
-def _text(number: int, version: int) -> str:
+def _format_address(number: int, version: int) -> str:
     if version == 4:
         return socket.inet_ntop(socket.AF_INET, number.to_bytes(4, "big"))
     return socket.inet_ntop(socket.AF_INET6, number.to_bytes(16, "big"))

@@ -15,31 +15,37 @@ from manager.allocator.addresses import Subnet
 from manager.store.base import View
 
 FIRST_VNI = 4096
-_VNIS = 1 << 23  # half of those there are: the search goes on behind them
+_VNI_HASH_RANGE = 1 << 23  # half of those there are: the search goes on behind them
 IPV6_POOL = "fd5a:6f61:6c01::/48"
 VNI_OPTION = "com.docker.network.driver.overlay.vxlanid_list"
 
 
-def allocated(network: Network) -> bool:
+def is_network_allocated(network: Network) -> bool:
     return network.spec.driver != "overlay" or bool(network.vni)
 
 
-def complete(view: View, network: Network) -> Network | None:
+def allocate_network(view: View, network: Network) -> Network | None:
     """`network` with all that it needs; None where the address pool is exhausted."""
-    used = [*subnets(view, network.id), *_left(view), *_hosts(view)]
+    used = [*overlay_subnets(view, network.id), *_lingering_subnets(view), *_node_addresses(view)]
     wanted = list(network.spec.ipam.config) if network.spec.ipam else []
     versions = {ip_network(pool.subnet).version for pool in wanted if pool.subnet}
     if 4 not in versions and network.spec.enable_ipv4 is not False:
-        wanted.insert(0, IPAMPool(subnet=_free(_pools(view), [*used, *_nearby(view)]) or _free(_pools(view), used)))
+        wanted.insert(
+            0,
+            IPAMPool(
+                subnet=_first_free_subnet(_default_pools(view), [*used, *_node_local_subnets(view)])
+                or _first_free_subnet(_default_pools(view), used)
+            ),
+        )
     if 6 not in versions and network.spec.enable_ipv6:
-        wanted.append(IPAMPool(subnet=_free([(IPV6_POOL, 64)], used)))
+        wanted.append(IPAMPool(subnet=_first_free_subnet([(IPV6_POOL, 64)], used)))
     if not all(pool.subnet for pool in wanted):
         return None
     given = network.spec.ipam or IPAM()
-    return replace(network, vni=_vni(view, network), ipam=replace(given, config=[*map(_with_gateway, wanted)]))
+    return replace(network, vni=_allocate_vni(view, network), ipam=replace(given, config=[*map(_with_gateway, wanted)]))
 
 
-def collides(view: View, network: Network) -> bool:
+def has_subnet_collision(view: View, network: Network) -> bool:
     """Whether an earlier network has one of its subnets: two that are made at the same moment, through any manager, choose the same."""
     own = [ip_network(pool.subnet) for pool in network.ipam.config]
     return any(
@@ -51,12 +57,12 @@ def collides(view: View, network: Network) -> bool:
     )
 
 
-def subnets(view: View, but: str = "") -> Iterator[Subnet]:
+def overlay_subnets(view: View, but: str = "") -> Iterator[Subnet]:
     """All subnets of the cluster's networks, given or allocated, without those of network `but`."""
-    return (subnet for _, subnet in given_subnets(view, but))
+    return (subnet for _, subnet in subnets_with_networks(view, but))
 
 
-def given_subnets(view: View, but: str = "") -> Iterator[tuple[Network, Subnet]]:
+def subnets_with_networks(view: View, but: str = "") -> Iterator[tuple[Network, Subnet]]:
     """The same with their networks."""
     for network in view.all(Network):
         pools = network.ipam.config or (network.spec.ipam.config if network.spec.ipam else [])
@@ -64,7 +70,7 @@ def given_subnets(view: View, but: str = "") -> Iterator[tuple[Network, Subnet]]
             yield from ((network, ip_network(pool.subnet)) for pool in pools if pool.subnet)
 
 
-def _left(view: View) -> Iterator[Subnet]:
+def _lingering_subnets(view: View) -> Iterator[Subnet]:
     """Subnets of networks that were removed, but whose tasks still stop: nodes have them until then."""
     for id in view.sizes(Task, "network"):
         if view.get(Network, id) is None:
@@ -73,7 +79,7 @@ def _left(view: View) -> Iterator[Subnet]:
             yield from (ip_interface(address).network for one in attached for address in one.addresses)
 
 
-def _hosts(view: View) -> Iterator[Subnet]:
+def _node_addresses(view: View) -> Iterator[Subnet]:
     """Addresses by which nodes are reached."""
     for node in view.all(Node):
         for address in (node.status.addr, node.manager_status.addr.rpartition(":")[0] if node.manager_status else ""):
@@ -81,7 +87,7 @@ def _hosts(view: View) -> Iterator[Subnet]:
                 yield ip_network(address.strip("[]"))
 
 
-def _nearby(view: View) -> Iterator[Subnet]:
+def _node_local_subnets(view: View) -> Iterator[Subnet]:
     """The subnets that nodes' machines are in: other machines there should not be taken for containers. And those of the nodes' own
     networks, beside which the cluster's could not be there."""
     return (
@@ -91,12 +97,12 @@ def _nearby(view: View) -> Iterator[Subnet]:
     )
 
 
-def _pools(view: View) -> list[tuple[str, int]]:
+def _default_pools(view: View) -> list[tuple[str, int]]:
     cluster = next(iter(view.all(Cluster)), Cluster(id=""))
     return [(pool, cluster.subnet_size) for pool in cluster.default_addr_pool]
 
 
-def _free(pools: list[tuple[str, int]], used: list[Subnet]) -> str:
+def _first_free_subnet(pools: list[tuple[str, int]], used: list[Subnet]) -> str:
     """The first subnet of the pools that overlaps with none in `used`; "" where there is none."""
     for pool, size in pools:
         network = ip_network(pool)
@@ -121,10 +127,10 @@ def _with_gateway(pool: IPAMPool) -> IPAMPool:
     return replace(pool, gateway=next(str(host) for host in hosts if str(host) not in taken))
 
 
-def _vni(view: View, network: Network) -> int:
+def _allocate_vni(view: View, network: Network) -> int:
     wanted = network.spec.options.get(VNI_OPTION, "").split(",")[0]
     if wanted:
         return int(wanted)
     # By the network's id, so that it is no other's that was removed a moment ago and that nodes still have.
-    used, first = {other.vni for other in view.all(Network)}, crc32(network.id.encode()) % _VNIS
+    used, first = {other.vni for other in view.all(Network)}, crc32(network.id.encode()) % _VNI_HASH_RANGE
     return next(vni for vni in count(FIRST_VNI + first) if vni not in used)

@@ -11,35 +11,37 @@ from itertools import filterfalse
 from aiohttp import web
 
 from common import http
-from common.checkup import ABSENCE, ERROR, WARNING, Absence, Finding
+from common.checkup import ERROR, STOP_IMPACT_PATH, WARNING, Finding, StopImpact
 from common.model import Node, RegistryContent, Service, Task, TaskState
-from manager.api.cluster_checks import Known
+from manager.api.cluster_checks import ClusterState
 from manager.api.context import Endpoints
-from manager.scheduler.filters import Verdicts, filters, takes_tasks
-from manager.scheduler.usage import Load, Usage
-from manager.state.homes import has_copy, home_of, local_volumes
-from manager.state.lookup import find, node_name, reference
-from manager.state.members import awaited
+from manager.scheduler.filters import FilterPipeline, is_schedulable, task_filters
+from manager.scheduler.usage import NodeLoad, NodeLoadCache
+from manager.state.homes import find_placement, has_replica, local_volume_names
+from manager.state.lookup import node_name, require_object, unique_node_name
+from manager.state.members import find_unhealthy_peer
 from manager.state.slots import is_job
 from manager.store.base import View
 
-Check = Callable[[Known, Node], Iterable[Finding]]
+Check = Callable[[ClusterState, Node], Iterable[Finding]]
 
 
-class Absences(Endpoints):
+class OkToStopApi(Endpoints):
     def routes(self) -> list[web.RouteDef]:
-        return [web.get(f"{ABSENCE}/{{id}}", self.show)]
+        return [web.get(f"{STOP_IMPACT_PATH}/{{id}}", self.show)]
 
     async def show(self, request: web.Request) -> web.Response:
         await self._context.store.barrier()
         view = self._context.view
-        node = find(view, Node, request.match_info["id"])
-        known = Known(view, votes=self._context.group.votes)
+        node = require_object(view, Node, request.match_info["id"])
+        known = ClusterState(view, votes=self._context.group.votes)
         found = [finding for check in CHECKS for finding in check(known, node)]
-        return http.answer(Absence(node_id=node.id, node=node_name(node), state=node.status.state, findings=found))
+        return http.json_response(
+            StopImpact(node_id=node.id, node=node_name(node), state=node.status.state, findings=found)
+        )
 
 
-def quorum(known: Known, node: Node) -> Iterator[Finding]:
+def check_quorum(known: ClusterState, node: Node) -> Iterator[Finding]:
     managers = [other for other in known.view.all(Node) if other.manager_status is not None]
     if node.manager_status is None:
         return
@@ -55,64 +57,64 @@ def _is_reachable(node: Node) -> bool:
     return node.manager_status is not None and node.manager_status.reachability == "reachable"
 
 
-def services(known: Known, node: Node) -> Iterator[Finding]:
+def check_services(known: ClusterState, node: Node) -> Iterator[Finding]:
     """Those that have no other task that runs, and jobs, which begin again."""
     view = known.view
-    running = {task.service_id: task for task in view.find(Task, "node", node.id) if _runs(task)}
-    loads = Usage().all(view) if running else []
+    running = {task.service_id: task for task in view.find(Task, "node", node.id) if _is_running(task)}
+    loads = NodeLoadCache().node_loads(view) if running else []
     for id, task in running.items():
         service = view.get(Service, id)
         if service and (is_job(service) or not _runs_elsewhere(view, service, node)):
-            yield _of_service(view, service, task, node, [load for load in loads if load.node.id != node.id])
+            yield _service_finding(view, service, task, node, [load for load in loads if load.node.id != node.id])
 
 
-def members(known: Known, node: Node) -> Iterator[Finding]:
+def check_ordered_services(known: ClusterState, node: Node) -> Iterator[Finding]:
     """Of services with `one_by_one`: a second one that is not up may be one too many for a database."""
-    for task in filter(_runs, known.view.find(Task, "node", node.id)):
+    for task in filter(_is_running, known.view.find(Task, "node", node.id)):
         service = known.view.get(Service, task.service_id)
-        if service and (other := awaited(known.view, service, task.slot)):
+        if service and (other := find_unhealthy_peer(known.view, service, task.slot)):
             name = service.spec.name
             text = f"{name}.{task.slot} runs there, and {name}.{other.slot} is not healthy: both would be missing"
             yield Finding(level=WARNING, topic="services", text=text, next=f"`shoal service ps {name}` says why")
 
 
-def _runs(task: Task) -> bool:
+def _is_running(task: Task) -> bool:
     return task.status.state is TaskState.RUNNING and task.desired_state.order <= TaskState.RUNNING.order
 
 
 def _runs_elsewhere(view: View, service: Service, node: Node) -> bool:
-    others = {task.node_id for task in view.find(Task, "service", service.id) if _runs(task)} - {node.id}
+    others = {task.node_id for task in view.find(Task, "service", service.id) if _is_running(task)} - {node.id}
     return any(other.status.state == "ready" for id in others if (other := view.get(Node, id)))
 
 
-def _of_service(view: View, service: Service, task: Task, node: Node, loads: list[Load]) -> Finding:
+def _service_finding(view: View, service: Service, task: Task, node: Node, loads: list[NodeLoad]) -> Finding:
     name, quiet = service.spec.name, "choose a moment when nobody needs it"
-    verdicts = Verdicts(filters(task, service.spec.task_template), filterfalse(takes_tasks, loads))
+    verdicts = FilterPipeline(task_filters(task, service.spec.task_template), filterfalse(is_schedulable, loads))
     text = (
         f"service {name} runs nowhere else" if not is_job(service) else f"job {name} runs there, and would begin again"
     )
-    if volumes := sorted(_only_there(view, service, task, node)):
+    if volumes := sorted(_single_copy_volumes(view, service, task, node)):
         text += f", and its data is only there: volume {', '.join(volumes)}"
         step = f"{quiet}, or `shoal volume move {volumes[0]} NODE` before"
     elif is_job(service):
         step = f"wait until it is complete: `shoal service ps {name}`"
-    elif any(verdicts.fits(load) for load in loads if takes_tasks(load)):
-        step = f"`shoal node update --availability drain {reference(view, node)}` moves it"
+    elif any(verdicts.fits(load) for load in loads if is_schedulable(load)):
+        step = f"`shoal node update --availability drain {unique_node_name(view, node)}` moves it"
     else:
         text += f", and no other node takes it: {verdicts.reason}" if loads else ""
         step = quiet
     return Finding(level=WARNING, topic="services", text=text, next=step)
 
 
-def _only_there(view: View, service: Service, task: Task, node: Node) -> set[str]:
+def _single_copy_volumes(view: View, service: Service, task: Task, node: Node) -> set[str]:
     """The task's volumes that no other node has, and that have no copies."""
-    names = local_volumes(task, service.spec.task_template)
-    local = {name for name in names if not ((home := home_of(view, name)) and has_copy(view, home))}
+    names = local_volume_names(task, service.spec.task_template)
+    local = {name for name in names if not ((home := find_placement(view, name)) and has_replica(view, home))}
     elsewhere = (other.description.volumes or () for other in view.all(Node) if other.id != node.id)
     return local.intersection(node.description.volumes or local).difference(*elsewhere)
 
 
-def registry(known: Known, node: Node) -> Iterator[Finding]:
+def check_registry_blobs(known: ClusterState, node: Node) -> Iterator[Finding]:
     """Bytes that only this node has."""
     if known.view.count(Node) > 1 and (
         alone := sum(content.holders == [node.id] for content in known.view.find(RegistryContent, "node", node.id))
@@ -122,4 +124,4 @@ def registry(known: Known, node: Node) -> Iterator[Finding]:
         yield Finding(level=WARNING, topic="registry", text=text, next=step)
 
 
-CHECKS: tuple[Check, ...] = (quorum, services, members, registry)
+CHECKS: tuple[Check, ...] = (check_quorum, check_services, check_ordered_services, check_registry_blobs)

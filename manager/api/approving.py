@@ -8,38 +8,38 @@ from aiohttp import web
 
 from common import http
 from common.errors import Conflict, VersionConflict
-from common.givenup import reason
+from common.givenup import summarize_update_failure
 from common.model import Service
 from manager.api.context import Endpoints
-from manager.state.lookup import find
-from manager.state.trials import approved, asked, is_paused
+from manager.state.lookup import require_object
+from manager.state.trials import awaits_approval, is_update_paused, promote_canary
 from manager.store.base import Change, Put, View
 
 
-class Approving(Endpoints):
+class CanaryApprovalApi(Endpoints):
     def routes(self) -> list[web.RouteDef]:
         return [web.post("/shoal/v1/cluster/services/{id}/approve", self.approve)]
 
     async def approve(self, request: web.Request) -> web.Response:
         """`version`: that of the service as whoever approves saw it. A later spec is not what he meant."""
-        seen = http.number(request, "version")
+        seen = http.query_int(request, "version")
 
         def build(view: View) -> tuple[Sequence[Change], None]:
-            service = find(view, Service, request.match_info["id"])
+            service = require_object(view, Service, request.match_info["id"])
             if seen is not None and not service.respecified_at < seen <= service.version.index:
                 raise VersionConflict("update out of sequence", ("service", service.id))
-            _check(service)
-            return [Put(approved(service, view.now))], None
+            _check_approvable(service)
+            return [Put(promote_canary(service, view.now))], None
 
         await self._context.transact(build)
-        return http.empty()
+        return http.empty_response()
 
 
-def _check(service: Service) -> None:
+def _check_approvable(service: Service) -> None:
     """Also a canary that is not up yet may be approved. Raises Conflict."""
     name, status = service.spec.name, service.update_status
     if service.trial is None:
         raise Conflict(f"no update of service {name} waits for approval", ("service", service.id))
-    if status and is_paused(service) and not asked(service):
+    if status and is_update_paused(service) and not awaits_approval(service):
         steps = f"update the service again, or go back by `shoal service rollback {name}`"
-        raise Conflict(f"the update of service {name} has failed: {reason(status.message)}: {steps}")
+        raise Conflict(f"the update of service {name} has failed: {summarize_update_failure(status.message)}: {steps}")

@@ -13,74 +13,80 @@ from aiohttp import web
 from common import caller, http
 from common.errors import Forbidden
 from common.filters import Filters
-from common.moments import moment
+from common.moments import parse_timestamp_ns
 from manager.api.context import Endpoints
-from manager.state.audit import shown
-from manager.store.trail import Kept
+from manager.state.audit import format_audit_entry
+from manager.store.trail import AuditEntry
 
 PATH = "/shoal/v1/cluster/audit"
-_PIECE = 200  # records that are looked at at a time: others wait meanwhile
+_BATCH_SIZE = 200  # records that are looked at at a time: others wait meanwhile
 _FILTERS = ("user", "type", "event", "name")
 
 
-class Audit(Endpoints):
+class AuditApi(Endpoints):
     def routes(self) -> list[web.RouteDef]:
         return [web.get(PATH, self.read, allow_head=False)]
 
     async def read(self, request: web.Request) -> web.StreamResponse:
         """`since` and `until` as of GET /events: without `since` nothing of the past."""
-        if caller.present().role != caller.ADMIN:
+        if caller.current().role != caller.ADMIN:
             raise Forbidden("the audit is for administrators")
         filters = Filters.parse(request.query.get("filters"), _FILTERS)
-        since, until = (moment(text) if (text := request.query.get(name)) else None for name in ("since", "until"))
-        return await http.stream(request, self._lines(filters, since, until), "application/x-ndjson")
+        since, until = (
+            parse_timestamp_ns(text) if (text := request.query.get(name)) else None for name in ("since", "until")
+        )
+        return await http.stream_response(request, self._stream_records(filters, since, until), "application/x-ndjson")
 
-    async def _lines(self, filters: Filters, since: int | None, until: int | None) -> AsyncGenerator[bytes, None]:
+    async def _stream_records(
+        self, filters: Filters, since: int | None, until: int | None
+    ) -> AsyncGenerator[bytes, None]:
         store = self._context.store
         events = store.watch()
         last = store.view().revision
-        past = store.trail() if since is not None or _is_over(until) else ()
-        async for line in self._written(past, filters, since or 0, until):
+        past = store.audit_entries() if since is not None or _has_passed(until) else ()
+        async for line in self._encode_records(past, filters, since or 0, until):
             yield line
-        while not _is_over(until):
+        while not _has_passed(until):
             try:
                 async with asyncio.timeout(None if until is None else (until - time.time_ns()) / 1e9):
                     await anext(events)
             except TimeoutError:
                 return
-            if news := store.trail(last):
+            if news := store.audit_entries(last):
                 last = news[-1].revision
-                async for line in self._written(news, filters, 0, until):
+                async for line in self._encode_records(news, filters, 0, until):
                     yield line
 
-    async def _written(
-        self, records: Sequence[Kept], filters: Filters, since: int, until: int | None
+    async def _encode_records(
+        self, records: Sequence[AuditEntry], filters: Filters, since: int, until: int | None
     ) -> AsyncGenerator[bytes, None]:
-        for first in range(0, len(records), _PIECE):
-            view, piece = self._context.view, records[first : first + _PIECE]
+        for first in range(0, len(records), _BATCH_SIZE):
+            view, piece = self._context.view, records[first : first + _BATCH_SIZE]
             found = [
-                shown(view, kept)
+                format_audit_entry(view, kept)
                 for kept in piece
-                if since <= _nanos(kept) and (until is None or _nanos(kept) <= until)
+                if since <= _timestamp_ns(kept) and (until is None or _timestamp_ns(kept) <= until)
             ]
-            if lines := [msgspec.json.encode(one) + b"\n" for one in found if wanted(one, filters)]:
+            if lines := [msgspec.json.encode(one) + b"\n" for one in found if matches_filters(one, filters)]:
                 yield b"".join(lines)
             await asyncio.sleep(0)
 
 
-def _nanos(kept: Kept) -> int:
+def _timestamp_ns(kept: AuditEntry) -> int:
     return int(kept.at.timestamp() * 1_000_000) * 1000
 
 
-def _is_over(until: int | None) -> bool:
+def _has_passed(until: int | None) -> bool:
     return until is not None and until <= time.time_ns()
 
 
-def wanted(record: dict[str, Any], filters: Filters) -> bool:
+def matches_filters(record: dict[str, Any], filters: Filters) -> bool:
     """Whether who asked is among the users, and one object fits all that is said of objects."""
-    return filters.exact("user", record["User"]) and any(
-        filters.exact("type", one["Kind"])
-        and filters.exact("event", one["Action"])
-        and ("name" not in filters or one["Name"] in filters.values("name") or filters.prefix("name", one["ID"]))
+    return filters.matches_exact("user", record["User"]) and any(
+        filters.matches_exact("type", one["Kind"])
+        and filters.matches_exact("event", one["Action"])
+        and (
+            "name" not in filters or one["Name"] in filters.values("name") or filters.matches_prefix("name", one["ID"])
+        )
         for one in record["Objects"]
     )

@@ -13,52 +13,54 @@ from common.model.base import Spec
 from common.model.beyond import REBALANCING
 from manager.api import shapes
 from manager.api.context import Endpoints
-from manager.scheduler.balance import Move, moves
-from manager.scheduler.usage import Usage
+from manager.scheduler.balance import TaskMove, plan_moves
+from manager.scheduler.usage import NodeLoadCache
 from manager.state.lookup import node_name
 from manager.store.base import Change, Put, View
-from manager.validation.releases import check_managers
+from manager.validation.releases import check_managers_support
 
 PATH = "/shoal/v1/cluster/balance"
-MOST = 100  # moves that are shown
+MAX_LISTED_MOVES = 100  # moves that are shown
 
 
-class Wish(Spec, frozen=True, kw_only=True):
+class RebalanceRequest(Spec, frozen=True, kw_only=True):
     """`now`: move tasks until all is at rest. `always`: do so whenever a node has joined or come back; None: as before."""
 
     now: bool = False
     always: bool | None = None
 
 
-class Balance(Endpoints):
+class RebalanceApi(Endpoints):
     def routes(self) -> list[web.RouteDef]:
-        return [web.get(PATH, self.show), web.post(PATH, self.set)]
+        return [web.get(PATH, self.show), web.post(PATH, self.configure)]
 
     async def show(self, request: web.Request) -> web.Response:
         """With `plan` also the next moves: they take a look at all tasks."""
         view = self._context.view
         cluster = next(iter(view.all(Cluster)))
         found: shapes.Json = {"Always": cluster.rebalances, "UnderWay": cluster.rebalancing is not None}
-        if http.flag(request, "plan"):
-            found["Moves"] = [_shown(view, move) for move in moves(view, Usage().all(view), MOST)]
-        return http.answer(found)
+        if http.query_bool(request, "plan"):
+            found["Moves"] = [
+                _move_json(view, move) for move in plan_moves(view, NodeLoadCache().node_loads(view), MAX_LISTED_MOVES)
+            ]
+        return http.json_response(found)
 
-    async def set(self, request: web.Request) -> web.Response:
-        wish = await http.body(request, Wish)
+    async def configure(self, request: web.Request) -> web.Response:
+        wish = await http.read_json(request, RebalanceRequest)
 
         def build(view: View) -> tuple[Sequence[Change], None]:
             cluster = next(iter(view.all(Cluster)))
             always = cluster.rebalances if wish.always is None else wish.always
             if wish.now or always:
-                check_managers(view, REBALANCING, "rebalancing")
+                check_managers_support(view, REBALANCING, "rebalancing")
             began = view.now if wish.now else cluster.rebalancing
             changed = replace(cluster, rebalances=always, rebalancing=began)
             return [Put(changed)] if changed != cluster else [], None
 
-        return await self._carry_out(build)
+        return await self._commit_and_respond(build)
 
 
-def _shown(view: View, move: Move) -> shapes.Json:
+def _move_json(view: View, move: TaskMove) -> shapes.Json:
     source, target = (view.get(Node, id) for id in (move.task.node_id, move.node_id))
     return {
         "ID": move.task.id,

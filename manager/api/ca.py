@@ -17,44 +17,53 @@ from common import caller, http
 from common.caller import Caller
 from common.errors import Forbidden, InvalidArgument, NotFound, Unavailable
 from common.identity.certificate import Certificate
-from common.identity.requests import JOIN, RENEW, REVIVE, ROOTS, STAND_IN, Certified, JoinRequest, RenewRequest
-from common.identity.tls import LOCKED, Peer
+from common.identity.requests import (
+    JOIN_PATH,
+    LOCKED_CERTIFICATE_PATH,
+    RENEW_EXPIRED_PATH,
+    RENEW_PATH,
+    ROOTS_PATH,
+    CertificateResponse,
+    JoinRequest,
+    RenewRequest,
+)
+from common.identity.tls import LOCKED_ROLE, Peer
 from common.ids import object_id
 from common.model import Cluster, Node, NodeDescription, NodeSpec
 from manager.api.context import Context, Endpoints
-from manager.ca.authority import certify, issuing_root
-from manager.ca.guard import PEER
-from manager.ca.removal import role
-from manager.ca.tokens import role_of, tokens
+from manager.ca.authority import issue_certificate, issuing_root
+from manager.ca.guard import PEER_KEY
+from manager.ca.removal import effective_role
+from manager.ca.tokens import build_join_tokens, role_for_token
 from manager.state import audit
 from manager.state.lookup import manager_addresses
 from manager.store.base import Change, Put, View
 from manager.validation.releases import check_new_manager
 
-GRACE = timedelta(days=30)  # after its certificate's end a node may still come back by its key
-NOTE = 3.0  # seconds that a renewal waits for the managers to agree
+RENEWAL_GRACE_PERIOD = timedelta(days=30)  # after its certificate's end a node may still come back by its key
+RENEWAL_COMMIT_TIMEOUT = 3.0  # seconds that a renewal waits for the managers to agree
 
 log = structlog.get_logger()
 
 
-class Certification(Endpoints):
+class NodeCertificateApi(Endpoints):
     def routes(self) -> list[web.RouteDef]:
         return [
-            web.get(ROOTS, self.roots),
-            web.post(JOIN, self.join),
-            web.post(RENEW, self.renew),
-            web.post(REVIVE, self.revive),
-            web.post(STAND_IN, self.stand_in),
+            web.get(ROOTS_PATH, self.get_roots),
+            web.post(JOIN_PATH, self.join),
+            web.post(RENEW_PATH, self.renew),
+            web.post(RENEW_EXPIRED_PATH, self.renew_expired),
+            web.post(LOCKED_CERTIFICATE_PATH, self.issue_locked_certificate),
         ]
 
-    async def roots(self, _: web.Request) -> web.Response:
-        cluster = _cluster(self._context.view)
+    async def get_roots(self, _: web.Request) -> web.Response:
+        cluster = _cluster_with_ca(self._context.view)
         return web.Response(text=cluster.tls_info.trust_root, content_type="application/x-pem-file")
 
     async def join(self, request: web.Request) -> web.Response:
-        given = await http.body(request, JoinRequest)
-        cluster = await self._current()
-        granted = role_of(given.token, tokens(cluster, self._context.vault))
+        given = await http.read_json(request, JoinRequest)
+        cluster = await self._latest_cluster()
+        granted = role_for_token(given.token, build_join_tokens(cluster, self._context.vault))
         if granted is None:
             raise Forbidden("A valid join token is necessary to join this cluster: `swarm join-token` shows it")
         if given.availability not in ("active", "pause", "drain"):
@@ -64,98 +73,100 @@ class Certification(Endpoints):
         spec = NodeSpec(role=granted, availability=given.availability)
         described = NodeDescription(hostname=given.hostname)
         node = Node(id=object_id(), spec=spec, description=described, manages=granted == "manager")
-        answer = await self._certified(cluster, node, given.csr)
+        answer = await self._issue_certificate(cluster, node, given.csr)
 
         def build(view: View) -> tuple[Sequence[Change], None]:
-            if role_of(given.token, tokens(_cluster(view), self._context.vault)) != granted:
+            if role_for_token(given.token, build_join_tokens(_cluster_with_ca(view), self._context.vault)) != granted:
                 raise Forbidden("the join token was replaced by a new one: `swarm join-token` shows it")
-            return [Put(replace(node, certified_until=_end_of(answer)))], None
+            return [Put(replace(node, certified_until=_certificate_expiry(answer)))], None
 
-        audit.begin("join by a token")
-        caller.enter(Caller(role="", address=request.remote or ""))
+        audit.set_audit_action("join by a token")
+        caller.set_caller(Caller(role="", address=request.remote or ""))
         await self._context.transact(build)
-        return http.answer(answer)
+        return http.json_response(answer)
 
     async def renew(self, request: web.Request) -> web.Response:
-        given = await http.body(request, RenewRequest)
-        peer = request.get(PEER)
+        given = await http.read_json(request, RenewRequest)
+        peer = request.get(PEER_KEY)
         if peer is None and request.secure:
             raise Forbidden("a certificate is needed here")
         node_id = self._context.node_id if peer is None else peer.node_id
-        return await self._renewed(_cluster(self._context.view), self._node(node_id), given.csr)
+        return await self._renew_certificate(_cluster_with_ca(self._context.view), self._get_node(node_id), given.csr)
 
-    async def revive(self, request: web.Request) -> web.Response:
+    async def renew_expired(self, request: web.Request) -> web.Response:
         """A node whose certificate ended while it was off: it proves itself by the certificate's key."""
-        from manager.ca.certificates import check_chain, holder, is_for
+        from manager.ca.certificates import certificate_identity, check_chain, matches_csr
 
-        given = await http.body(request, RenewRequest)
-        cluster = await self._current()
-        peer = holder(given.expired)
-        if peer.role == LOCKED:
+        given = await http.read_json(request, RenewRequest)
+        cluster = await self._latest_cluster()
+        peer = certificate_identity(given.expired)
+        if peer.role == LOCKED_ROLE:
             raise Forbidden(f"node {peer.node_id} is locked: unlock it")
         if peer.role not in ("manager", "worker"):
             raise Forbidden(f"the certificate of {peer.node_id} is no node's: it was for the Engine API")
         check_chain(given.expired, cluster.tls_info.trust_root)
-        if not is_for(given.expired, given.csr):
+        if not matches_csr(given.expired, given.csr):
             raise Forbidden("the request is not signed by the key of the certificate that it shows")
-        _check_time(Certificate.of_pem(given.expired).not_after)
+        _check_grace_period(Certificate.from_pem(given.expired).not_after)
         if peer.cluster_id != cluster.id:
             raise Forbidden(f"node {peer.node_id} is of another cluster")
-        return await self._renewed(cluster, self._node(peer.node_id), given.csr)
+        return await self._renew_certificate(cluster, self._get_node(peer.node_id), given.csr)
 
-    async def stand_in(self, request: web.Request) -> web.Response:
+    async def issue_locked_certificate(self, request: web.Request) -> web.Response:
         """For the own node alone, which keeps it for the time in which it is locked."""
-        given = await http.body(request, RenewRequest)
+        given = await http.read_json(request, RenewRequest)
         if request.secure:
             raise Forbidden("only a manager's own node gets a stand-in certificate from it")
-        return await self._renewed(_cluster(self._context.view), self._node(self._context.node_id), given.csr, LOCKED)
+        return await self._renew_certificate(
+            _cluster_with_ca(self._context.view), self._get_node(self._context.node_id), given.csr, LOCKED_ROLE
+        )
 
-    async def _current(self) -> Cluster:
+    async def _latest_cluster(self) -> Cluster:
         """The cluster as any manager knows it: a token or a node may have gone a moment ago."""
         await self._context.store.barrier()
-        return _cluster(self._context.view)
+        return _cluster_with_ca(self._context.view)
 
-    def _node(self, id: str) -> Node:
+    def _get_node(self, id: str) -> Node:
         node = self._context.view.get(Node, id)
         if node is None:
-            raise _gone(id)
+            raise _node_removed_error(id)
         return node
 
-    async def _renewed(self, cluster: Cluster, node: Node, csr: str, wanted: str = "") -> web.Response:
+    async def _renew_certificate(self, cluster: Cluster, node: Node, csr: str, wanted: str = "") -> web.Response:
         """Where managers cannot agree a node renews all the same: by new certificates they reach each other again."""
-        answer = await self._certified(cluster, node, csr, wanted)
+        answer = await self._issue_certificate(cluster, node, csr, wanted)
 
         def build(view: View) -> tuple[Sequence[Change], None]:
             known = view.get(Node, node.id)
             if known is None:
-                raise _gone(node.id)
-            return [Put(replace(known, certified_until=max(known.certified_until, _end_of(answer))))], None
+                raise _node_removed_error(node.id)
+            return [Put(replace(known, certified_until=max(known.certified_until, _certificate_expiry(answer))))], None
 
         try:
-            async with asyncio.timeout(NOTE):
+            async with asyncio.timeout(RENEWAL_COMMIT_TIMEOUT):
                 await self._context.transact(build)
         except (Unavailable, TimeoutError):
             log.warning(
                 "the end of a node's new certificate could not be recorded: the managers have no quorum", node=node.id
             )
-        return http.answer(answer)
+        return http.json_response(answer)
 
-    async def _certified(self, cluster: Cluster, node: Node, csr: str, wanted: str = "") -> Certified:
-        peer = Peer(node.id, wanted or role(node), cluster.id)
-        certificate = await certify(cluster, self._context.vault, csr, peer)
-        return certified(self._context, cluster, peer, certificate)
+    async def _issue_certificate(self, cluster: Cluster, node: Node, csr: str, wanted: str = "") -> CertificateResponse:
+        peer = Peer(node.id, wanted or effective_role(node), cluster.id)
+        certificate = await issue_certificate(cluster, self._context.vault, csr, peer)
+        return certificate_response(self._context, cluster, peer, certificate)
 
 
-def _gone(id: str) -> Forbidden:
+def _node_removed_error(id: str) -> Forbidden:
     return Forbidden(f"node {id} is not in this cluster any more: it was removed. Let it leave and join again")
 
 
-def _end_of(answer: Certified) -> datetime:
-    return datetime.fromtimestamp(Certificate.of_pem(answer.certificate).not_after, UTC)
+def _certificate_expiry(answer: CertificateResponse) -> datetime:
+    return datetime.fromtimestamp(Certificate.from_pem(answer.certificate).not_after, UTC)
 
 
-def certified(context: Context, cluster: Cluster, peer: Peer, certificate: str) -> Certified:
-    return Certified(
+def certificate_response(context: Context, cluster: Cluster, peer: Peer, certificate: str) -> CertificateResponse:
+    return CertificateResponse(
         node_id=peer.node_id,
         cluster_id=cluster.id,
         role=peer.role,
@@ -163,12 +174,12 @@ def certified(context: Context, cluster: Cluster, peer: Peer, certificate: str) 
         roots=cluster.tls_info.trust_root,
         managers=manager_addresses(context.view),
         cluster_key=context.vault.key if peer.role == "manager" else b"",
-        other_keys=context.vault.others if peer.role == "manager" else [],
+        other_keys=context.vault.other_keys if peer.role == "manager" else [],
         unlock_key=context.vault.unlock_key(cluster) if peer.role == "manager" else None,
     )
 
 
-def _cluster(view: View) -> Cluster:
+def _cluster_with_ca(view: View) -> Cluster:
     """Raises Unavailable where the cluster has no root."""
     cluster = next(iter(view.all(Cluster)), None)
     if cluster is None:
@@ -177,12 +188,12 @@ def _cluster(view: View) -> Cluster:
     return cluster
 
 
-def _check_time(end: float) -> None:
+def _check_grace_period(end: float) -> None:
     now = datetime.now(UTC)
     over = now - datetime.fromtimestamp(end, UTC)
     if over < timedelta():
         raise InvalidArgument("the certificate is still valid: renew with it")
-    if over > GRACE:
+    if over > RENEWAL_GRACE_PERIOD:
         raise Forbidden(
-            f"the node's certificate ended {over.days} days ago, which is more than {GRACE.days}: let it leave and join again"
+            f"the node's certificate ended {over.days} days ago, which is more than {RENEWAL_GRACE_PERIOD.days}: let it leave and join again"
         )

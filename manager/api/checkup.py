@@ -11,76 +11,91 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from common import doctor, http, wire
-from common.checkup import CLUSTER, UNKNOWN, WARNING, Collected, Finding, Wish, awaited, clocks, findings, of_network
-from common.doctor import Unreachable
+from common.checkup import (
+    CLUSTER_CHECKUP_PATH,
+    UNKNOWN,
+    WARNING,
+    CheckupRequest,
+    ClusterCheckup,
+    Finding,
+    await_check,
+    clock_skew_findings,
+    network_finding,
+    run_check,
+)
+from common.doctor import UnreachableNode
 from common.errors import Forbidden, NotFound, ShoalError, Unavailable
 from common.model import Network, Node
-from manager.api.cluster_checks import CHECKS, Known
+from manager.api.cluster_checks import CHECKS, ClusterState
 from manager.api.context import Context, Endpoints
-from manager.api.web_doctor import look
-from manager.ca.guard import is_manager
-from manager.state.lookup import node_name, search
+from manager.api.web_doctor import check_web_routes
+from manager.ca.guard import is_manager_request
+from manager.state.lookup import find_object, node_name
 
-FRESH = 2.0  # seconds that the other managers may take to say what is new
-CONNECT = 2.0
-Answer = wire.NetworkReport | Unreachable
-AT_ONCE = 50  # nodes
+READ_BARRIER_TIMEOUT = 2.0  # seconds that the other managers may take to say what is new
+CONNECT_TIMEOUT = 2.0
+NodeResponse = wire.NetworkReport | UnreachableNode
+MAX_CONCURRENT_NODES = 50  # nodes
 
 
-class Checkups(Endpoints):
+class DoctorApi(Endpoints):
     def routes(self) -> list[web.RouteDef]:
-        return [web.post(CLUSTER, self.check_up)]
+        return [web.post(CLUSTER_CHECKUP_PATH, self.run_checks)]
 
-    async def check_up(self, request: web.Request) -> web.Response:
+    async def run_checks(self, request: web.Request) -> web.Response:
         """Also where no manager leads: that is found, too."""
-        wish = await http.body(request, Wish)
+        wish = await http.read_json(request, CheckupRequest)
         with suppress(Unavailable, TimeoutError):
-            async with asyncio.timeout(FRESH):
+            async with asyncio.timeout(READ_BARRIER_TIMEOUT):
                 await self._context.store.barrier()
         view = self._context.view
-        if wish.repair and not is_manager(request, view):
+        if wish.repair and not is_manager_request(request, view):
             raise Forbidden("a worker can repair itself only")
         group = self._context.group
-        known = Known(view, any(member.leader for member in group.members()), group.votes)
-        found = [finding for check in CHECKS for finding in findings(check, known)]
+        known = ClusterState(view, any(member.leader for member in group.members()), group.votes)
+        found = [finding for check in CHECKS for finding in run_check(check, known)]
         nodes = [node for node in view.all(Node) if node.status.state != "down"]
-        free = asyncio.Semaphore(AT_ONCE)
+        free = asyncio.Semaphore(MAX_CONCURRENT_NODES)
         outside, answers = await asyncio.gather(
-            awaited("web addresses", look(view, nodes, self._context.names)),
-            asyncio.gather(*(self._ask(node, wish, free) for node in nodes)),
+            await_check("web addresses", check_web_routes(view, nodes, self._context.names)),
+            asyncio.gather(*(self._check_node(node, wish, free) for node in nodes)),
         )
         silent, found = {}, [*found, *outside]
         for node, answer in zip(nodes, answers, strict=True):
-            if isinstance(answer, Unreachable):
-                silent[node.id] = _silent(answer)
+            if isinstance(answer, UnreachableNode):
+                silent[node.id] = _unreachable_finding(answer)
             else:
                 found += [replace(finding, node=node_name(node)) for finding in answer]
         heard = sorted(node_name(node) for node in nodes if node.id not in silent)
-        return http.answer(Collected(nodes=heard, findings=found, silent=silent))
+        return http.json_response(ClusterCheckup(nodes=heard, findings=found, silent=silent))
 
-    async def _ask(self, node: Node, wish: Wish, free: asyncio.Semaphore) -> Sequence[Finding] | Unreachable:
+    async def _check_node(
+        self, node: Node, wish: CheckupRequest, free: asyncio.Semaphore
+    ) -> Sequence[Finding] | UnreachableNode:
         async with free:
             asked = time.time()
-            report = await ask(self._context, node, wire.NetworkRequest(id="", repair=wish.repair, whole=True))
-            if isinstance(report, Unreachable):
+            report = await request_node_report(
+                self._context, node, wire.NetworkRequest(id="", repair=wish.repair, whole=True)
+            )
+            if isinstance(report, UnreachableNode):
                 return report
-            found = [*told(report, asked, time.time())]
-            return [*found, *await reached(node.description.peers)]
+            found = [*findings_from_report(report, asked, time.time())]
+            return [*found, *await check_peer_port(node.description.peers)]
 
 
-def _silent(node: Unreachable) -> Finding:
+def _unreachable_finding(node: UnreachableNode) -> Finding:
     text = f"this node could not be asked: {node.reason}"
     step = "run this again; if it stays so, `systemctl status shoald` and `journalctl -u shoald` there"
     return Finding(level=UNKNOWN, topic="nodes", text=text, next=step, node=node.node)
 
 
-async def reached(peers: str) -> list[Finding]:
+async def check_peer_port(peers: str) -> list[Finding]:
     """Whether this manager can connect to a node at host:port, where others fetch images and reach its tasks' containers."""
     host, _, port = peers.rpartition(":")
     if not host:
         return []
     try:
-        async with asyncio.timeout(CONNECT):
+        async with asyncio.timeout(CONNECT_TIMEOUT):
             _, writer = await asyncio.open_connection(host.strip("[]"), int(port))
         writer.transport.abort()
     except (OSError, TimeoutError) as error:
@@ -92,62 +107,62 @@ async def reached(peers: str) -> list[Finding]:
     return []
 
 
-def told(report: wire.NetworkReport, asked: float, answered: float) -> Iterator[Finding]:
+def findings_from_report(report: wire.NetworkReport, asked: float, answered: float) -> Iterator[Finding]:
     """What a node's answer means; the times are by this manager's clock."""
     yield from report.findings
-    yield from map(of_network, report.differences)
+    yield from map(network_finding, report.differences)
     if report.error:
         yield Finding(level=UNKNOWN, topic="network", text=report.error, next="`journalctl -u shoald` there")
     if report.ended:
-        yield from clocks(report.ended - answered, asked - report.began)
+        yield from clock_skew_findings(report.ended - answered, asked - report.began)
     else:
         text = "only the network of this node was looked at: it runs an older Shoal"
         yield Finding(level=UNKNOWN, topic="versions", text=text, next="upgrade it: docs/upgrade.md")
 
 
-class Doctor(Endpoints):
+class NetworkDoctorApi(Endpoints):
     """`network doctor`: how the nodes' kernels' networks differ from what they should be."""
 
     def routes(self) -> list[web.RouteDef]:
-        return [web.post(doctor.NODES, self.examine)]
+        return [web.post(doctor.CLUSTER_DOCTOR_PATH, self.diagnose)]
 
-    async def examine(self, request: web.Request) -> web.Response:
-        wish = await http.body(request, doctor.Wish)
+    async def diagnose(self, request: web.Request) -> web.Response:
+        wish = await http.read_json(request, doctor.DiagnosisRequest)
         await self._context.store.barrier()
         view = self._context.view
-        if wish.repair and not is_manager(request, view):
+        if wish.repair and not is_manager_request(request, view):
             raise Forbidden("a worker can repair its own network only: run this on a manager to repair all nodes")
         nodes = sorted(view.all(Node), key=node_name)
-        free = asyncio.Semaphore(AT_ONCE)
-        answers = await asyncio.gather(*(self._ask(node, wish, free) for node in nodes))
+        free = asyncio.Semaphore(MAX_CONCURRENT_NODES)
+        answers = await asyncio.gather(*(self._diagnose_node(node, wish, free) for node in nodes))
         known = {name for answer in answers if isinstance(answer, wire.NetworkReport) for name in answer.networks}
         for reference in wish.networks:
-            if reference not in known and search(view, Network, reference) is None:
+            if reference not in known and find_object(view, Network, reference) is None:
                 raise NotFound(f"network {reference} not found", ("network", reference))
-        return http.answer(_diagnosis(nodes, answers))
+        return http.json_response(_merge_reports(nodes, answers))
 
-    async def _ask(self, node: Node, wish: doctor.Wish, free: asyncio.Semaphore) -> Answer:
+    async def _diagnose_node(self, node: Node, wish: doctor.DiagnosisRequest, free: asyncio.Semaphore) -> NodeResponse:
         if node.status.state == "down":
-            return Unreachable(node=node_name(node), reason="it is down")
+            return UnreachableNode(node=node_name(node), reason="it is down")
         async with free:
             request = wire.NetworkRequest(id="", networks=wish.networks, repair=wish.repair)
-            report = await ask(self._context, node, request)
+            report = await request_node_report(self._context, node, request)
         failed = isinstance(report, wire.NetworkReport) and report.error
-        return Unreachable(node=node_name(node), reason=failed) if failed else report
+        return UnreachableNode(node=node_name(node), reason=failed) if failed else report
 
 
-async def ask(context: Context, node: Node, request: wire.NetworkRequest) -> Answer:
+async def request_node_report(context: Context, node: Node, request: wire.NetworkRequest) -> NodeResponse:
     """What the node says; it may be that its network could not be examined."""
     try:
-        return await context.dispatcher.examine(node.id, request)
+        return await context.dispatcher.check_node_network(node.id, request)
     except ShoalError as error:
-        return Unreachable(node=node_name(node), reason=error.message)
+        return UnreachableNode(node=node_name(node), reason=error.message)
 
 
-def _diagnosis(nodes: Sequence[Node], answers: Sequence[Answer]) -> doctor.Diagnosis:
+def _merge_reports(nodes: Sequence[Node], answers: Sequence[NodeResponse]) -> doctor.Diagnosis:
     reports = [(node_name(n), a) for n, a in zip(nodes, answers, strict=True) if isinstance(a, wire.NetworkReport)]
     return doctor.Diagnosis(
         nodes=[name for name, _ in reports],
         differences=[replace(found, node=name) for name, report in reports for found in report.differences],
-        unreachable=[answer for answer in answers if isinstance(answer, Unreachable)],
+        unreachable=[answer for answer in answers if isinstance(answer, UnreachableNode)],
     )

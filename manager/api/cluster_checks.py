@@ -5,24 +5,24 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple
 
-from common.checkup import ERROR, WARNING, Finding, ending
-from common.identity.certificate import Certificate, bundle
+from common.checkup import ERROR, WARNING, Finding, expiry_findings
+from common.identity.certificate import Certificate, parse_pem_bundle
 from common.model import Cluster, Node, Receiver, RegistryAccount, RegistryContent, Service, WebCertificate
-from manager.allocator.nodes import overlaps, shortage
+from manager.allocator.nodes import ingress_exhaustion_warnings, subnet_overlap_warnings
 from manager.api import volume_checks
-from manager.api.web_facts import FREE_PORTS
-from manager.raft.node import NO_LEADER
-from manager.registry.placing import is_spread
-from manager.state.health import CHANGING, WELL, health
-from manager.state.lookup import node_name, reference, several
-from manager.state.ports import taken
-from manager.state.runs import failure_of_runs
-from manager.state.trials import asked
+from manager.api.web_facts import PORT_CONFLICT_HINT
+from manager.raft.node import NO_LEADER_MESSAGE
+from manager.registry.placing import is_fully_replicated
+from manager.state.health import CONVERGING, HEALTHY, assess_health
+from manager.state.lookup import node_name, summarize_names, unique_node_name
+from manager.state.ports import describe_port_conflict
+from manager.state.runs import last_run_error
+from manager.state.trials import awaits_approval
 from manager.store.base import View
-from manager.validation.releases import unreadable
+from manager.validation.releases import describe_unreadable_objects
 
 
-class Known(NamedTuple):
+class ClusterState(NamedTuple):
     """`leads`: whether there is a leader. `votes`: whether the managers decide by majority, not etcd in their place."""
 
     view: View
@@ -30,16 +30,16 @@ class Known(NamedTuple):
     votes: bool = True
 
 
-Check = Callable[[Known], Iterable[Finding]]
+Check = Callable[[ClusterState], Iterable[Finding]]
 
 
-def leader(known: Known) -> Iterator[Finding]:
+def leader(known: ClusterState) -> Iterator[Finding]:
     if not known.leads:
         step = "start the managers that are down; if they are lost for good, see docs/cluster.md, After the loss of the quorum"
-        yield Finding(level=ERROR, topic="quorum", text=NO_LEADER, next=step)
+        yield Finding(level=ERROR, topic="quorum", text=NO_LEADER_MESSAGE, next=step)
 
 
-def quorum(known: Known) -> Iterator[Finding]:
+def quorum(known: ClusterState) -> Iterator[Finding]:
     managers = [node for node in known.view.all(Node) if node.manager_status is not None]
     silent = [node for node in managers if node.manager_status and node.manager_status.reachability == "unreachable"]
     if not known.leads or not known.votes:
@@ -47,8 +47,8 @@ def quorum(known: Known) -> Iterator[Finding]:
     spare = len(managers) - len(silent) - (len(managers) // 2 + 1)
     if silent:
         risk = "if one more fails, nothing can be changed any more" if spare <= 0 else f"{spare} more may fail"
-        text = f"{len(silent)} of {len(managers)} managers cannot be reached ({_names(silent)}): {risk}"
-        lost = " ".join(reference(known.view, node) for node in silent)
+        text = f"{len(silent)} of {len(managers)} managers cannot be reached ({_format_node_names(silent)}): {risk}"
+        lost = " ".join(unique_node_name(known.view, node) for node in silent)
         step = f"bring them back; those that are lost: `shoal node demote {lost}`, and `shoal node promote` others"
         yield Finding(level=ERROR if spare <= 0 else WARNING, topic="quorum", text=text, next=step)
     elif len(managers) == 2 or (len(managers) == 1 and known.view.count(Node) > 2):
@@ -59,41 +59,41 @@ def quorum(known: Known) -> Iterator[Finding]:
         )
 
 
-def nodes(known: Known) -> Iterator[Finding]:
+def nodes(known: ClusterState) -> Iterator[Finding]:
     for node in known.view.all(Node):
         if node.status.state == "down":
             why = f": {node.status.message}" if node.status.message else ""
-            step = f"look at the machine and at `systemctl status shoald` there; if it is lost, {removal(known.view, node)}"
+            step = f"look at the machine and at `systemctl status shoald` there; if it is lost, {removal_commands(known.view, node)}"
             yield Finding(level=ERROR, topic="nodes", text=f"this node is down{why}", next=step, node=node_name(node))
 
 
-def removal(view: View, node: Node) -> str:
+def removal_commands(view: View, node: Node) -> str:
     """The commands that take a lost node out of the cluster."""
-    name = reference(view, node)
+    name = unique_node_name(view, node)
     first = f"`shoal node demote {name}`, then " if node.spec.role == "manager" else ""
     return f"{first}`shoal node rm {name}`"
 
 
-def versions(known: Known) -> Iterator[Finding]:
+def versions(known: ClusterState) -> Iterator[Finding]:
     by_version: dict[str, list[Node]] = {}
     for node in known.view.all(Node):
         if version := node.description.engine.engine_version.rpartition("+shoal.")[2]:
             by_version.setdefault(version, []).append(node)
     if len(by_version) > 1:
-        told = "; ".join(f"{version} on {_names(found)}" for version, found in sorted(by_version.items()))
+        told = "; ".join(f"{version} on {_format_node_names(found)}" for version, found in sorted(by_version.items()))
         step = "upgrade the nodes with the older one: docs/upgrade.md"
         yield Finding(
             level=WARNING, topic="versions", text=f"the nodes run different versions of Shoal: {told}", next=step
         )
 
 
-def releases(known: Known) -> Iterator[Finding]:
+def releases(known: ClusterState) -> Iterator[Finding]:
     """Managers that cannot read the state."""
     for node in known.view.all(Node):
         is_silent = node.manager_status is not None and node.manager_status.reachability == "unreachable"
         if (
             is_silent
-            and (found := unreadable(known.view, node.description.task_fields))
+            and (found := describe_unreadable_objects(known.view, node.description.task_fields))
             and node.status.state == "ready"
         ):
             text = f"its manager is of an earlier release, which knows no {found}, and ends again and again"
@@ -101,45 +101,49 @@ def releases(known: Known) -> Iterator[Finding]:
             yield Finding(level=ERROR, topic="versions", text=text, next=step, node=node_name(node))
 
 
-def certificates(known: Known) -> Iterator[Finding]:
+def certificates(known: ClusterState) -> Iterator[Finding]:
     for cluster in known.view.all(Cluster):
         roots = cluster.tls_info.trust_root
         if roots and cluster.root_rotation is None:
-            first = min(map(Certificate.of_der, bundle(roots)), key=lambda one: one.not_after)
+            first = min(map(Certificate.from_der, parse_pem_bundle(roots)), key=lambda one: one.not_after)
             step = "`shoal swarm ca --rotate` makes a new root"
-            yield from ending("the cluster's root", first, known.view.now.timestamp(), step)
+            yield from expiry_findings("the cluster's root", first, known.view.now.timestamp(), step)
 
 
-def ports(known: Known) -> Iterator[Finding]:
+def ports(known: ClusterState) -> Iterator[Finding]:
     for node in known.view.all(Node):
         if found := node.description.taken_ports:
             step = "`ss -lntup` there shows the program: end it, or publish another port"
             yield Finding(
-                level=WARNING, topic="ports", text=taken(known.view, node, found), next=step, node=node_name(node)
+                level=WARNING,
+                topic="ports",
+                text=describe_port_conflict(known.view, node, found),
+                next=step,
+                node=node_name(node),
             )
 
 
-def services(known: Known) -> Iterator[Finding]:
+def services(known: ClusterState) -> Iterator[Finding]:
     for service in sorted(known.view.all(Service), key=lambda service: service.spec.name):
-        yield from trouble(known.view, service)
+        yield from service_findings(known.view, service)
 
 
-def trouble(view: View, service: Service) -> Iterator[Finding]:
-    now, name = health(view, service), service.spec.name
-    if now.state not in (WELL, CHANGING):
+def service_findings(view: View, service: Service) -> Iterator[Finding]:
+    now, name = assess_health(view, service), service.spec.name
+    if now.state not in (HEALTHY, CONVERGING):
         text = f"service {name} runs {now.running} of {now.wanted} tasks: {now.why}"
         yield Finding(level=WARNING, topic="services", text=text, next=f"`shoal service ps {name}`")
-    elif asked(service):
+    elif awaits_approval(service):
         text = f"an update of service {name} waits for approval"
         step = f"`shoal service approve {name}`, or `shoal service rollback {name}`"
         yield Finding(level=WARNING, topic="updates", text=text, next=step)
-    elif service.spec.schedule and (why := failure_of_runs(service)):
+    elif service.spec.schedule and (why := last_run_error(service)):
         yield Finding(
             level=WARNING, topic="services", text=f"job {name}: {why}", next=f"`shoal service history {name}`"
         )
 
 
-def messages(known: Known) -> Iterator[Finding]:
+def messages(known: ClusterState) -> Iterator[Finding]:
     for receiver in known.view.all(Receiver):
         if receiver.trouble:
             name = receiver.spec.name
@@ -147,7 +151,7 @@ def messages(known: Known) -> Iterator[Finding]:
             yield Finding(level=WARNING, topic="messages", text=text, next=f"`shoal notify test {name}` tries it now")
 
 
-def accounts(known: Known) -> Iterator[Finding]:
+def accounts(known: ClusterState) -> Iterator[Finding]:
     for account in sorted(known.view.all(RegistryAccount), key=lambda account: account.spec.name):
         if account.trouble:
             name = account.spec.name
@@ -156,14 +160,14 @@ def accounts(known: Known) -> Iterator[Finding]:
             yield Finding(level=WARNING, topic="accounts", text=text, next=step)
 
 
-def addresses(known: Known) -> Iterator[Finding]:
-    for told in (overlaps(known.view), shortage(known.view)):
+def addresses(known: ClusterState) -> Iterator[Finding]:
+    for told in (subnet_overlap_warnings(known.view), ingress_exhaustion_warnings(known.view)):
         for node_id, text in told.items():
             if node := known.view.get(Node, node_id):
                 yield Finding(level=WARNING, topic="addresses", text=text, node=node_name(node))  # it says what to do
 
 
-def web(known: Known) -> Iterator[Finding]:
+def web(known: ClusterState) -> Iterator[Finding]:
     """What keeps people from addresses that somebody chose."""
     view, now = known.view, known.view.now
     if not view.sizes(Service, "web"):
@@ -171,7 +175,7 @@ def web(known: Known) -> Iterator[Finding]:
     late = [one for one in view.all(WebCertificate) if one.trouble and one.until - now < (one.until - one.since) / 4]
     if late:
         first = min(late, key=lambda one: one.until)
-        names = several(sorted(one.spec.name for one in late))
+        names = summarize_names(sorted(one.spec.name for one in late))
         over = f"they have none since {first.until:%Y-%m-%d}" if first.chain else "they have none yet"
         state = f"the first one ends on {first.until:%Y-%m-%d}" if first.until > now else over
         text = f"web addresses get no new certificate ({names}); {state}: {first.trouble}"
@@ -180,23 +184,23 @@ def web(known: Known) -> Iterator[Finding]:
     for node in view.all(Node):
         if node.description.web and node.status.state != "down":
             text = f"it does not lead to web addresses: {node.description.web}"
-            yield Finding(level=WARNING, topic="web", text=text, next=FREE_PORTS, node=node_name(node))
+            yield Finding(level=WARNING, topic="web", text=text, next=PORT_CONFLICT_HINT, node=node_name(node))
 
 
-def registry(known: Known) -> Iterator[Finding]:
-    if thin := sum(not is_spread(known.view, content) for content in known.view.all(RegistryContent)):
+def registry(known: ClusterState) -> Iterator[Finding]:
+    if thin := sum(not is_fully_replicated(known.view, content) for content in known.view.all(RegistryContent)):
         text = f"blobs of the cluster's registry that are on fewer nodes than they should be: {thin}"
         step = "nothing, if it becomes less by itself; else `shoal registry df` shows which nodes wait"
         yield Finding(level=WARNING, topic="registry", text=text, next=step)
 
 
-def data(known: Known) -> Iterator[Finding]:
-    yield from volume_checks.copies(known.view)
-    yield from volume_checks.behind(known.view)
+def data(known: ClusterState) -> Iterator[Finding]:
+    yield from volume_checks.check_replicas(known.view)
+    yield from volume_checks.check_stranded_volumes(known.view)
 
 
-def _names(found: Iterable[Node]) -> str:
-    return several(sorted(map(node_name, found)))
+def _format_node_names(found: Iterable[Node]) -> str:
+    return summarize_names(sorted(map(node_name, found)))
 
 
 CHECKS: tuple[Check, ...] = (

@@ -10,19 +10,19 @@ from aiohttp import web
 
 from common import caller, http
 from common.errors import ShoalError, Unavailable, VersionConflict
-from manager.api.web_names import Names
+from manager.api.web_names import HostnameChecker
 from manager.state import audit
-from manager.state.seen import seen
+from manager.state.seen import view_for_caller
 from manager.store.base import Change, Store, View
-from manager.validation.confinement import check_changes
+from manager.validation.confinement import authorize_changes
 
 if TYPE_CHECKING:
     from manager.dispatcher.dispatcher import Dispatcher
-    from manager.members import Group
+    from manager.members import ConsensusGroup
     from manager.state.vault import Vault
 
 T = TypeVar("T")
-ATTEMPTS = 50
+MAX_COMMIT_ATTEMPTS = 50
 
 
 @dataclass(frozen=True)
@@ -35,15 +35,15 @@ class Context:
     store: Store
     dispatcher: Dispatcher
     vault: Vault
-    group: Group
+    group: ConsensusGroup
     node_id: str
     pools: Sequence[str]
-    names: Names = field(default_factory=Names)
+    names: HostnameChecker = field(default_factory=HostnameChecker)
 
     @property
     def view(self) -> View:
         """What whoever asks may see."""
-        return seen(self.store.view(), caller.present())
+        return view_for_caller(self.store.view(), caller.current())
 
     async def transact(self, build: Callable[[View], tuple[Sequence[Change], T]], *, leading: bool = False) -> T:
         """Commit what `build` makes of a view, again on a fresh view while others change the same objects in between.
@@ -53,11 +53,11 @@ class Context:
         It sees everything; what comes of it is checked against what the asker may change.
         """
         current = False
-        for _ in range(ATTEMPTS):
+        for _ in range(MAX_COMMIT_ATTEMPTS):
             try:
                 view = self.store.view()
                 changes, result = build(view)
-                check_changes(view, changes, caller.present())
+                authorize_changes(view, changes, caller.current())
             except ShoalError:
                 if current:
                     raise
@@ -65,7 +65,7 @@ class Context:
                 current = True
                 continue
             try:
-                record = audit.record(view, changes, self.node_id)
+                record = audit.encode_audit_record(view, changes, self.node_id)
                 await self.store.commit(changes, leading=leading, record=record)
             except VersionConflict:
                 continue
@@ -79,9 +79,9 @@ class Endpoints:
     def __init__(self, context: Context) -> None:
         self._context = context
 
-    async def _carry_out(
+    async def _commit_and_respond(
         self, build: Callable[[View], tuple[Sequence[Change], None]], status: int = 204
     ) -> web.Response:
         """Commit what `build` makes of a view, and answer with the status alone."""
         await self._context.transact(build)
-        return http.empty(status)
+        return http.empty_response(status)

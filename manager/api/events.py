@@ -11,48 +11,50 @@ from aiohttp import web
 
 from common import http
 from common.model import Config, Network, Node, RegistryAccount, Secret, Service, Task, User, VolumeHome, WebCertificate
-from common.model.service import Scaling
+from common.model.service import ScalingStatus
 from manager.api.context import Endpoints
-from manager.state.lookup import names, node_name
+from manager.state.lookup import node_name, object_names
 from manager.state.runs import COMPLETE, FAILED
-from manager.state.trials import asked
-from manager.store.base import Changed, Stored, View
+from manager.state.trials import awaits_approval
+from manager.store.base import ObjectChange, StoredObject, View
 
-SHOWN = (Service, Node, Secret, Config, Network, User, WebCertificate, VolumeHome, RegistryAccount)
+EVENT_KINDS = (Service, Node, Secret, Config, Network, User, WebCertificate, VolumeHome, RegistryAccount)
 # Others are called as their kinds.
-_TYPES: dict[type[Any], str] = {WebCertificate: "certificate", VolumeHome: "volume", RegistryAccount: "registry"}
+_EVENT_TYPES: dict[type[Any], str] = {WebCertificate: "certificate", VolumeHome: "volume", RegistryAccount: "registry"}
 
 
-class Events(Endpoints):
+class EventsApi(Endpoints):
     def routes(self) -> list[web.RouteDef]:
         return [web.get("/shoal/v1/events", self.stream)]
 
     async def stream(self, request: web.Request) -> web.StreamResponse:
-        return await http.stream(request, self._lines(), "application/json")
+        return await http.stream_response(request, self._stream_events(), "application/json")
 
-    async def _lines(self) -> AsyncGenerator[bytes, None]:
+    async def _stream_events(self) -> AsyncGenerator[bytes, None]:
         async for event in self._context.store.watch():
             for changed in event.changes:
-                for line in (*described(changed), *moved(self._context.store.view(), changed)):
+                for line in (*change_events(changed), *rebalance_events(self._context.store.view(), changed)):
                     yield msgspec.json.encode(line) + b"\n"
 
 
-def described(changed: Changed) -> Iterator[dict[str, Any]]:
+def change_events(changed: ObjectChange) -> Iterator[dict[str, Any]]:
     """The events that one change makes: none where only the system's own record of the object changed."""
     subject = changed.object
-    if not isinstance(subject, SHOWN) or (isinstance(subject, VolumeHome) and None in (changed.before, changed.after)):
+    if not isinstance(subject, EVENT_KINDS) or (
+        isinstance(subject, VolumeHome) and None in (changed.before, changed.after)
+    ):
         return  # of volumes that come and go, nodes tell
     action = "create" if changed.before is None else "remove" if changed.after is None else "update"
-    attributes = {"name": next(filter(None, names(subject)), "")}
+    attributes = {"name": next(filter(None, object_names(subject)), "")}
     if action == "update":
-        found = _differences(changed.before, changed.after)
+        found = _update_attributes(changed.before, changed.after)
         if not found:
             return
         attributes |= found
-    yield _event(subject, action, attributes)
+    yield _build_event(subject, action, attributes)
 
 
-def moved(view: View, changed: Changed) -> Iterator[dict[str, Any]]:
+def rebalance_events(view: View, changed: ObjectChange) -> Iterator[dict[str, Any]]:
     """That a task begins to move to another node, as an event of its service."""
     task = changed.after
     if changed.before is not None or not isinstance(task, Task) or not task.replaces:
@@ -61,13 +63,13 @@ def moved(view: View, changed: Changed) -> Iterator[dict[str, Any]]:
     source, target = (view.get(Node, old.node_id) if old else None), view.get(Node, task.node_id)
     if service and source and target:
         text = f"{service.spec.name}.{task.slot} from {node_name(source)} to {node_name(target)}"
-        yield _event(service, "update", {"name": service.spec.name, "rebalance": text})
+        yield _build_event(service, "update", {"name": service.spec.name, "rebalance": text})
 
 
-def _event(subject: Stored, action: str, attributes: dict[str, str]) -> dict[str, Any]:
+def _build_event(subject: StoredObject, action: str, attributes: dict[str, str]) -> dict[str, Any]:
     now = time.time_ns()
     return {
-        "Type": _TYPES.get(type(subject), type(subject).__name__.lower()),
+        "Type": _EVENT_TYPES.get(type(subject), type(subject).__name__.lower()),
         "Action": action,
         "Actor": {"ID": subject.id, "Attributes": attributes},
         "scope": "swarm",
@@ -76,37 +78,37 @@ def _event(subject: Stored, action: str, attributes: dict[str, str]) -> dict[str
     }
 
 
-def _differences(before: Any, after: Any) -> dict[str, str]:
+def _update_attributes(before: Any, after: Any) -> dict[str, str]:
     """What a client wants to know of an update, old and new: as Docker's event attributes name it."""
     found: dict[str, str] = {}
     match after:
         case Service():
-            _compare(found, "replicas", _replicas(before), _replicas(after))
-            if text := _scaled(before, after):
+            _add_if_changed(found, "replicas", _replicas(before), _replicas(after))
+            if text := _autoscale_message(before, after):
                 found["autoscale"] = text
-            _compare(found, "image", _image(before), _image(after))
-            _compare(found, "updatestate", _update_state(before), _update_state(after))
-            _compare(found, "approval", *("awaited" if asked(one) else "" for one in (before, after)))
-            found |= _run(before, after)
+            _add_if_changed(found, "image", _image(before), _image(after))
+            _add_if_changed(found, "updatestate", _update_state(before), _update_state(after))
+            _add_if_changed(found, "approval", *("awaited" if awaits_approval(one) else "" for one in (before, after)))
+            found |= _job_run_attributes(before, after)
         case Node():
-            _compare(found, "state", before.status.state, after.status.state)
-            _compare(found, "availability", before.spec.availability, after.spec.availability)
-            _compare(found, "role", before.spec.role, after.spec.role)
-            _compare(found, "web", before.description.web, after.description.web)
+            _add_if_changed(found, "state", before.status.state, after.status.state)
+            _add_if_changed(found, "availability", before.spec.availability, after.spec.availability)
+            _add_if_changed(found, "role", before.spec.role, after.spec.role)
+            _add_if_changed(found, "web", before.description.web, after.description.web)
         case VolumeHome():
-            _compare(found, "home", before.node_id, after.node_id)
-            _compare(found, "moving", before.moving, after.moving)
-            _compare(found, "note", before.note, after.note)
+            _add_if_changed(found, "home", before.node_id, after.node_id)
+            _add_if_changed(found, "moving", before.moving, after.moving)
+            _add_if_changed(found, "note", before.note, after.note)
             return found
         case RegistryAccount():
-            _compare(found, "state", *("failing" if one.trouble else "ok" for one in (before, after)))
+            _add_if_changed(found, "state", *("failing" if one.trouble else "ok" for one in (before, after)))
         case WebCertificate():
-            _compare(found, "until", *(f"{one.until:%Y-%m-%d}" if one.chain else "" for one in (before, after)))
-            _compare(found, "trouble", before.trouble, after.trouble)
+            _add_if_changed(found, "until", *(f"{one.until:%Y-%m-%d}" if one.chain else "" for one in (before, after)))
+            _add_if_changed(found, "trouble", before.trouble, after.trouble)
     return found or ({"spec": "changed"} if before.spec != after.spec else {})
 
 
-def _compare(found: dict[str, str], name: str, old: str, new: str) -> None:
+def _add_if_changed(found: dict[str, str], name: str, old: str, new: str) -> None:
     if old != new:
         found |= {f"{name}.new": new, f"{name}.old": old} if old else {f"{name}.new": new}
 
@@ -116,9 +118,9 @@ def _replicas(service: Service) -> str:
     return "" if mode is None or mode.replicas is None else str(mode.replicas)
 
 
-def _scaled(before: Service, after: Service) -> str:
+def _autoscale_message(before: Service, after: Service) -> str:
     """Why its load changed the number of tasks just now, or cannot."""
-    old, new = before.scaling or Scaling(), after.scaling or Scaling()
+    old, new = before.scaling or ScalingStatus(), after.scaling or ScalingStatus()
     return new.why if new.at != old.at else new.trouble if new.trouble != old.trouble else ""
 
 
@@ -127,7 +129,7 @@ def _image(service: Service) -> str:
     return container.image if container else ""
 
 
-def _run(before: Service, after: Service) -> dict[str, str]:
+def _job_run_attributes(before: Service, after: Service) -> dict[str, str]:
     """The newest run of a job that began or ended."""
     known = before.job_status.runs if before.job_status else []
     news = [run for run in (after.job_status.runs if after.job_status else ()) if run not in known]

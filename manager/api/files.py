@@ -19,9 +19,9 @@ from common.ids import object_id
 from common.model import Config, ConfigSpec, Secret, SecretSpec
 from manager.api import shapes
 from manager.api.context import Endpoints
-from manager.state.lookup import find
+from manager.state.lookup import require_object
 from manager.store.base import Change, Delete, Put, View
-from manager.validation.confinement import check_name
+from manager.validation.confinement import check_stack_prefix
 from manager.validation.files import check_config, check_secret
 from manager.validation.use import check_file_unused
 
@@ -29,7 +29,7 @@ FILTERS = ("id", "label", "name", "names")
 F = TypeVar("F", Secret, Config)
 
 
-class _Files(Endpoints, Generic[F]):
+class _FileApi(Endpoints, Generic[F]):
     """What both have in common. `what` is the word for one."""
 
     what: str
@@ -48,89 +48,89 @@ class _Files(Endpoints, Generic[F]):
 
     async def list(self, request: web.Request) -> web.Response:
         filters = Filters.parse(request.query.get("filters"), FILTERS)
-        found = [object for object in self._context.view.all(self.kind) if _wanted(object, filters)]
-        return http.answer([_shown(object) for object in found])
+        found = [object for object in self._context.view.all(self.kind) if _matches_filters(object, filters)]
+        return http.json_response([_file_json(object) for object in found])
 
     async def inspect(self, request: web.Request) -> web.Response:
-        return http.answer(_shown(find(self._context.view, self.kind, request.match_info["id"])))
+        return http.json_response(_file_json(require_object(self._context.view, self.kind, request.match_info["id"])))
 
     async def create(self, request: web.Request) -> web.Response:
-        made = self._made(object_id(), await http.body(request, self.spec))
+        made = self._new_object(object_id(), await http.read_json(request, self.spec))
 
         def build(view: View) -> tuple[Sequence[Change], None]:
             name = made.spec.name
-            check_name(view, self.kind, name)
+            check_stack_prefix(view, self.kind, name)
             if view.find(self.kind, "name", name.lower()):
                 text = f"name conflicts with an existing object: {self.what} {name} already exists"
                 raise Conflict(text, (self.what, name))
             return [Put(made)], None
 
         await self._context.transact(build)
-        return http.answer({"ID": made.id}, 201)
+        return http.json_response({"ID": made.id}, 201)
 
     async def update(self, request: web.Request) -> web.Response:
-        given = await http.body(request, self.spec)
-        seen = http.required_number(request, "version")
+        given = await http.read_json(request, self.spec)
+        seen = http.required_query_int(request, "version")
 
         def build(view: View) -> tuple[Sequence[Change], None]:
-            known = find(view, self.kind, request.match_info["id"])
+            known = require_object(view, self.kind, request.match_info["id"])
             if known.version.index != seen:
                 raise VersionConflict("update out of sequence", (self.what, known.id))
-            if replace(given, labels=known.spec.labels, data=self._stored(known, given.data)) != known.spec:
+            if replace(given, labels=known.spec.labels, data=self._stored_data(known, given.data)) != known.spec:
                 raise InvalidArgument(
                     f"only updates to Labels are allowed: nothing else of a {self.what} can be changed"
                 )
             return [Put(replace(known, spec=replace(known.spec, labels=given.labels)))], None
 
-        return await self._carry_out(build, 200)
+        return await self._commit_and_respond(build, 200)
 
     async def remove(self, request: web.Request) -> web.Response:
         def build(view: View) -> tuple[Sequence[Change], None]:
-            known = find(view, self.kind, request.match_info["id"])
+            known = require_object(view, self.kind, request.match_info["id"])
             check_file_unused(view, self.what, known.spec.name, known.id)
             return [Delete(known)], None
 
-        return await self._carry_out(build)
+        return await self._commit_and_respond(build)
 
     @abstractmethod
-    def _made(self, id: str, given: Any) -> F:
+    def _new_object(self, id: str, given: Any) -> F:
         """A new one. Raises InvalidArgument."""
 
-    def _stored(self, known: F, data: bytes) -> bytes:
+    def _stored_data(self, known: F, data: bytes) -> bytes:
         """What the store would have for `data`; an update may leave it out."""
         return data or known.spec.data
 
 
-class Secrets(_Files[Secret]):
+class SecretsApi(_FileApi[Secret]):
     what, kind, spec = "secret", Secret, SecretSpec
 
-    def _made(self, id: str, given: SecretSpec) -> Secret:
+    def _new_object(self, id: str, given: SecretSpec) -> Secret:
         check_secret(given)
         return Secret(id=id, spec=replace(given, data=self._context.vault.seal(id, given.data)))
 
-    def _stored(self, known: Secret, data: bytes) -> bytes:
-        if data and data != self._context.vault.open(known).spec.data:
+    def _stored_data(self, known: Secret, data: bytes) -> bytes:
+        if data and data != self._context.vault.unseal_secret(known).spec.data:
             raise InvalidArgument("only updates to Labels are allowed: the data of a secret cannot be changed")
         return known.spec.data
 
 
-class Configs(_Files[Config]):
+class ConfigsApi(_FileApi[Config]):
     what, kind, spec = "config", Config, ConfigSpec
 
-    def _made(self, id: str, given: ConfigSpec) -> Config:
+    def _new_object(self, id: str, given: ConfigSpec) -> Config:
         check_config(given)
         return Config(id=id, spec=given)
 
 
-def _shown(object: Secret | Config) -> dict[str, Any]:
+def _file_json(object: Secret | Config) -> dict[str, Any]:
     spec = replace(object.spec, data=b"") if isinstance(object, Secret) else object.spec
-    return shapes.plain(replace(object, spec=spec, pending_delete=False))
+    return shapes.object_json(replace(object, spec=spec, pending_delete=False))
 
 
-def _wanted(object: Secret | Config, filters: Filters) -> bool:
+def _matches_filters(object: Secret | Config, filters: Filters) -> bool:
     return (
-        filters.prefix("id", object.id)
-        and filters.prefix("name", object.spec.name)
-        and filters.exact("names", object.spec.name)
-        and filters.labels(object.spec.labels)
+        filters.matches_prefix("id", object.id)
+        and filters.matches_prefix("name", object.spec.name)
+        and filters.matches_exact("names", object.spec.name)
+        and filters.matches_labels(object.spec.labels)
     )

@@ -8,26 +8,26 @@ from aiohttp import web
 
 from common import http
 from common.model import Stack, VolumeHome
-from common.model.beyond import CONTAINER, HOMES, RECEIVERS, USERS, WEB
+from common.model.beyond import CONTAINER_EXTENSIONS, RECEIVERS, USERS, VOLUME_PLACEMENTS, WEB
 from manager.api.context import Endpoints
 from manager.store.base import Change, Delete, View
-from manager.validation.releases import unreadable
+from manager.validation.releases import describe_unreadable_objects
 
 PATH = "/shoal/v1/cluster/forget"
 
 
-class Forgetting(Endpoints):
+class DowngradeApi(Endpoints):
     def routes(self) -> list[web.RouteDef]:
-        return [web.post(PATH, self.forget)]
+        return [web.post(PATH, self.prepare_downgrade)]
 
-    async def forget(self, _: web.Request) -> web.Response:
+    async def prepare_downgrade(self, _: web.Request) -> web.Response:
         """`Forgotten` and `Left` are in words. What is left was made by people, and is theirs to remove."""
-        return http.answer(await self._context.transact(_build))
+        return http.json_response(await self._context.transact(_downgrade_changes))
 
 
-def _build(view: View) -> tuple[Sequence[Change], dict[str, str]]:
+def _downgrade_changes(view: View) -> tuple[Sequence[Change], dict[str, str]]:
     said = {
-        "Forgotten": unreadable(view, (USERS, RECEIVERS, WEB)),
-        "Left": unreadable(view, (CONTAINER[0], HOMES)),
+        "Forgotten": describe_unreadable_objects(view, (USERS, RECEIVERS, WEB)),
+        "Left": describe_unreadable_objects(view, (CONTAINER_EXTENSIONS[0], VOLUME_PLACEMENTS)),
     }
     return [*map(Delete, view.all(Stack)), *map(Delete, view.all(VolumeHome))], said

@@ -9,22 +9,22 @@ from datetime import datetime
 
 import msgspec
 
-from common.compose.names import NAMESPACE
+from common.compose.names import STACK_LABEL
 from common.model import Node, PortConfig, Revision, Service, Stack, Task, TaskState
-from common.model.task import AGAIN
-from manager.api.web import urls
-from manager.state.health import Health, health
+from common.model.task import RESTARTING_MESSAGE
+from manager.api.web import service_urls
+from manager.state.health import ServiceHealth, assess_health
 from manager.state.lookup import node_name
-from manager.state.slots import at_once, mode
-from manager.state.trials import asked
+from manager.state.slots import desired_replicas, service_mode_name
+from manager.state.trials import awaits_approval
 from manager.store.base import View
 
 
-class Small(msgspec.Struct, frozen=True, gc=False):
+class Summary(msgspec.Struct, frozen=True, gc=False):
     """Base of what is shown."""
 
 
-class SmallNode(Small, frozen=True, gc=False):
+class NodeSummary(Summary, frozen=True, gc=False):
     """`cpus` in cores, `memory` in bytes; `reason`: what a user should know of it beside its state."""
 
     id: str
@@ -40,19 +40,19 @@ class SmallNode(Small, frozen=True, gc=False):
     reason: str
 
 
-class Update(Small, frozen=True, gc=False):
+class UpdateSummary(Summary, frozen=True, gc=False):
     state: str
     message: str
 
 
-class SmallTrial(Small, frozen=True, gc=False):
+class CanarySummary(Summary, frozen=True, gc=False):
     """An update that its canary alone has. `asked`: whether somebody has to approve it before it goes on."""
 
     since: int
     asked: bool
 
 
-class SmallService(Small, frozen=True, gc=False):
+class ServiceSummary(Summary, frozen=True, gc=False):
     """`wanted`: tasks that its spec asks for at a time, None where the nodes decide; `stopped`: there are none for now.
     `follows`: how their number follows the load, "" where it does not.
     `version`: the one that all tasks are to have. `next`: when a job runs next by its schedule, 0 where it has none."""
@@ -65,18 +65,18 @@ class SmallService(Small, frozen=True, gc=False):
     image: str
     ports: list[str]
     urls: list[str]
-    update: Update | None
+    update: UpdateSummary | None
     created: int
     updated: int
-    health: Health
+    health: ServiceHealth
     stopped: bool
     follows: str
     version: int
-    trial: SmallTrial | None
+    trial: CanarySummary | None
     next: int
 
 
-class SmallTask(Small, frozen=True, gc=False):
+class TaskSummary(Summary, frozen=True, gc=False):
     """`slot`: 0 for global services; `since`: when it came into its state; `healthy`: None where it does not run, or starts again."""
 
     id: str
@@ -93,7 +93,7 @@ class SmallTask(Small, frozen=True, gc=False):
     version: int
 
 
-class SmallStack(Small, frozen=True, gc=False):
+class StackSummary(Summary, frozen=True, gc=False):
     """`revision`: 0 where the stack keeps none."""
 
     name: str
@@ -102,9 +102,9 @@ class SmallStack(Small, frozen=True, gc=False):
     at: int
 
 
-def small_node(node: Node, trouble: str = "") -> SmallNode:
+def summarize_node(node: Node, trouble: str = "") -> NodeSummary:
     resources, manager = node.description.resources, node.manager_status
-    return SmallNode(
+    return NodeSummary(
         id=node.id,
         name=node_name(node),
         role=node.spec.role,
@@ -119,31 +119,31 @@ def small_node(node: Node, trouble: str = "") -> SmallNode:
     )
 
 
-def small_service(view: View, service: Service) -> SmallService:
+def summarize_service(view: View, service: Service) -> ServiceSummary:
     spec, update = service.spec, service.update_status
     container = spec.task_template.container_spec
-    return SmallService(
+    return ServiceSummary(
         id=service.id,
         name=spec.name,
-        stack=stack_of(service),
-        mode=mode(service),
-        wanted=at_once(spec.mode),
+        stack=stack_name_of(service),
+        mode=service_mode_name(service),
+        wanted=desired_replicas(spec.mode),
         image=container.image if container else "",
-        ports=[_port(port) for port in service.endpoint.ports],
-        urls=urls(view, service),
-        update=Update(update.state, update.message) if update else None,
-        created=_seconds(service.created_at),
-        updated=_seconds(service.updated_at),
-        health=health(view, service),
+        ports=[_format_port(port) for port in service.endpoint.ports],
+        urls=service_urls(view, service),
+        update=UpdateSummary(update.state, update.message) if update else None,
+        created=_unix_seconds(service.created_at),
+        updated=_unix_seconds(service.updated_at),
+        health=assess_health(view, service),
         stopped=service.stopped,
-        follows=_follows(service),
+        follows=_describe_autoscaling(service),
         version=service.spec_version.index,
-        trial=SmallTrial(_seconds(service.trial.since), asked(service)) if service.trial else None,
-        next=_seconds(service.job_status.next_run) if service.job_status and service.job_status.next_run else 0,
+        trial=CanarySummary(_unix_seconds(service.trial.since), awaits_approval(service)) if service.trial else None,
+        next=_unix_seconds(service.job_status.next_run) if service.job_status and service.job_status.next_run else 0,
     )
 
 
-def _follows(service: Service) -> str:
+def _describe_autoscaling(service: Service) -> str:
     rule, last = service.spec.autoscale, service.scaling
     if rule is None:
         return ""
@@ -151,42 +151,42 @@ def _follows(service: Service) -> str:
     return f"{rule.min} to {rule.max} tasks{f' ({why})' if why else ''}"
 
 
-def small_task(task: Task, note: str = "") -> SmallTask:
+def summarize_task(task: Task, note: str = "") -> TaskSummary:
     """`note`: its error, or what else to say of it."""
     status = task.status
-    return SmallTask(
+    return TaskSummary(
         id=task.id,
         service=task.service_id,
         slot=task.slot,
         node=task.node_id,
         state=status.state.value,
         desired=task.desired_state.value,
-        created=_seconds(task.created_at),
-        since=_seconds(max(status.timestamp, task.created_at)),
+        created=_unix_seconds(task.created_at),
+        since=_unix_seconds(max(status.timestamp, task.created_at)),
         error=note,
         container=status.container_status.container_id if status.container_status else "",
-        healthy=status.healthy if status.state is TaskState.RUNNING and status.message != AGAIN else None,
+        healthy=status.healthy if status.state is TaskState.RUNNING and status.message != RESTARTING_MESSAGE else None,
         version=task.spec_version.index,
     )
 
 
-def small_stack(view: View, name: str) -> SmallStack | None:
+def summarize_stack(view: View, name: str) -> StackSummary | None:
     """None where there is no such stack (any more)."""
     found = next(iter(view.find(Stack, "name", name)), None)
     if found is None and not view.size(Service, "stack", name):
         return None
-    present = found.present if found else Revision(number=0)
-    return SmallStack(name, present.number, present.by, _seconds(present.at))
+    present = found.current_revision if found else Revision(number=0)
+    return StackSummary(name, present.number, present.by, _unix_seconds(present.at))
 
 
-def stack_of(service: Service) -> str:
-    return service.spec.labels.get(NAMESPACE, "")
+def stack_name_of(service: Service) -> str:
+    return service.spec.labels.get(STACK_LABEL, "")
 
 
-def _port(port: PortConfig) -> str:
+def _format_port(port: PortConfig) -> str:
     published = f"{port.published_port}:" if port.published_port else ""
     return f"{published}{port.target_port}/{port.protocol}"
 
 
-def _seconds(moment: datetime) -> int:
+def _unix_seconds(moment: datetime) -> int:
     return max(int(moment.timestamp()), 0)

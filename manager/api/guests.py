@@ -9,73 +9,80 @@ from msgspec.structs import replace
 
 from common import http, places
 from common.errors import NotFound
-from common.model import Guest, Network, Node
-from common.places import Departure, Found, GuestPlace, LookRequest, PlaceRequest, not_attachable
-from manager.allocator.addresses import Addresses
+from common.model import AttachedContainer, Network, Node
+from common.places import (
+    AttachRequest,
+    AttachResponse,
+    DetachRequest,
+    NetworkLookupRequest,
+    NetworkLookupResponse,
+    not_attachable_error,
+)
+from manager.allocator.addresses import AddressAllocator
 from manager.api.context import Endpoints
-from manager.ca.guard import check_own
-from manager.state.lookup import find, search
+from manager.ca.guard import check_node_identity
+from manager.state.lookup import find_object, require_object
 from manager.store.base import Change, Put, View
 
 
-class Guests(Endpoints):
+class AttachmentsApi(Endpoints):
     def routes(self) -> list[web.RouteDef]:
         return [
-            web.post(places.PATH, self.admit),
-            web.delete(places.PATH, self.leave),
-            web.post(places.LOOK, self.look),
+            web.post(places.ATTACHMENTS_PATH, self.attach),
+            web.delete(places.ATTACHMENTS_PATH, self.detach),
+            web.post(places.NETWORK_LOOKUP_PATH, self.look_up_network),
         ]
 
-    async def look(self, request: web.Request) -> web.Response:
+    async def look_up_network(self, request: web.Request) -> web.Response:
         """For nodes whose worker does not know the network yet."""
-        wish = await http.body(request, LookRequest)
-        network = search(self._context.view, Network, wish.network)
+        wish = await http.read_json(request, NetworkLookupRequest)
+        network = find_object(self._context.view, Network, wish.network)
         if network is None:
             await self._context.store.barrier()
-            network = find(self._context.view, Network, wish.network)
-        return http.answer(Found(name=network.spec.name, attachable=network.spec.attachable))
+            network = require_object(self._context.view, Network, wish.network)
+        return http.json_response(NetworkLookupResponse(name=network.spec.name, attachable=network.spec.attachable))
 
-    async def admit(self, request: web.Request) -> web.Response:
-        wish = await http.body(request, PlaceRequest)
-        check_own(request, wish.node_id)
+    async def attach(self, request: web.Request) -> web.Response:
+        wish = await http.read_json(request, AttachRequest)
+        check_node_identity(request, wish.node_id)
 
-        def build(view: View) -> tuple[Sequence[Change], GuestPlace]:
-            node = find(view, Node, wish.node_id)
-            network = _attachable(view, wish.network)
-            others = [guest for guest in node.guests if not _is(guest, wish.container_id, network.id)]
+        def build(view: View) -> tuple[Sequence[Change], AttachResponse]:
+            node = require_object(view, Node, wish.node_id)
+            network = _find_attachable_network(view, wish.network)
+            others = [guest for guest in node.guests if not _is_attachment(guest, wish.container_id, network.id)]
             # A place that the container has already, because its worker died before it left, is given anew.
-            free = Addresses(view, network, but=wish.container_id)
-            guest = Guest(
+            free = AddressAllocator(view, network, but=wish.container_id)
+            guest = AttachedContainer(
                 container_id=wish.container_id,
                 network_id=network.id,
-                addresses=free.take_these(wish.addresses),
+                addresses=free.allocate_requested(wish.addresses),
                 names=wish.names,
             )
-            return [Put(replace(node, guests=[*others, guest]))], GuestPlace(network=network, guest=guest)
+            return [Put(replace(node, guests=[*others, guest]))], AttachResponse(network=network, guest=guest)
 
-        return http.answer(await self._context.transact(build))
+        return http.json_response(await self._context.transact(build))
 
-    async def leave(self, request: web.Request) -> web.Response:
+    async def detach(self, request: web.Request) -> web.Response:
         """Idempotent."""
-        gone = await http.body(request, Departure)
-        check_own(request, gone.node_id)
+        gone = await http.read_json(request, DetachRequest)
+        check_node_identity(request, gone.node_id)
 
         def build(view: View) -> tuple[Sequence[Change], None]:
-            node = find(view, Node, gone.node_id)
-            left = [guest for guest in node.guests if not _is(guest, gone.container_id, gone.network_id)]
+            node = require_object(view, Node, gone.node_id)
+            left = [guest for guest in node.guests if not _is_attachment(guest, gone.container_id, gone.network_id)]
             return [Put(replace(node, guests=left))] if left != node.guests else [], None
 
-        return await self._carry_out(build)
+        return await self._commit_and_respond(build)
 
 
-def _is(guest: Guest, container_id: str, network_id: str) -> bool:
+def _is_attachment(guest: AttachedContainer, container_id: str, network_id: str) -> bool:
     return (guest.container_id, guest.network_id) == (container_id, network_id)
 
 
-def _attachable(view: View, reference: str) -> Network:
-    network = search(view, Network, reference)
+def _find_attachable_network(view: View, reference: str) -> Network:
+    network = find_object(view, Network, reference)
     if network is None or network.spec.driver != "overlay":
         raise NotFound(f"network {reference} not found", ("network", reference))
     if not network.spec.attachable:
-        raise not_attachable(reference, network.spec.name)
+        raise not_attachable_error(reference, network.spec.name)
     return network

@@ -10,67 +10,67 @@ from itertools import count
 from typing import Generic, TypeVar
 
 T = TypeVar("T")
-AHEAD = 100  # lines of each log that are read ahead of a slow client
-PATIENCE = 1.0  # seconds for which a log that says nothing holds up the others
-LIVE = timedelta(seconds=1)  # whoever wrote a line so recently has nothing older left
+MAX_BUFFERED_LINES = 100  # lines of each log that are read ahead of a slow client
+IDLE_LOG_TIMEOUT = 1.0  # seconds for which a log that says nothing holds up the others
+LIVE_LINE_AGE = timedelta(seconds=1)  # whoever wrote a line so recently has nothing older left
 
 
-class Ordered(Generic[T]):
+class LogMerger(Generic[T]):
     """`add` takes a log's lines, `next` gives those of all."""
 
     def __init__(self) -> None:
-        self._lines: list[tuple[datetime, int, str, T]] = []
-        self._numbers = count()
-        self._free: dict[str, asyncio.Semaphore] = defaultdict(lambda: asyncio.Semaphore(AHEAD))
-        self._waiting: Counter[str] = Counter()  # lines by log
-        self._open: set[str] = set()
-        self._awaited: set[str] = set()  # logs that may still have an older line than all others
-        self._news = asyncio.Event()
+        self._heap: list[tuple[datetime, int, str, T]] = []
+        self._sequence = count()
+        self._buffer_slots: dict[str, asyncio.Semaphore] = defaultdict(lambda: asyncio.Semaphore(MAX_BUFFERED_LINES))
+        self._buffered_counts: Counter[str] = Counter()  # lines by log
+        self._open_logs: set[str] = set()
+        self._pending_logs: set[str] = set()  # logs that may still have an older line than all others
+        self._changed = asyncio.Event()
 
     def open(self, log: str) -> None:
-        self._open.add(log)
-        self._awaited.add(log)
+        self._open_logs.add(log)
+        self._pending_logs.add(log)
 
     def close(self, log: str) -> None:
-        self._open.discard(log)
-        self._heard(log)
+        self._open_logs.discard(log)
+        self._record_activity(log)
 
-    def _heard(self, log: str) -> None:
-        self._awaited.discard(log)
-        self._news.set()
+    def _record_activity(self, log: str) -> None:
+        self._pending_logs.discard(log)
+        self._changed.set()
 
     async def add(self, log: str, at: datetime, line: T) -> None:
         """Waits while too many are ahead."""
-        await self._free[log].acquire()
-        heappush(self._lines, (at, next(self._numbers), log, line))
-        self._waiting[log] += 1
-        self._heard(log)
+        await self._buffer_slots[log].acquire()
+        heappush(self._heap, (at, next(self._sequence), log, line))
+        self._buffered_counts[log] += 1
+        self._record_activity(log)
 
     @property
     def is_empty(self) -> bool:
-        return not self._lines
+        return not self._heap
 
     @property
-    def is_over(self) -> bool:
+    def is_finished(self) -> bool:
         """Nothing is there, and nothing more comes."""
-        return not self._lines and not self._open
+        return not self._heap and not self._open_logs
 
-    async def changed(self) -> None:
+    async def wait_for_change(self) -> None:
         """Until a log has a line more, or has ended."""
-        self._news.clear()
-        await self._news.wait()
+        self._changed.clear()
+        await self._changed.wait()
 
     async def next(self) -> T:
         """Only where there is a line."""
         try:
-            async with asyncio.timeout(PATIENCE if self._awaited else None):
-                while self._awaited:
-                    await self.changed()
+            async with asyncio.timeout(IDLE_LOG_TIMEOUT if self._pending_logs else None):
+                while self._pending_logs:
+                    await self.wait_for_change()
         except TimeoutError:
-            self._awaited.clear()
-        at, _, log, line = heappop(self._lines)
-        self._free[log].release()
-        self._waiting[log] -= 1
-        if not self._waiting[log] and log in self._open and datetime.now(UTC) - at > LIVE:
-            self._awaited.add(log)
+            self._pending_logs.clear()
+        at, _, log, line = heappop(self._heap)
+        self._buffer_slots[log].release()
+        self._buffered_counts[log] -= 1
+        if not self._buffered_counts[log] and log in self._open_logs and datetime.now(UTC) - at > LIVE_LINE_AGE:
+            self._pending_logs.add(log)
         return line

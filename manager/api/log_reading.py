@@ -13,31 +13,31 @@ from msgspec.structs import replace
 from common.errors import ShoalError, Unavailable
 from common.wire import LogChunk, LogRequest
 
-PATIENCE = 10.0  # seconds in which there must be another way
-AGAIN = 0.3  # seconds between tries
+RECONNECT_TIMEOUT = 10.0  # seconds in which there must be another way
+RETRY_DELAY = 0.3  # seconds between tries
 
 Line = tuple[datetime, int, bytes]  # as in LogChunk
-Ask = Callable[[LogRequest], AsyncGenerator[LogChunk, None]]
+OpenLogStream = Callable[[LogRequest], AsyncGenerator[LogChunk, None]]
 
 
-class Reading:
+class TaskLogReader:
     """`ask` begins anew with every request."""
 
-    def __init__(self, ask: Ask, options: LogRequest) -> None:
-        self._ask = ask
+    def __init__(self, ask: OpenLogStream, options: LogRequest) -> None:
+        self._open_stream = ask
         self._options = options
-        self._last: datetime | None = None  # when the newest line was written
-        self._count = 0  # how many lines were written then
-        self._known = 0  # of these, how many come again
+        self._last_timestamp: datetime | None = None  # when the newest line was written
+        self._lines_at_timestamp = 0  # how many lines were written then
+        self._duplicates_to_skip = 0  # of these, how many come again
 
     async def lines(self) -> AsyncGenerator[Line, None]:
         """Raises ShoalError with what is wrong, after what could be read."""
         lost: tuple[float, str] | None = None  # since when, and why
         while True:
             try:
-                async with aclosing(self._ask(self._rest())) as chunks:
+                async with aclosing(self._open_stream(self._resume_request())) as chunks:
                     async for chunk in chunks:
-                        for line in self._new(chunk.lines):
+                        for line in self._skip_duplicates(chunk.lines):
                             yield line
                         if chunk.error and not chunk.lost:
                             raise ShoalError(chunk.error)
@@ -49,21 +49,25 @@ class Reading:
                     lost = (time.monotonic(), error.message)  # a node that has just started may not be back yet
             if lost is None:
                 return
-            if time.monotonic() - lost[0] > PATIENCE:
+            if time.monotonic() - lost[0] > RECONNECT_TIMEOUT:
                 raise Unavailable(lost[1])
-            await asyncio.sleep(AGAIN)
+            await asyncio.sleep(RETRY_DELAY)
 
-    def _rest(self) -> LogRequest:
-        self._known = self._count
-        return self._options if self._last is None else replace(self._options, since=self._last, tail=-1)
+    def _resume_request(self) -> LogRequest:
+        self._duplicates_to_skip = self._lines_at_timestamp
+        return (
+            self._options
+            if self._last_timestamp is None
+            else replace(self._options, since=self._last_timestamp, tail=-1)
+        )
 
-    def _new(self, lines: Iterable[Line]) -> Iterator[Line]:
+    def _skip_duplicates(self, lines: Iterable[Line]) -> Iterator[Line]:
         """Without those that were read on the way before."""
         for line in lines:
-            if self._known and line[0] == self._last:
-                self._known -= 1
+            if self._duplicates_to_skip and line[0] == self._last_timestamp:
+                self._duplicates_to_skip -= 1
                 continue
-            self._known = 0
-            self._count = self._count + 1 if line[0] == self._last else 1
-            self._last = line[0]
+            self._duplicates_to_skip = 0
+            self._lines_at_timestamp = self._lines_at_timestamp + 1 if line[0] == self._last_timestamp else 1
+            self._last_timestamp = line[0]
             yield line

@@ -13,12 +13,12 @@ from aiohttp import web
 from common import http, wire
 from common.errors import InvalidArgument, NotFound, ShoalError
 from common.model import Service, Task, TaskState
-from common.moments import date
+from common.moments import parse_datetime
 from manager.api.context import Context, Endpoints
-from manager.api.glance import stack_of
-from manager.api.log_order import Ordered
-from manager.api.log_reading import Reading
-from manager.state.lookup import find
+from manager.api.glance import stack_name_of
+from manager.api.log_order import LogMerger
+from manager.api.log_reading import TaskLogReader
+from manager.state.lookup import require_object
 from manager.state.specs import task_spec
 from manager.store.base import Event
 
@@ -26,25 +26,25 @@ Line = tuple[Task, datetime, int, bytes]
 STDERR = 2
 
 
-class Logs(Endpoints):
+class LogsApi(Endpoints):
     def routes(self) -> list[web.RouteDef]:
         return [
-            web.get("/services/{id}/logs", self.service),
-            web.get("/tasks/{id}/logs", self.task),
-            web.get("/shoal/v1/cluster/stacks/{name}/logs", self.stack),
+            web.get("/services/{id}/logs", self.service_logs),
+            web.get("/tasks/{id}/logs", self.task_logs),
+            web.get("/shoal/v1/cluster/stacks/{name}/logs", self.stack_logs),
         ]
 
-    async def service(self, request: web.Request) -> web.StreamResponse:
-        service = find(self._context.view, Service, request.match_info["id"])
-        run = http.number(request, "run")
+    async def service_logs(self, request: web.Request) -> web.StreamResponse:
+        service = require_object(self._context.view, Service, request.match_info["id"])
+        run = http.query_int(request, "run")
 
         def belongs(task: Task) -> bool:
             number = task.job_iteration.index if task.job_iteration else None
             return task.service_id == service.id and run in (None, number)
 
-        return await self._of_services(request, [service], belongs)
+        return await self._stream_service_logs(request, [service], belongs)
 
-    async def stack(self, request: web.Request) -> web.StreamResponse:
+    async def stack_logs(self, request: web.Request) -> web.StreamResponse:
         """Always in frames: the stack's services may have terminals or not."""
         view, name = self._context.view, request.match_info["name"]
         services = [*view.find(Service, "stack", name)]
@@ -53,22 +53,22 @@ class Logs(Endpoints):
 
         def belongs(task: Task) -> bool:
             service = self._context.store.view().get(Service, task.service_id)
-            return service is not None and stack_of(service) == name
+            return service is not None and stack_name_of(service) == name
 
-        return await self._of_services(request, services, belongs, framed=True)
+        return await self._stream_service_logs(request, services, belongs, framed=True)
 
-    async def task(self, request: web.Request) -> web.StreamResponse:
-        return await self._answer(request, [find(self._context.view, Task, request.match_info["id"])])
+    async def task_logs(self, request: web.Request) -> web.StreamResponse:
+        return await self._stream_logs(request, [require_object(self._context.view, Task, request.match_info["id"])])
 
-    async def _of_services(
+    async def _stream_service_logs(
         self, request: web.Request, services: list[Service], wanted: Callable[[Task], bool], *, framed: bool = False
     ) -> web.StreamResponse:
         tasks = [task for service in services for task in self._context.view.find(Task, "service", service.id)]
-        return await self._answer(
+        return await self._stream_logs(
             request, [task for task in tasks if _has_log(task) and wanted(task)], wanted, framed=framed
         )
 
-    async def _answer(
+    async def _stream_logs(
         self,
         request: web.Request,
         tasks: list[Task],
@@ -76,108 +76,112 @@ class Logs(Endpoints):
         *,
         framed: bool = False,
     ) -> web.StreamResponse:
-        wanted = _options(request)
-        tty = not framed and any(_tty(self._context, task) for task in tasks)
+        wanted = _parse_log_options(request)
+        tty = not framed and any(_has_tty(self._context, task) for task in tasks)
         kind = "application/vnd.docker.raw-stream" if tty else "application/vnd.docker.multiplexed-stream"
-        timestamps = http.flag(request, "timestamps")
+        timestamps = http.query_bool(request, "timestamps")
 
         async def frames() -> AsyncGenerator[bytes, None]:
-            merged = Merged(self._context, wanted, later if wanted.follow else None)
+            merged = MergedTaskLogs(self._context, wanted, later if wanted.follow else None)
             async with aclosing(merged.lines(tasks)) as lines:
                 async for task, at, stream, line in lines:
-                    text = _prefix(task, at, timestamps, wanted.details) + line
+                    text = _line_prefix(task, at, timestamps, wanted.details) + line
                     yield text if tty else bytes((stream, 0, 0, 0)) + len(text).to_bytes(4, "big") + text
 
-        return await http.stream(request, frames(), kind)
+        return await http.stream_response(request, frames(), kind)
 
 
-class Merged:
+class MergedTaskLogs:
     """Lines of several tasks in order of time; with `later` also those of tasks that come meanwhile, if it wants them."""
 
     def __init__(self, context: Context, options: wire.LogRequest, later: Callable[[Task], bool] | None) -> None:
         self._context = context
         self._options = options
-        self._wants = later
-        self._lines = Ordered[Line]()
-        self._known: set[str] = set()  # ids of the tasks whose logs were asked for
+        self._new_task_filter = later
+        self._merger = LogMerger[Line]()
+        self._started_task_ids: set[str] = set()  # ids of the tasks whose logs were asked for
 
     async def lines(self, tasks: list[Task]) -> AsyncGenerator[Line, None]:
         events = self._context.store.watch()
         try:
             async with asyncio.TaskGroup() as group:
-                readers = [self._start(group, task) for task in tasks]
-                if self._wants:
-                    readers.append(group.create_task(self._later(group, events, self._wants), name="later tasks"))
-                while self._wants or not self._lines.is_over:
-                    if self._lines.is_empty:
-                        await self._lines.changed()
+                readers = [self._start_reader(group, task) for task in tasks]
+                if self._new_task_filter:
+                    readers.append(
+                        group.create_task(
+                            self._watch_new_tasks(group, events, self._new_task_filter), name="later tasks"
+                        )
+                    )
+                while self._new_task_filter or not self._merger.is_finished:
+                    if self._merger.is_empty:
+                        await self._merger.wait_for_change()
                     else:
-                        yield await self._lines.next()
+                        yield await self._merger.next()
                 for reader in readers:
                     reader.cancel()
         except* GeneratorExit:  # whoever reads has gone while a line was on its way
             pass
 
-    def _start(self, group: asyncio.TaskGroup, task: Task) -> asyncio.Task[None]:
-        self._known.add(task.id)
-        self._lines.open(task.id)
+    def _start_reader(self, group: asyncio.TaskGroup, task: Task) -> asyncio.Task[None]:
+        self._started_task_ids.add(task.id)
+        self._merger.open(task.id)
         return group.create_task(self._read(task), name=f"log of {task.id}")
 
     async def _read(self, task: Task) -> None:
         try:
-            async for line in Reading(partial(self._context.dispatcher.logs, task), self._options).lines():
-                await self._lines.add(task.id, line[0], (task, *line))
+            async for line in TaskLogReader(partial(self._context.dispatcher.logs, task), self._options).lines():
+                await self._merger.add(task.id, line[0], (task, *line))
         except ShoalError as error:
-            complaint = _complaint(task, error.message)
-            await self._lines.add(task.id, complaint[1], complaint)
-        self._lines.close(task.id)
+            complaint = _error_line(task, error.message)
+            await self._merger.add(task.id, complaint[1], complaint)
+        self._merger.close(task.id)
 
-    async def _later(
+    async def _watch_new_tasks(
         self, group: asyncio.TaskGroup, events: AsyncIterator[Event], wants: Callable[[Task], bool]
     ) -> None:
         async for event in events:
             for changed in event.changes:
                 task = changed.after
-                if isinstance(task, Task) and task.id not in self._known and _has_log(task) and wants(task):
-                    self._start(group, task)
+                if isinstance(task, Task) and task.id not in self._started_task_ids and _has_log(task) and wants(task):
+                    self._start_reader(group, task)
 
 
 def _has_log(task: Task) -> bool:
     return bool(task.node_id) and task.status.state.order >= TaskState.STARTING.order
 
 
-def _complaint(task: Task, text: str) -> Line:
+def _error_line(task: Task, text: str) -> Line:
     return task, datetime.now(UTC), STDERR, f"error from daemon in stream: {text}\n".encode()
 
 
-def _tty(context: Context, task: Task) -> bool:
+def _has_tty(context: Context, task: Task) -> bool:
     spec = task_spec(context.view, task)
     return bool(spec and spec.container_spec and spec.container_spec.tty)
 
 
-def _options(request: web.Request) -> wire.LogRequest:
-    stdout, stderr = http.flag(request, "stdout"), http.flag(request, "stderr")
+def _parse_log_options(request: web.Request) -> wire.LogRequest:
+    stdout, stderr = http.query_bool(request, "stdout"), http.query_bool(request, "stderr")
     if not stdout and not stderr:
         raise InvalidArgument("Bad parameters: you must choose at least one stream")
     tail = request.query.get("tail", "all")
     return wire.LogRequest(
         id="",
         task_id="",
-        follow=http.flag(request, "follow"),
+        follow=http.query_bool(request, "follow"),
         stdout=stdout,
         stderr=stderr,
-        since=_date(request.query.get("since", "")),
-        until=_date(request.query.get("until", "")),
+        since=_parse_date(request.query.get("since", "")),
+        until=_parse_date(request.query.get("until", "")),
         tail=int(tail) if tail.isdecimal() else -1,
-        details=http.flag(request, "details"),
+        details=http.query_bool(request, "details"),
     )
 
 
-def _date(text: str) -> datetime | None:
-    return date(text) if text and text != "0" else None
+def _parse_date(text: str) -> datetime | None:
+    return parse_datetime(text) if text and text != "0" else None
 
 
-def _prefix(task: Task, at: datetime, timestamps: bool, details: bool) -> bytes:
+def _line_prefix(task: Task, at: datetime, timestamps: bool, details: bool) -> bytes:
     """The time, then the labels by which the client names the line's task; each followed by a blank."""
     text = at.strftime("%Y-%m-%dT%H:%M:%S.%f000Z ") if timestamps else ""
     if details:

@@ -13,69 +13,69 @@ from common import http
 from common.errors import Conflict, InvalidArgument, NotFound, VersionConflict
 from common.filters import Filters
 from common.model import Node, NodeSpec
-from manager.allocator.nodes import troubles
+from manager.allocator.nodes import node_network_errors
 from manager.api import shapes
 from manager.api.context import Endpoints
 from manager.ca import removal
-from manager.state.lookup import find, node_name
+from manager.state.lookup import node_name, require_object
 from manager.store.base import Change, Put, View
 from manager.validation.names import check_labels
 from manager.validation.releases import check_new_manager
 
-FAREWELL = "/shoal/v1/members/farewell"
-FORCED = "/shoal/v1/members/forced"  # not below a path that clients reach
-LET_GO = 10.0  # seconds
+DEMOTE_SELF_PATH = "/shoal/v1/members/farewell"
+REMOVE_LOST_MANAGERS_PATH = "/shoal/v1/members/forced"  # not below a path that clients reach
+DEMOTION_TIMEOUT = 10.0  # seconds
 FILTERS = ("id", "label", "node.label", "membership", "name", "role")
 
 
-class Nodes(Endpoints):
+class NodesApi(Endpoints):
     def routes(self) -> list[web.RouteDef]:
         return [
             web.get("/nodes", self.list),
             web.get("/nodes/{id}", self.inspect),
             web.post("/nodes/{id}/update", self.update),
             web.delete("/nodes/{id}", self.remove),
-            web.post(FAREWELL, self.farewell),
-            web.post(FORCED, self.forced),
+            web.post(DEMOTE_SELF_PATH, self.demote_self),
+            web.post(REMOVE_LOST_MANAGERS_PATH, self.remove_lost_managers),
         ]
 
     async def list(self, request: web.Request) -> web.Response:
         filters = Filters.parse(request.query.get("filters"), FILTERS)
         _check_filters(filters)
         view = self._context.view
-        told = troubles(view)
-        nodes = [node for node in view.all(Node) if _wanted(node, filters)]
-        return http.answer([shapes.node(node, told.get(node.id, "")) for node in nodes])
+        told = node_network_errors(view)
+        nodes = [node for node in view.all(Node) if _matches_filters(node, filters)]
+        return http.json_response([shapes.node_json(node, told.get(node.id, "")) for node in nodes])
 
     async def inspect(self, request: web.Request) -> web.Response:
         view = self._context.view
-        node = self._find(view, request)
-        return http.answer(shapes.node(node, troubles(view).get(node.id, "")))
+        node = self._find_node(view, request)
+        return http.json_response(shapes.node_json(node, node_network_errors(view).get(node.id, "")))
 
     async def update(self, request: web.Request) -> web.Response:
-        spec = await http.body(request, NodeSpec)
-        seen = http.required_number(request, "version")
-        _check(spec)
+        spec = await http.read_json(request, NodeSpec)
+        seen = http.required_query_int(request, "version")
+        _check_node_spec(spec)
 
         def build(view: View) -> tuple[Sequence[Change], None]:
-            node = self._find(view, request)
+            node = self._find_node(view, request)
             # What nodes tell of themselves comes at any moment, and is in no user's way.
             if not node.respecified_at < seen <= node.version.index:
                 raise VersionConflict("update out of sequence", ("node", node.id))
             if node.spec.role == "manager" and spec.role == "worker":
-                refuse_demotion(view, node)
+                check_demotion(view, node)
             if node.spec.role == "worker" and spec.role == "manager" and node.description.engine.engine_version:
                 check_new_manager(view, f"node {node_name(node)}", node.description.task_fields)
             return [Put(replace(node, spec=spec, respecified_at=node.version.index))], None
 
-        return await self._carry_out(build, 200)
+        return await self._commit_and_respond(build, 200)
 
     async def remove(self, request: web.Request) -> web.Response:
-        force = http.flag(request, "force")
-        await self._let_go(request)
+        force = http.query_bool(request, "force")
+        await self._wait_for_demotion(request)
 
         def build(view: View) -> tuple[Sequence[Change], None]:
-            node = self._find(view, request)
+            node = self._find_node(view, request)
             if node.spec.role == "manager" or node.manager_status is not None:
                 raise InvalidArgument(
                     f"node {node.id} is a cluster manager and is a member of the raft cluster. "
@@ -85,19 +85,21 @@ class Nodes(Endpoints):
                 raise Conflict(
                     f"node {node.id} is not down and can't be removed: let it leave first (`swarm leave` there), or use --force"
                 )
-            return removal.removed(view, node), None
+            return removal.node_removal_changes(view, node), None
 
-        return await self._carry_out(build, 200)
+        return await self._commit_and_respond(build, 200)
 
-    async def _let_go(self, request: web.Request) -> None:
+    async def _wait_for_demotion(self, request: web.Request) -> None:
         """A node that was demoted a moment ago is still a member of the managers' group."""
         events = self._context.store.watch()
         with suppress(TimeoutError, NotFound):  # this manager may be behind: then it is looked up again
-            async with asyncio.timeout(LET_GO):
-                while (node := self._find(self._context.view, request)).manager_status and node.spec.role == "worker":
+            async with asyncio.timeout(DEMOTION_TIMEOUT):
+                while (
+                    node := self._find_node(self._context.view, request)
+                ).manager_status and node.spec.role == "worker":
                     await anext(events)
 
-    async def farewell(self, _: web.Request) -> web.Response:
+    async def demote_self(self, _: web.Request) -> web.Response:
         """This node is about to leave: the others let it go from now on, of which only they hear. Refused where they could
         not go on."""
         id = self._context.node_id
@@ -106,28 +108,28 @@ class Nodes(Endpoints):
             node = view.get(Node, id)
             if node is None or node.spec.role != "manager":
                 return [], None
-            refuse_demotion(view, node)
+            check_demotion(view, node)
             return [Put(replace(node, spec=replace(node.spec, role="worker")))], None
 
-        return await self._carry_out(build)
+        return await self._commit_and_respond(build)
 
-    async def forced(self, _: web.Request) -> web.Response:
+    async def remove_lost_managers(self, _: web.Request) -> web.Response:
         """The quorum was lost for good: what the lost managers were is over, so that none of them comes back as one."""
         id = self._context.node_id
 
         def build(view: View) -> tuple[Sequence[Change], None]:
             # The group's new leader may have noted already that it knows no others.
-            lost = [node for node in view.all(Node) if node.id != id and removal.role(node) == "manager"]
-            return removal.removed(view, *lost), None
+            lost = [node for node in view.all(Node) if node.id != id and removal.effective_role(node) == "manager"]
+            return removal.node_removal_changes(view, *lost), None
 
-        return await self._carry_out(build)
+        return await self._commit_and_respond(build)
 
-    def _find(self, view: View, request: web.Request) -> Node:
+    def _find_node(self, view: View, request: web.Request) -> Node:
         name = request.match_info["id"]
-        return find(view, Node, self._context.node_id if name == "self" else name)
+        return require_object(view, Node, self._context.node_id if name == "self" else name)
 
 
-def _check(spec: NodeSpec) -> None:
+def _check_node_spec(spec: NodeSpec) -> None:
     check_labels(spec.labels)
     if spec.role not in ("worker", "manager"):
         raise InvalidArgument(f"invalid Role: {spec.role!r}: use worker or manager")
@@ -135,7 +137,7 @@ def _check(spec: NodeSpec) -> None:
         raise InvalidArgument(f"invalid Availability: {spec.availability!r}: use active, pause or drain")
 
 
-def refuse_demotion(view: View, node: Node) -> None:
+def check_demotion(view: View, node: Node) -> None:
     """Raises where the managers that would be left could not decide anything."""
     others = [other for other in view.all(Node) if other.spec.role == "manager" and other.id != node.id]
     if not others:
@@ -156,14 +158,14 @@ def _check_filters(filters: Filters) -> None:
                 raise InvalidArgument(f"Invalid {name} filter: '{value}'")
 
 
-def _wanted(node: Node, filters: Filters) -> bool:
+def _matches_filters(node: Node, filters: Filters) -> bool:
     names = (node.description.hostname, node.spec.name)
     prefixes = filters.values("name")
     return (
-        filters.prefix("id", node.id)
+        filters.matches_prefix("id", node.id)
         and (not prefixes or any(name.startswith(prefix) for prefix in prefixes for name in names if name))
-        and filters.exact("role", node.spec.role)
-        and filters.exact("membership", "accepted")
-        and filters.labels(node.description.engine.labels)
-        and filters.labels(node.spec.labels, "node.label")
+        and filters.matches_exact("role", node.spec.role)
+        and filters.matches_exact("membership", "accepted")
+        and filters.matches_labels(node.description.engine.labels)
+        and filters.matches_labels(node.spec.labels, "node.label")
     )

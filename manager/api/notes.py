@@ -6,42 +6,48 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from common.model import Node, Service, Task, TaskState, Version
-from manager.loops.pauses import due, held
-from manager.state.health import failure, reason
-from manager.state.members import stays_for, waiting_for
-from manager.state.ports import taken
+from manager.loops.pauses import is_held, restart_due_at
+from manager.state.health import describe_service_wait, previous_task_error
+from manager.state.members import describe_peer_wait, find_disruption_blocker
+from manager.state.ports import describe_port_conflict
 from manager.store.base import View
 
 
-def waits(view: View, service_id: str, version: Version) -> str:
+def start_wait_reason(view: View, service_id: str, version: Version) -> str:
     """What tasks of that version wait for before they may run."""
     service = view.get(Service, service_id)
-    return reason(view, service) if service and version == service.spec_version else ""
+    return describe_service_wait(view, service) if service and version == service.spec_version else ""
 
 
-def note(view: View, task: Task, waits: Callable[..., str] = waits) -> str:
+def task_status_message(view: View, task: Task, waits: Callable[..., str] = start_wait_reason) -> str:
     """The error that its node reports, or else the most important one of these. `waits`: cached by those who ask for many tasks."""
-    needed = waits(view, task.service_id, task.spec_version) if held(task) else ""
-    return task.status.err or _next_try(view, task) or needed or _stays(view, task) or _taken_port(view, task)
+    needed = waits(view, task.service_id, task.spec_version) if is_held(task) else ""
+    return (
+        task.status.err
+        or _retry_message(view, task)
+        or needed
+        or _stop_wait_message(view, task)
+        or _port_conflict_message(view, task)
+    )
 
 
-def _next_try(view: View, task: Task) -> str:
+def _retry_message(view: View, task: Task) -> str:
     """When a held task runs, and what ended the one before it; "" for others."""
-    service = view.get(Service, task.service_id) if held(task) and task.tries else None
-    if service is None or (at := due(service, task, view.now)) is None:
+    service = view.get(Service, task.service_id) if is_held(task) and task.tries else None
+    if service is None or (at := restart_due_at(service, task, view.now)) is None:
         return ""
-    why = failure(view, task)
+    why = previous_task_error(view, task)
     return f"{why}; next try at {at:%H:%M:%S} UTC" if why else ""
 
 
-def _stays(view: View, task: Task) -> str:
+def _stop_wait_message(view: View, task: Task) -> str:
     """What an old task, or one on a drained node, waits for before it goes."""
     service = view.get(Service, task.service_id) if task.status.state is TaskState.RUNNING else None
-    other = stays_for(view, service, task) if service else None
-    return waiting_for(view, service, other) if service and other else ""
+    other = find_disruption_blocker(view, service, task) if service else None
+    return describe_peer_wait(view, service, other) if service and other else ""
 
 
-def _taken_port(view: View, task: Task) -> str:
+def _port_conflict_message(view: View, task: Task) -> str:
     """That the running task's node does not lead to its service, because another program has the port; "" elsewhere."""
     node = view.get(Node, task.node_id) if task.status.state is TaskState.RUNNING else None
     if node is None or not node.description.taken_ports:
@@ -50,4 +56,4 @@ def _taken_port(view: View, task: Task) -> str:
     ports = service.endpoint.ports if service else []
     ours = {f"{port.published_port}/{port.protocol}" for port in ports if port.publish_mode == "ingress"}
     found = sorted(ours.intersection(node.description.taken_ports))
-    return taken(view, node, found) if found else ""
+    return describe_port_conflict(view, node, found) if found else ""

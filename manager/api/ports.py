@@ -10,27 +10,27 @@ from aiohttp import web
 
 from common import caller, heldports
 from common.caller import DEPLOY
-from manager.state.ports import PROGRAM
+from manager.state.ports import UNKNOWN_HOLDER
 
-STRANGER = "container of somebody else"  # to users of stacks
-_LISTENS = "0A"  # a socket's state, as the kernel writes it
-_TABLES = Path("/proc/self/net")
+REDACTED_PORT_OWNER = "container of somebody else"  # to users of stacks
+_TCP_LISTEN = "0A"  # a socket's state, as the kernel writes it
+_PROC_NET_DIR = Path("/proc/self/net")
 
 
-async def held(request: web.Request) -> dict[str, str]:
+async def local_port_owners(request: web.Request) -> dict[str, str]:
     """Who has which port, "8080/tcp": other programs, containers and the registry."""
-    programs = await asyncio.to_thread(lambda: [*listening(_TABLES)])
-    told = heldports.told(request.headers)
-    if caller.present().role == DEPLOY:
-        told = {port: STRANGER if heldports.is_container(who) else who for port, who in told.items()}
-    return {**dict.fromkeys(programs, PROGRAM), **told}
+    programs = await asyncio.to_thread(lambda: [*listening_tcp_ports(_PROC_NET_DIR)])
+    told = heldports.parse_used_ports(request.headers)
+    if caller.current().role == DEPLOY:
+        told = {port: REDACTED_PORT_OWNER if heldports.is_container_owner(who) else who for port, who in told.items()}
+    return {**dict.fromkeys(programs, UNKNOWN_HOLDER), **told}
 
 
-def listening(tables: Path) -> Iterator[str]:
+def listening_tcp_ports(tables: Path) -> Iterator[str]:
     """UDP is left out: the table does not tell a program's sockets from those that hold ports for services."""
     for name in ("tcp", "tcp6"):
         table = tables / name
         for line in table.read_text().splitlines()[1:] if table.exists() else ():
             _, local, _, state, *_ = line.split()
-            if state == _LISTENS:
+            if state == _TCP_LISTEN:
                 yield f"{int(local.rpartition(':')[2], 16)}/tcp"

@@ -13,73 +13,73 @@ import structlog
 from aiohttp import web
 
 from common import caller, http, rights
-from common.caller import FORWARDED
+from common.caller import FORWARDED_HEADER
 from common.errors import Unavailable
 from common.identity.tls import Tls
-from common.redaction import redacted
-from common.unauthenticated import close_after_answer, listening
-from manager.api.ca import Certification
+from common.redaction import redact_response
+from common.unauthenticated import close_after_response, serve_tls
+from manager.api.ca import NodeCertificateApi
 from manager.api.context import Context
-from manager.ca.guard import Guard
+from manager.ca.guard import PeerAuthorizer
 from manager.state import audit
 from manager.store.base import Store
 
-_OF_THIS_NODE = "/shoal/v1/"  # what this node's own daemon asks needs no quorum
-_GUARD: web.AppKey[Guard] = web.AppKey("guard", Guard)
+_LOCAL_API_PREFIX = "/shoal/v1/"  # what this node's own daemon asks needs no quorum
+_GUARD: web.AppKey[PeerAuthorizer] = web.AppKey("guard", PeerAuthorizer)
 log = structlog.get_logger()
 
 
-def application(routes: Iterable[web.RouteDef], store: Store) -> web.Application:
+def create_local_app(routes: Iterable[web.RouteDef], store: Store) -> web.Application:
     """What is read through it is no older than what any manager acknowledged before."""
 
     @web.middleware
-    async def current(request: web.Request, handler: http.Handler) -> web.StreamResponse:
-        if request.method == "GET" and not request.path.startswith(_OF_THIS_NODE):
+    async def read_barrier(request: web.Request, handler: http.Handler) -> web.StreamResponse:
+        if request.method == "GET" and not request.path.startswith(_LOCAL_API_PREFIX):
             await store.barrier()
         return await handler(request)
 
-    app = http.application()
-    app.middlewares.append(asked_by)
-    app.middlewares.append(current)
+    app = http.create_application()
+    app.middlewares.append(authorize_caller)
+    app.middlewares.append(read_barrier)
     app.router.add_routes(routes)
     return app
 
 
 @web.middleware
-async def asked_by(request: web.Request, handler: http.Handler) -> web.StreamResponse:
+async def authorize_caller(request: web.Request, handler: http.Handler) -> web.StreamResponse:
     """Raises Forbidden where a user may not ask for this. What his node asks in his name is not his to ask, and open to it."""
-    asker = caller.told(request.headers)
-    caller.enter(asker)
-    audit.begin(f"{request.method} {request.path}")
-    if FORWARDED not in request.headers:
+    asker = caller.caller_from_headers(request.headers)
+    caller.set_caller(asker)
+    audit.set_audit_action(f"{request.method} {request.path}")
+    if FORWARDED_HEADER not in request.headers:
         return await handler(request)
     resource = request.match_info.route.resource
     if resource is not None:
-        rights.check(asker, request.method, resource.canonical)
-    return await redacted(await handler(request), asker)
+        rights.check_route_access(asker, request.method, resource.canonical)
+    return await redact_response(await handler(request), asker)
 
 
 @asynccontextmanager
 async def serve(app: web.Application, path: Path) -> AsyncIterator[None]:
     """Listen on the UNIX socket `path`, for this user alone, while the context is open."""
-    runner = http.runner(app, handler_cancellation=True)
+    runner = http.create_runner(app, handler_cancellation=True)
     await runner.setup()
     try:
         path.unlink(missing_ok=True)
         await http.listen_unix(runner, path)
         yield
     finally:
-        await http.end(runner)
+        await http.shutdown_server(runner)
         path.unlink(missing_ok=True)
 
 
-def peers_application(routes: Iterable[web.RouteDef], context: Context, cluster_id: str) -> web.Application:
+def create_peer_app(routes: Iterable[web.RouteDef], context: Context, cluster_id: str) -> web.Application:
     """The port's application: `routes` and those for certificates, for who may use them."""
-    app = http.application()
-    app[_GUARD] = guard = Guard(context.store, cluster_id)
-    app.middlewares.insert(0, close_after_answer)
+    app = http.create_application()
+    app[_GUARD] = guard = PeerAuthorizer(context.store, cluster_id)
+    app.middlewares.insert(0, close_after_response)
     app.middlewares.append(guard.check)
-    app.router.add_routes([*Certification(context).routes(), *routes])
+    app.router.add_routes([*NodeCertificateApi(context).routes(), *routes])
     return app
 
 
@@ -90,18 +90,18 @@ async def serve_peers(app: web.Application, listen: str, tls: Tls) -> AsyncItera
     A guard that fails ends the context's block, as a TaskGroup does.
     """
     host, _, port = listen.rpartition(":")
-    runner = http.runner(app, handler_cancellation=True)
+    runner = http.create_runner(app, handler_cancellation=True)
     await runner.setup()
     try:
         try:
-            socket = http.listen(host.strip("[]"), int(port))
+            socket = http.listen_tcp(host.strip("[]"), int(port))
         except OSError as error:
             reason = os.strerror(error.errno) if error.errno else str(error)
             raise Unavailable(f"cannot listen on {listen} for the cluster's other nodes: {reason}") from None
-        async with listening(runner, socket, tls.server), asyncio.TaskGroup() as group:
+        async with serve_tls(runner, socket, tls.server), asyncio.TaskGroup() as group:
             log.info("serving nodes", address=listen)
             watching = group.create_task(app[_GUARD].run(), name="guard")
             yield
             watching.cancel()
     finally:
-        await http.end(runner)
+        await http.shutdown_server(runner)

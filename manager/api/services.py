@@ -16,28 +16,28 @@ from common.model import EndpointSpec, Node, Service, ServiceSpec, Task, TaskSta
 from common.names import random_name
 from manager.api import accounts, shapes, uses
 from manager.api.context import Context, Endpoints
-from manager.api.of_stacks import whole, with_network
-from manager.api.ports import held
-from manager.api.web import urls
-from manager.loops.reaper import removal
-from manager.scheduler.balance import why_stays
-from manager.scheduler.placement import idle_preferences
+from manager.api.of_stacks import merge_client_spec, with_default_network
+from manager.api.ports import local_port_owners
+from manager.api.web import service_urls
+from manager.loops.reaper import service_removal_changes
+from manager.scheduler.balance import unmovable_reason
+from manager.scheduler.placement import preference_warnings
 from manager.state import logins
-from manager.state.health import Health, health, reason
-from manager.state.labels import untold
-from manager.state.lookup import find
-from manager.state.ports import clashes, taken
-from manager.state.slots import at_once, is_job, lost, mode, turn
-from manager.state.specs import respecified
-from manager.state.trials import proven
+from manager.state.health import ServiceHealth, assess_health, describe_service_wait
+from manager.state.labels import traefik_label_warnings
+from manager.state.lookup import require_object
+from manager.state.ports import describe_port_conflict, find_port_conflicts
+from manager.state.slots import current_generation, desired_replicas, is_job, is_on_lost_node, service_mode_name
+from manager.state.specs import apply_service_spec
+from manager.state.trials import rollback_target
 from manager.store.base import Change, Put, View
-from manager.validation.accepted import created, next_iteration, updated
-from manager.validation.autoscale import check_number
+from manager.validation.accepted import admit_new_service, admit_service_update, advance_job_iteration
+from manager.validation.autoscale import check_manual_scaling
 
 FILTERS = ("id", "label", "mode", "name", *uses.FILTERS)
 
 
-class Services(Endpoints):
+class ServicesApi(Endpoints):
     def routes(self) -> list[web.RouteDef]:
         return [
             web.get("/services", self.list),
@@ -50,132 +50,146 @@ class Services(Endpoints):
     async def list(self, request: web.Request) -> web.Response:
         filters = Filters.parse(request.query.get("filters"), FILTERS)
         view = self._context.view
-        users, status = uses.users(view, filters), http.flag(request, "status")
-        wanted = (s for s in view.all(Service) if _wanted(s, filters) and (users is None or s.id in users))
-        return http.answer([_shown(view, service, status=status) for service in wanted])
+        users, status = uses.matching_service_ids(view, filters), http.query_bool(request, "status")
+        wanted = (s for s in view.all(Service) if _matches_filters(s, filters) and (users is None or s.id in users))
+        return http.json_response([_list_entry_json(view, service, status=status) for service in wanted])
 
     async def inspect(self, request: web.Request) -> web.Response:
         view = self._context.view
-        service = find(view, Service, request.match_info["id"])
-        defaults = http.flag(request, "insertDefaults")
-        waits, there = reason(view, service), urls(view, service)
-        shown = shapes.service(service, defaults=defaults, waits=waits, urls=there)
-        return http.answer(shown | _explained(view, service) if http.flag(request, "explain") else shown)
+        service = require_object(view, Service, request.match_info["id"])
+        defaults = http.query_bool(request, "insertDefaults")
+        waits, there = describe_service_wait(view, service), service_urls(view, service)
+        shown = shapes.service_json(service, defaults=defaults, waits=waits, urls=there)
+        return http.json_response(
+            shown | _explanation_json(view, service) if http.query_bool(request, "explain") else shown
+        )
 
     async def create(self, request: web.Request) -> web.Response:
-        given = await http.body(request, ServiceSpec)
+        given = await http.read_json(request, ServiceSpec)
         id = object_id()
-        account = accounts.created(self._context.vault, id, given, request)
+        account = accounts.credentials_for_create(self._context.vault, id, given, request)
 
         def build(view: View) -> tuple[Sequence[Change], None]:
-            spec = given if given.name else replace(given, name=_free_name(view))
-            view, spec, network = with_network(view, spec)
-            return [*network, Put(replace(created(view, id, spec), account=account))], None
+            spec = given if given.name else replace(given, name=_generate_name(view))
+            view, spec, network = with_default_network(view, spec)
+            return [*network, Put(replace(admit_new_service(view, id, spec), account=account))], None
 
-        warnings = await _warnings(self._context, request, given)
+        warnings = await _spec_warnings(self._context, request, given)
         await self._context.transact(build)
-        return http.answer({"ID": id, "Warnings": warnings or None}, 201)
+        return http.json_response({"ID": id, "Warnings": warnings or None}, 201)
 
     async def update(self, request: web.Request) -> web.Response:
-        given = await http.body(request, ServiceSpec)
-        seen = http.required_number(request, "version")
+        given = await http.read_json(request, ServiceSpec)
+        seen = http.required_query_int(request, "version")
         back = request.query.get("rollback", "")
         if back not in ("", "previous"):
             raise InvalidArgument(f"unrecognized rollback option {back}")
 
         def build(view: View) -> tuple[Sequence[Change], None]:
-            service = find(view, Service, request.match_info["id"])
+            service = require_object(view, Service, request.match_info["id"])
             if not service.respecified_at < seen <= service.version.index:
                 raise VersionConflict("update out of sequence", ("service", service.id))
-            account, before = accounts.updated(self._context.vault, service, given, request, back=bool(back))
+            account, before = accounts.credentials_for_update(
+                self._context.vault, service, given, request, back=bool(back)
+            )
             if back:
-                return [Put(replace(rolled_back(view, service), account=account, previous_account=before))], None
-            spec = whole(view, service.spec, given, request.headers.get("User-Agent", ""))
-            check_number(service, spec, seen)
-            view, spec, network = with_network(view, spec, service.spec)
+                return [Put(replace(roll_back_service(view, service), account=account, previous_account=before))], None
+            spec = merge_client_spec(view, service.spec, given, request.headers.get("User-Agent", ""))
+            check_manual_scaling(service, spec, seen)
+            view, spec, network = with_default_network(view, spec, service.spec)
             return [
                 *network,
-                Put(replace(updated(view, service, spec), account=account, previous_account=before)),
+                Put(replace(admit_service_update(view, service, spec), account=account, previous_account=before)),
             ], None
 
-        warnings = await _warnings(self._context, request, given)
+        warnings = await _spec_warnings(self._context, request, given)
         await self._context.transact(build)
-        return http.answer({"Warnings": warnings or None})
+        return http.json_response({"Warnings": warnings or None})
 
     async def remove(self, request: web.Request) -> web.Response:
         def build(view: View) -> tuple[Sequence[Change], str]:
-            service = find(view, Service, request.match_info["id"])
-            return removal(view, service), service.id
+            service = require_object(view, Service, request.match_info["id"])
+            return service_removal_changes(view, service), service.id
 
         events = self._context.store.watch()
         id = await self._context.transact(build)
         while self._context.view.get(Service, id) is not None:  # it is large: the reaper goes on
             await anext(events)
-        return http.empty(200)
+        return http.empty_response(200)
 
 
-async def _warnings(context: Context, request: web.Request, spec: ServiceSpec) -> list[str]:
-    taken = await _taken(context, request, spec)
-    return [*http.ignored(request), *idle_preferences(spec.task_template), *taken, *untold(context.store.view(), spec)]
+async def _spec_warnings(context: Context, request: web.Request, spec: ServiceSpec) -> list[str]:
+    taken = await _port_conflict_warnings(context, request, spec)
+    return [
+        *http.unknown_field_warnings(request),
+        *preference_warnings(spec.task_template),
+        *taken,
+        *traefik_label_warnings(context.store.view(), spec),
+    ]
 
 
-async def _taken(context: Context, request: web.Request, spec: ServiceSpec) -> list[str]:
+async def _port_conflict_warnings(context: Context, request: web.Request, spec: ServiceSpec) -> list[str]:
     """Warnings about published ports that are no service's yet, and that something else has on this node."""
     ports, view = (spec.endpoint_spec or EndpointSpec()).ports, context.store.view()
     node = view.get(Node, context.node_id)
-    found = clashes(view, ports, await held(request)) if node and ports else ()
-    return [taken(view, node, [port], who) for port, who in found if node]
+    found = find_port_conflicts(view, ports, await local_port_owners(request)) if node and ports else ()
+    return [describe_port_conflict(view, node, [port], who) for port, who in found if node]
 
 
-def rolled_back(view: View, service: Service) -> Service:
-    if (spec := proven(service)) is None:
+def roll_back_service(view: View, service: Service) -> Service:
+    if (spec := rollback_target(service)) is None:
         raise InvalidArgument(f"service {service.spec.name} does not have a previous spec", ("service", service.id))
     status = UpdateStatus(state="rollback_started", started_at=view.now, message="manually requested rollback")
-    back = next_iteration(view, service, respecified(service, spec))
-    back = replace(back, cleared=turn(back))  # whoever goes back does not wait for others
+    back = advance_job_iteration(view, service, apply_service_spec(service, spec))
+    back = replace(back, cleared=current_generation(back))  # whoever goes back does not wait for others
     previous = None if service.trial else service.spec  # nobody approved that one
     return replace(back, previous_spec=previous, update_status=None if is_job(service) else status)
 
 
-def _free_name(view: View) -> str:
+def _generate_name(view: View) -> str:
     attempt = 0
     while view.find(Service, "name", name := random_name(attempt)):
         attempt += 1
     return name
 
 
-def _wanted(service: Service, filters: Filters) -> bool:
+def _matches_filters(service: Service, filters: Filters) -> bool:
     return (
-        filters.prefix("id", service.id)
-        and filters.prefix("name", service.spec.name)
-        and filters.exact("mode", mode(service))
-        and filters.labels(service.spec.labels)
+        filters.matches_prefix("id", service.id)
+        and filters.matches_prefix("name", service.spec.name)
+        and filters.matches_exact("mode", service_mode_name(service))
+        and filters.matches_labels(service.spec.labels)
     )
 
 
-def _shown(view: View, service: Service, *, status: bool) -> dict[str, Any]:
-    shown = shapes.service(service, waits=reason(view, service), urls=urls(view, service))
+def _list_entry_json(view: View, service: Service, *, status: bool) -> dict[str, Any]:
+    shown = shapes.service_json(service, waits=describe_service_wait(view, service), urls=service_urls(view, service))
     if status:
-        now = health(view, service)
-        shown["Health"] = {name.capitalize(): value for name, value in shapes.builtins(now).items()}
-        shown["ServiceStatus"] = _counted(view, service, now)
+        now = assess_health(view, service)
+        shown["Health"] = {name.capitalize(): value for name, value in shapes.to_json(now).items()}
+        shown["ServiceStatus"] = _task_counts(view, service, now)
     return shown
 
 
-def _explained(view: View, service: Service) -> dict[str, str]:
+def _explanation_json(view: View, service: Service) -> dict[str, str]:
     """What the cluster does for it beside its spec, for people."""
-    why = why_stays(service)
+    why = unmovable_reason(service)
     return {
         "Rebalancing": f"tasks stay: {why}" if why else "tasks may move",
-        "RegistryAccount": ", ".join(map(logins.in_words, logins.of_service(view, service))),
+        "RegistryAccount": ", ".join(map(logins.describe_credentials, logins.credentials_for_service(view, service))),
     }
 
 
-def _counted(view: View, service: Service, now: Health) -> dict[str, int]:
+def _task_counts(view: View, service: Service, now: ServiceHealth) -> dict[str, int]:
     """As Docker counts: what still stops runs, and what is done is wanted."""
-    number, tasks = 0 if service.stopped else at_once(service.spec.mode), view.find(Task, "service", service.id)
+    number, tasks = (
+        0 if service.stopped else desired_replicas(service.spec.mode),
+        view.find(Task, "service", service.id),
+    )
     return {
-        "RunningTasks": sum(task.status.state is TaskState.RUNNING and not lost(view, task) for task in tasks),
+        "RunningTasks": sum(
+            task.status.state is TaskState.RUNNING and not is_on_lost_node(view, task) for task in tasks
+        ),
         "DesiredTasks": now.wanted - now.done if number is None else number,
         "CompletedTasks": now.done if is_job(service) else 0,
     }

@@ -9,64 +9,64 @@ import msgspec
 from msgspec.structs import replace
 
 from common.model import EPOCH, ContainerSpec, Network, Node, Service, ServiceSpec, Task, TaskSpec
-from common.notation.rollouts import DEFAULTS
+from common.notation.rollouts import ROLLOUT_DEFAULTS
 from manager.allocator.networks import VNI_OPTION
-from manager.api.notes import note
-from manager.state.specs import resolve
+from manager.api.notes import task_status_message
+from manager.state.specs import resolve_task
 from manager.store.base import View
 
 Json = dict[str, Any]
 
 
-def builtins(value: Any) -> Json:
+def to_json(value: Any) -> Json:
     found = msgspec.to_builtins(value)
     assert isinstance(found, dict)
     return found
 
 
-def plain(object: Any) -> Json:
+def object_json(object: Any) -> Json:
     """An object that is shown as it is, with the fields that clients expect even when empty."""
-    raw = builtins(object)
+    raw = to_json(object)
     raw.setdefault("Spec", {}).setdefault("Labels", {})
     return raw
 
 
-def service(object: Service, *, defaults: bool = False, waits: str = "", urls: Sequence[str] = ()) -> Json:
+def service_json(object: Service, *, defaults: bool = False, waits: str = "", urls: Sequence[str] = ()) -> Json:
     """`waits`: what its update waits for. `urls`: where people reach it."""
-    raw = builtins(replace(object, **{name: getattr(EMPTY, name) for name in _INNER}))
+    raw = to_json(replace(object, **{name: getattr(EMPTY_SERVICE, name) for name in _INTERNAL_SERVICE_FIELDS}))
     if waits and "UpdateStatus" in raw:
         raw["UpdateStatus"]["Message"] = waits
-    raw["Spec"] = service_spec(object.spec, defaults=defaults)
+    raw["Spec"] = service_spec_json(object.spec, defaults=defaults)
     if object.previous_spec is not None:
-        raw["PreviousSpec"] = service_spec(object.previous_spec)
-    raw["Endpoint"] = _endpoint(raw.get("Endpoint", {}), object)
+        raw["PreviousSpec"] = service_spec_json(object.previous_spec)
+    raw["Endpoint"] = _endpoint_json(raw.get("Endpoint", {}), object)
     return {**raw, "URLs": urls} if urls else raw
 
 
-_INNER = (
+_INTERNAL_SERVICE_FIELDS = (
     *("spec_version", "past_templates", "respecified_at", "scaled_at", "cleared", "followed"),
     *("account", "previous_account", "pending_delete"),
 )
 
 
-def service_spec(spec: ServiceSpec, *, defaults: bool = False) -> Json:
-    raw = builtins(spec)
+def service_spec_json(spec: ServiceSpec, *, defaults: bool = False) -> Json:
+    raw = to_json(spec)
     raw.setdefault("Labels", {})
-    raw["TaskTemplate"] = task_spec(spec.task_template, defaults=defaults)
+    raw["TaskTemplate"] = task_spec_json(spec.task_template, defaults=defaults)
     raw.setdefault("Mode", {"Replicated": {"Replicas": 1}})
     if defaults:
-        update = {**DEFAULTS, "MaxFailureRatio": 0}
+        update = {**ROLLOUT_DEFAULTS, "MaxFailureRatio": 0}
         raw.setdefault("UpdateConfig", update)
         raw.setdefault("RollbackConfig", update)
         raw.setdefault("EndpointSpec", {}).setdefault("Mode", "vip")
     elif "EndpointSpec" in raw:
         raw["EndpointSpec"].setdefault("Mode", "vip")
-    _show_ports(raw.get("EndpointSpec", {}))
+    _set_port_defaults(raw.get("EndpointSpec", {}))
     return raw
 
 
-def task_spec(spec: TaskSpec, *, defaults: bool = False) -> Json:
-    raw = builtins(spec)
+def task_spec_json(spec: TaskSpec, *, defaults: bool = False) -> Json:
+    raw = to_json(spec)
     raw.setdefault("ForceUpdate", 0)
     raw.setdefault("Runtime", "container")
     if defaults:
@@ -84,14 +84,16 @@ def task_spec(spec: TaskSpec, *, defaults: bool = False) -> Json:
     return raw
 
 
-_LOST = TaskSpec(container_spec=ContainerSpec())  # of a task whose service is gone: clients expect a container's
+_PLACEHOLDER_TASK_SPEC = TaskSpec(
+    container_spec=ContainerSpec()
+)  # of a task whose service is gone: clients expect a container's
 
 
-def task(view: View, object: Task) -> Json:
+def task_json(view: View, object: Task) -> Json:
     """A task with its spec and its networks, as GET /tasks/{id} gives it."""
-    full = resolve(view, object)
-    attachments = [_attachment(view, attachment) for attachment in full.networks_attachments]
-    raw = builtins(
+    full = resolve_task(view, object)
+    attachments = [_attachment_json(view, attachment) for attachment in full.networks_attachments]
+    raw = to_json(
         replace(
             full,
             networks_attachments=(),
@@ -104,12 +106,12 @@ def task(view: View, object: Task) -> Json:
         )
     )
     raw.pop("SpecVersion", None)
-    raw["Spec"] = task_spec(full.spec or _LOST)
+    raw["Spec"] = task_spec_json(full.spec or _PLACEHOLDER_TASK_SPEC)
     if object.job_iteration is not None and object.slot:
         raw["Slot"] = object.slot - 1  # clients count a job's slots from 0
     raw.setdefault("Labels", {})
     raw["DesiredState"] = object.desired_state.value
-    raw["Status"] = _status(view, object)
+    raw["Status"] = _task_status_json(view, object)
     if attachments:
         raw["NetworksAttachments"] = attachments
     if object.assigned_generic_resources:
@@ -117,21 +119,21 @@ def task(view: View, object: Task) -> Json:
     return raw
 
 
-def node(object: Node, trouble: str = "") -> Json:
+def node_json(object: Node, trouble: str = "") -> Json:
     """`trouble`: what a user should know of it beside its state."""
     inner = {"instance": "", "manages": False, "demoted_at": EPOCH, "certified_until": EPOCH, "respecified_at": 0}
-    raw = builtins(replace(object, guests=[], attachments=[], **inner))
-    raw["Spec"] = builtins(object.spec)
+    raw = to_json(replace(object, guests=[], attachments=[], **inner))
+    raw["Spec"] = to_json(object.spec)
     if not object.spec.name:
         raw["Spec"].pop("Name", None)
-    raw["Description"] = _description(raw.get("Description", {}))
+    raw["Description"] = _description_json(raw.get("Description", {}))
     raw["Status"] = {"State": object.status.state} | raw.get("Status", {})
     if message := "; ".join(filter(None, (object.status.message, trouble))):
         raw["Status"]["Message"] = message
     return raw
 
 
-def _description(raw: Json) -> Json:
+def _description_json(raw: Json) -> Json:
     raw.setdefault("Hostname", "")
     raw.setdefault("Platform", {})
     raw.setdefault("Resources", {})
@@ -141,25 +143,25 @@ def _description(raw: Json) -> Json:
     return raw
 
 
-def _status(view: View, task: Task) -> Json:
-    raw = builtins(replace(task.status, err=note(view, task), healthy=True, up_since=None))
+def _task_status_json(view: View, task: Task) -> Json:
+    raw = to_json(replace(task.status, err=task_status_message(view, task), healthy=True, up_since=None))
     raw.setdefault("State", task.status.state.value)
     raw.setdefault("Timestamp", msgspec.to_builtins(task.created_at))
     ports = raw.setdefault("PortStatus", {})
-    _show_ports(ports)
+    _set_port_defaults(ports)
     return raw
 
 
-def _attachment(view: View, attachment: Any) -> Json:
+def _attachment_json(view: View, attachment: Any) -> Json:
     raw: Json = {"Addresses": attachment.addresses}
     if attachment.network is not None:
-        raw["Network"] = swarm_network(attachment.network)
+        raw["Network"] = swarm_network_json(attachment.network)
     if attachment.driver_opts:
         raw["DriverOpts"] = attachment.driver_opts
     return raw
 
 
-def swarm_network(network: Network) -> Json:
+def swarm_network_json(network: Network) -> Json:
     """A network inside a task: Swarm's shape, not that of GET /networks."""
     spec: Json = {"Name": network.spec.name, "Labels": network.spec.labels, "Scope": "swarm"}
     spec["DriverConfiguration"] = {"Name": network.spec.driver}
@@ -183,11 +185,11 @@ def swarm_network(network: Network) -> Json:
     }
 
 
-def _endpoint(raw: Json, object: Service) -> Json:
+def _endpoint_json(raw: Json, object: Service) -> Json:
     spec = raw.get("Spec", {})
     spec.setdefault("Mode", "vip")
-    _show_ports(spec)
-    _show_ports(raw)
+    _set_port_defaults(spec)
+    _set_port_defaults(raw)
     if not object.endpoint.virtual_ips:
         raw.pop("VirtualIPs", None)
     if not object.endpoint.ports:
@@ -195,11 +197,11 @@ def _endpoint(raw: Json, object: Service) -> Json:
     return raw | {"Spec": spec}
 
 
-def _show_ports(raw: Json) -> None:
+def _set_port_defaults(raw: Json) -> None:
     """Ports show their defaults: clients read them without asking."""
     for port in raw.get("Ports", ()):
         port.setdefault("Protocol", "tcp")
         port.setdefault("PublishMode", "ingress")
 
 
-EMPTY = Service(id="", spec=ServiceSpec())
+EMPTY_SERVICE = Service(id="", spec=ServiceSpec())

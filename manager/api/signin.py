@@ -14,87 +14,89 @@ from yarl import URL
 
 from common import http, users
 from common.errors import Conflict, Forbidden, ShoalError, Unauthorized, Unavailable
-from common.groups import granted, parse
-from common.identity.certificate import bundle
+from common.groups import parse_group_mapping, role_for_groups
+from common.identity.certificate import parse_pem_bundle
 from common.identity.tls import Peer
 from common.ids import object_id
 from common.model import Token, User, UserSpec
 from common.model.beyond import TOKENS
-from common.model.user import LOGIN, PAGE
+from common.model.user import DASHBOARD, LOGIN
 from common.settings import Settings
 from manager.api.context import Context
-from manager.api.users import cluster_of
-from manager.ca.authority import certify
-from manager.signin.provider import Person, Provider
+from manager.api.users import cluster_with_ca
+from manager.ca.authority import issue_certificate
+from manager.signin.provider import OidcIdentity, OidcProvider
 from manager.state import credentials
 from manager.store.base import Change, Put, View
-from manager.validation.releases import check_managers
+from manager.validation.releases import check_managers_support
 
-AT_ONCE = 8  # people whom the provider is asked about
-LONGEST = timedelta(days=30)  # of a certificate: within it, the session goes on as long as it is used
-_NAME = re.compile(r"[a-z0-9][a-z0-9_.@+-]{0,99}")
+MAX_CONCURRENT_REQUESTS = 8  # people whom the provider is asked about
+CERTIFICATE_LIFETIME = timedelta(days=30)  # of a certificate: within it, the session goes on as long as it is used
+_USERNAME_PATTERN = re.compile(r"[a-z0-9][a-z0-9_.@+-]{0,99}")
 log = structlog.get_logger()
 
 
-class SignIn:
+class OidcApi:
     def __init__(self, context: Context, settings: Settings) -> None:
         self._context = context
-        self._provider = Provider(settings) if settings.oidc_issuer else None
-        self._grants = [*map(parse, settings.oidc_groups)]
-        self._asking = asyncio.Semaphore(AT_ONCE)
+        self._provider = OidcProvider(settings) if settings.oidc_issuer else None
+        self._group_grants = [*map(parse_group_mapping, settings.oidc_groups)]
+        self._request_slots = asyncio.Semaphore(MAX_CONCURRENT_REQUESTS)
 
     def routes(self) -> list[web.RouteDef]:
         return [
-            web.get(users.PROVIDER, self.where),
-            web.post(users.PROVIDER, self.enter),
-            web.post(users.USED, self.note),
+            web.get(users.PROVIDER_PATH, self.get_provider),
+            web.post(users.PROVIDER_PATH, self.sign_in),
+            web.post(users.CREDENTIAL_USE_PATH, self.record_use),
         ]
 
-    async def where(self, _: web.Request) -> web.Response:
+    async def get_provider(self, _: web.Request) -> web.Response:
         if self._provider is None:
-            return http.answer(users.Provider())
+            return http.json_response(users.ProviderInfo())
         name = URL(self._provider.issuer).host or ""
-        return http.answer(users.Provider(await self._provider.address(), name))
+        return http.json_response(users.ProviderInfo(await self._provider.authorization_url(), name))
 
-    async def enter(self, request: web.Request) -> web.Response:
-        asked = await http.body(request, users.SignIn)
+    async def sign_in(self, request: web.Request) -> web.Response:
+        asked = await http.read_json(request, users.SignInRequest)
         if self._provider is None:
             raise Unavailable("this manager knows no provider: its shoald has no --oidc-issuer")
-        check_managers(self._context.store.view(), TOKENS, "sign-in by a provider")
-        async with self._asking:
-            person = await self._provider.redeem(asked.code, asked.verifier, asked.redirect, asked.nonce)
-        user = self._user(self._context.store.view(), person, object_id())
-        made, answer = await self._issue(user, asked, person)
+        check_managers_support(self._context.store.view(), TOKENS, "sign-in by a provider")
+        async with self._request_slots:
+            person = await self._provider.redeem_code(asked.code, asked.verifier, asked.redirect, asked.nonce)
+        user = self._resolve_user(self._context.store.view(), person, object_id())
+        made, answer = await self._issue_session(user, asked, person)
 
         def build(view: View) -> tuple[Sequence[Change], None]:
-            known = self._user(view, person, user.id)
+            known = self._resolve_user(view, person, user.id)
             if known.id != user.id and asked.csr:
                 raise Conflict("the same user has signed in somewhere else for the first time, too: try again")
-            sealed = self._sealed(known, person)
+            sealed = self._seal_refresh_token(known, person)
             return [Put(credentials.with_session(known, replace(made, refresh=sealed), datetime.now(UTC)))], None
 
         await self._context.transact(build)
         log.info("signed in", user=user.spec.name, role=user.spec.role, by=made.kind)
-        return http.answer(answer)
+        return http.json_response(answer)
 
-    async def _issue(self, user: User, asked: users.SignIn, person: Person) -> tuple[Token, users.SignedIn]:
+    async def _issue_session(
+        self, user: User, asked: users.SignInRequest, person: OidcIdentity
+    ) -> tuple[Token, users.SignInResponse]:
         now, token, certificate = datetime.now(UTC), "", ""
         if asked.csr:
-            cluster = cluster_of(self._context.store.view())
-            holder = Peer(user.id, users.UNIT, cluster.id)
-            certificate = await certify(cluster, self._context.vault, asked.csr, holder, LONGEST)
-            digest = users.digest(bundle(certificate)[0])
+            cluster = cluster_with_ca(self._context.store.view())
+            holder = Peer(user.id, users.USER_OU, cluster.id)
+            certificate = await issue_certificate(cluster, self._context.vault, asked.csr, holder, CERTIFICATE_LIFETIME)
+            digest = users.credential_digest(parse_pem_bundle(certificate)[0])
         else:
             token = users.new_token()
-            digest = users.digest(token.encode())
-        kind = LOGIN if asked.csr else PAGE
-        made = Token(digest=digest, until=now + credentials.LIFE, used=now, kind=kind, created_at=now)
-        return made, users.SignedIn(user.spec.name, token, certificate)
+            digest = users.credential_digest(token.encode())
+        kind = LOGIN if asked.csr else DASHBOARD
+        made = Token(digest=digest, until=now + credentials.SESSION_LIFETIME, used=now, kind=kind, created_at=now)
+        return made, users.SignInResponse(user.spec.name, token, certificate)
 
-    def _user(self, view: View, person: Person, id: str) -> User:
+    def _resolve_user(self, view: View, person: OidcIdentity, id: str) -> User:
         """As he is once he has signed in; `id` is for one who was never here. Raises Forbidden, Conflict."""
         assert self._provider is not None
-        rights = granted(self._grants, person.groups)
+        rights = role_for_groups(self._group_grants, person.groups)
         if rights is None:
             listed = ", ".join(person.groups[:20]) or "none"
             raise Forbidden(f"{person.name} may do nothing here: these groups have no role, by --oidc-groups: {listed}")
@@ -103,7 +105,7 @@ class SignIn:
             if (user.issuer, user.subject) == (self._provider.issuer, person.subject):
                 return replace(user, spec=replace(user.spec, role=role, stacks=stacks))
         name = person.name.lower()
-        if not _NAME.fullmatch(name):
+        if not _USERNAME_PATTERN.fullmatch(name):
             raise Forbidden(f"{person.name!r} cannot be a user's name: choose another claim by --oidc-name-claim")
         if view.find(User, "name", name):
             raise Conflict(
@@ -112,18 +114,20 @@ class SignIn:
         spec = UserSpec(name=name, role=role, stacks=stacks)
         return User(id=id, spec=spec, issuer=self._provider.issuer, subject=person.subject)
 
-    def _sealed(self, user: User, person: Person) -> bytes:
+    def _seal_refresh_token(self, user: User, person: OidcIdentity) -> bytes:
         return self._context.vault.seal(user.id, person.refresh.encode()) if person.refresh else b""
 
     # -- while it is used
 
-    async def note(self, request: web.Request) -> web.Response:
+    async def record_use(self, request: web.Request) -> web.Response:
         """That users have shown these. Whoever writes that down asks the provider: no other manager does for the same use."""
-        used = await http.body(request, users.Used)
+        used = await http.read_json(request, users.CredentialUseReport)
 
         def build(view: View) -> tuple[Sequence[Change], list[tuple[User, Token]]]:
             known = [(user, digests) for id, digests in used.shown.items() if (user := view.get(User, id))]
-            changed = [(user, credentials.noted(user, digests, datetime.now(UTC))) for user, digests in known]
+            changed = [
+                (user, credentials.record_credential_use(user, digests, datetime.now(UTC))) for user, digests in known
+            ]
             to_renew = [
                 (after, one)
                 for before, after in changed
@@ -133,38 +137,44 @@ class SignIn:
             return [Put(after) for before, after in changed if after is not before], to_renew
 
         found = await self._context.transact(build)
-        await asyncio.gather(*(self._renew(user, one) for user, one in found))
-        return http.empty()
+        await asyncio.gather(*(self._refresh_session(user, one) for user, one in found))
+        return http.empty_response()
 
-    async def _renew(self, user: User, session: Token) -> None:
+    async def _refresh_session(self, user: User, session: Token) -> None:
         """What the provider says of a user now counts for all that he has open."""
         if self._provider is None or user.issuer != self._provider.issuer:
             return
         try:
             refresh = self._context.vault.unseal(user.id, session.refresh).decode()
-            async with self._asking:
-                person = await self._provider.again(refresh, user.subject)
-            await self._context.transact(lambda view: (self._renewed(view, user.id, session.digest, person), None))
+            async with self._request_slots:
+                person = await self._provider.refresh_identity(refresh, user.subject)
+            await self._context.transact(
+                lambda view: (self._extend_session(view, user.id, session.digest, person), None)
+            )
         except (Unauthorized, Forbidden) as error:
             log.info("a session has ended", user=user.spec.name, reason=error.message)
             everything = isinstance(error, Forbidden)
-            await self._context.transact(lambda view: (_ended(view, user.id, session.digest, everything), None))
+            await self._context.transact(
+                lambda view: (_revoke_sessions(view, user.id, session.digest, everything), None)
+            )
         except ShoalError as error:
             log.warning("a user's session is not renewed", user=user.spec.name, reason=error.message)
 
-    def _renewed(self, view: View, id: str, digest: bytes, person: Person) -> list[Change]:
+    def _extend_session(self, view: View, id: str, digest: bytes, person: OidcIdentity) -> list[Change]:
         """Raises Forbidden where the user has no role any more."""
         if view.get(User, id) is None:
             return []
-        user, until = self._user(view, person, id), datetime.now(UTC) + credentials.LIFE
-        sealed = self._sealed(user, person)
+        user, until = self._resolve_user(view, person, id), datetime.now(UTC) + credentials.SESSION_LIFETIME
+        sealed = self._seal_refresh_token(user, person)
         tokens = [replace(one, until=until, refresh=sealed) if one.digest == digest else one for one in user.tokens]
         return [Put(replace(user, tokens=tokens))]
 
 
-def _ended(view: View, id: str, digest: bytes, everything: bool) -> list[Change]:
+def _revoke_sessions(view: View, id: str, digest: bytes, everything: bool) -> list[Change]:
     """`everything`: of a user who has no role any more."""
     user = view.get(User, id)
     if user is None:
         return []
-    return [Put(replace(user, tokens=[]) if everything else credentials.without(user, digest, datetime.now(UTC)))]
+    return [
+        Put(replace(user, tokens=[]) if everything else credentials.revoke_credential(user, digest, datetime.now(UTC)))
+    ]

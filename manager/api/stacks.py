@@ -10,31 +10,31 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from common import caller, http
-from common.compose.names import check_stack
+from common.compose.names import check_stack_name
 from common.errors import InvalidArgument, NotFound
-from common.model import Deployment, Follow, Revision, Service, Stack
-from common.model.beyond import CONTAINER
+from common.model import Deployment, GitOpsSource, Revision, Service, Stack
+from common.model.beyond import CONTAINER_EXTENSIONS
 from manager.api.context import Endpoints
-from manager.api.ports import held
-from manager.dispatcher.liveness import rhythm
-from manager.stacks.deploying import Deploy, deploy
-from manager.stacks.fitting import fitted
-from manager.stacks.follows import checked, follow, unfollow
-from manager.stacks.plan import Plan, Refused
-from manager.stacks.ports import with_free_ports
-from manager.stacks.prepared import prepare
-from manager.stacks.removing import remove
-from manager.stacks.revisions import deployment, find_stack, revision_of, strangers
-from manager.stacks.services import WrongVolume
+from manager.api.ports import local_port_owners
+from manager.dispatcher.liveness import current_heartbeat_timing
+from manager.stacks.deploying import PlannedDeploy, plan_deploy
+from manager.stacks.fitting import annotate_capacity
+from manager.stacks.follows import disable_sync, enable_sync, validate_gitops_settings
+from manager.stacks.plan import DeployRejected, Plan
+from manager.stacks.ports import check_port_conflicts
+from manager.stacks.prepared import prepare_deployment
+from manager.stacks.removing import plan_stack_removal
+from manager.stacks.revisions import deployment_from_revision, find_stack, get_revision, untracked_services
+from manager.stacks.services import VolumeMismatch
 from manager.store.base import Change, View
 from manager.validation import confinement
-from manager.validation.releases import check_managers
+from manager.validation.releases import check_managers_support
 
 PATH = "/shoal/v1/cluster/stacks"
-SIGNS = 4  # of a node's life
+MAX_VOLUME_RETRIES = 4  # of a node's life
 
 
-class Stacks(Endpoints):
+class StacksApi(Endpoints):
     def routes(self) -> list[web.RouteDef]:
         return [
             web.get(PATH, self.list),
@@ -42,8 +42,8 @@ class Stacks(Endpoints):
             web.post(f"{PATH}/{{name}}", self.deploy),
             web.post(f"{PATH}/{{name}}/rollback", self.roll_back),
             web.delete(f"{PATH}/{{name}}", self.remove),
-            web.post(f"{PATH}/{{name}}/follow", self.follow),
-            web.delete(f"{PATH}/{{name}}/follow", self.unfollow),
+            web.post(f"{PATH}/{{name}}/follow", self.enable_gitops),
+            web.delete(f"{PATH}/{{name}}/follow", self.disable_gitops),
         ]
 
     async def list(self, request: web.Request) -> web.Response:
@@ -51,7 +51,9 @@ class Stacks(Endpoints):
         view = self._context.view
         counts = view.sizes(Service, "stack")
         known = {stack.spec.name: stack for stack in view.all(Stack)}
-        return http.answer([_shown(known.get(name), name, counts.get(name, 0)) for name in sorted({*counts, *known})])
+        return http.json_response(
+            [_stack_json(known.get(name), name, counts.get(name, 0)) for name in sorted({*counts, *known})]
+        )
 
     async def inspect(self, request: web.Request) -> web.Response:
         """With all revisions that are kept, but not with what their secrets and configs held."""
@@ -60,95 +62,102 @@ class Stacks(Endpoints):
         if stack is None and not services:
             raise NotFound(f"nothing found in stack: {name}", ("stack", name))
         revisions = stack.revisions if stack else []
-        return http.answer({**_shown(stack, name, services), "Revisions": revisions, **_following(stack)})
+        return http.json_response({**_stack_json(stack, name, services), "Revisions": revisions, **_gitops_json(stack)})
 
     async def deploy(self, request: web.Request) -> web.Response:
-        name = check_stack(request.match_info["name"])
-        confinement.check_stack(name, caller.present())
-        wanted = await http.body(request, Deployment)
+        name = check_stack_name(request.match_info["name"])
+        confinement.check_stack_access(name, caller.current())
+        wanted = await http.read_json(request, Deployment)
         if not wanted.project.get("services"):
             raise InvalidArgument(f"stack {name} has no services: DELETE takes a stack down")
-        prepared = await asyncio.to_thread(prepare, name, replace(wanted, by=_author(wanted.by)))
-        return await self._answer(request, lambda view: deploy(view, prepared, self._context.vault))
+        prepared = await asyncio.to_thread(prepare_deployment, name, replace(wanted, by=_revision_author(wanted.by)))
+        return await self._plan_or_apply(request, lambda view: plan_deploy(view, prepared, self._context.vault))
 
     async def roll_back(self, request: web.Request) -> web.Response:
         """To revision `to`, or to the one before the present one."""
-        name, to, by = request.match_info["name"], http.number(request, "to"), _author(request.query.get("by", ""))
-        confinement.check_stack(name, caller.present())
+        name, to, by = (
+            request.match_info["name"],
+            http.query_int(request, "to"),
+            _revision_author(request.query.get("by", "")),
+        )
+        confinement.check_stack_access(name, caller.current())
 
-        def build(view: View) -> Deploy:
+        def build(view: View) -> PlannedDeploy:
             stack = find_stack(view, name)
             if stack is None:
                 raise NotFound(f"stack {name} has no revisions: deploys by `docker` make none", ("stack", name))
-            number = stack.present.number - 1 if to is None else to
-            wanted = deployment(stack, revision_of(stack, number), self._context.vault, by)
-            prepared = prepare(name, wanted)._replace(spared=strangers(view, stack))
-            return deploy(view, prepared, self._context.vault, note=f"rollback to {number}")
+            number = stack.current_revision.number - 1 if to is None else to
+            wanted = deployment_from_revision(stack, get_revision(stack, number), self._context.vault, by)
+            prepared = prepare_deployment(name, wanted)._replace(spared=untracked_services(view, stack))
+            return plan_deploy(view, prepared, self._context.vault, note=f"rollback to {number}")
 
-        return await self._answer(request, build)
+        return await self._plan_or_apply(request, build)
 
     async def remove(self, request: web.Request) -> web.Response:
         """With `volumes`, also those on the nodes."""
-        name, volumes = request.match_info["name"], http.flag(request, "volumes")
-        confinement.check_stack(name, caller.present())
-        steps = await self._context.transact(lambda view: remove(view, name, volumes=volumes))
-        return http.answer({"Steps": steps})
+        name, volumes = request.match_info["name"], http.query_bool(request, "volumes")
+        confinement.check_stack_access(name, caller.current())
+        steps = await self._context.transact(lambda view: plan_stack_removal(view, name, volumes=volumes))
+        return http.json_response({"Steps": steps})
 
-    async def follow(self, request: web.Request) -> web.Response:
+    async def enable_gitops(self, request: web.Request) -> web.Response:
         """From now on the leader deploys what the repository says."""
-        name, wanted = check_stack(request.match_info["name"]), checked(await http.body(request, Follow))
+        name, wanted = (
+            check_stack_name(request.match_info["name"]),
+            validate_gitops_settings(await http.read_json(request, GitOpsSource)),
+        )
         accounts = request.headers.get("X-Registry-Config", "")
 
         def build(view: View) -> tuple[Sequence[Change], None]:
-            check_managers(view, CONTAINER[0], "stacks")
-            return follow(view, name, wanted, self._context.vault, accounts), None
+            check_managers_support(view, CONTAINER_EXTENSIONS[0], "stacks")
+            return enable_sync(view, name, wanted, self._context.vault, accounts), None
 
-        return await self._carry_out(build)
+        return await self._commit_and_respond(build)
 
-    async def unfollow(self, request: web.Request) -> web.Response:
+    async def disable_gitops(self, request: web.Request) -> web.Response:
         """What was deployed stays."""
         name = request.match_info["name"]
-        return await self._carry_out(lambda view: (unfollow(view, name), None))
+        return await self._commit_and_respond(lambda view: (disable_sync(view, name), None))
 
-    async def _answer(self, request: web.Request, build: Callable[[View], Deploy]) -> web.Response:
+    async def _plan_or_apply(self, request: web.Request, build: Callable[[View], PlannedDeploy]) -> web.Response:
         """The plan, carried out unless the request is a `dry-run`."""
-        dry, taken = http.flag(request, "dry-run"), await held(request)
+        dry, taken = http.query_bool(request, "dry-run"), await local_port_owners(request)
 
-        def changes(view: View) -> tuple[Sequence[Change], Plan]:
-            made = with_free_ports(view, build(view), self._context.node_id, taken)
-            confinement.check_changes(view, made.changes, caller.present())
-            return ((), fitted(view, made)) if dry else (made.changes, made.plan)
+        def build_changes(view: View) -> tuple[Sequence[Change], Plan]:
+            made = check_port_conflicts(view, build(view), self._context.node_id, taken)
+            confinement.authorize_changes(view, made.changes, caller.current())
+            return ((), annotate_capacity(view, made)) if dry else (made.changes, made.plan)
 
         try:
-            return http.answer(await self._patiently(changes))
-        except Refused as refused:
-            faults = [{"Where": fault.where, "Message": fault.message} for fault in refused.faults]
-            return http.answer({"message": refused.message, "Faults": faults}, refused.status)
+            return http.json_response(await self._commit_with_retries(build_changes))
+        except DeployRejected as refused:
+            faults = [{"Where": fault.where, "Message": fault.message} for fault in refused.errors]
+            return http.json_response({"message": refused.message, "Faults": faults}, refused.status)
 
-    async def _patiently(self, changes: Callable[[View], tuple[Sequence[Change], Plan]]) -> Plan:
+    async def _commit_with_retries(self, changes: Callable[[View], tuple[Sequence[Change], Plan]]) -> Plan:
         """Managers hear of a volume that has just come or gone with its node's next signs of life."""
-        for _ in range(SIGNS):
+        for _ in range(MAX_VOLUME_RETRIES):
             try:
                 return await self._context.transact(changes)
-            except Refused as refused:
-                if not all(isinstance(fault, WrongVolume) for fault in refused.faults):
+            except DeployRejected as refused:
+                if not all(isinstance(fault, VolumeMismatch) for fault in refused.errors):
                     raise
-            await asyncio.sleep(rhythm(self._context.view, 0).heartbeat)
+            await asyncio.sleep(current_heartbeat_timing(self._context.view, 0).heartbeat)
         return await self._context.transact(changes)
 
 
-def _author(said: str) -> str:
+def _revision_author(said: str) -> str:
     """USER@ADDRESS of who came over the network, as the audit has it; on a node itself, where all are root, what the client says."""
-    asker = caller.present()
+    asker = caller.current()
     return f"{asker.name}@{asker.address}" if asker.address else said
 
 
-def _shown(stack: Stack | None, name: str, services: int) -> dict[str, Any]:
-    present = stack.present if stack else Revision(number=0)
+def _stack_json(stack: Stack | None, name: str, services: int) -> dict[str, Any]:
+    present = stack.current_revision if stack else Revision(number=0)
     return {"Name": name, "Services": services, "Revision": present.number, "By": present.by, "At": present.at}
 
 
-def _following(stack: Stack | None) -> dict[str, Any]:
+def _gitops_json(stack: Stack | None) -> dict[str, Any]:
     if stack is None or stack.follow is None:
         return {}
     return {"Follow": stack.follow, "Commit": stack.commit, "Trouble": stack.trouble}

@@ -12,33 +12,35 @@ from common.ids import object_id
 from common.model import Service
 from common.model.beyond import STOPPED
 from manager.api.context import Endpoints
-from manager.stacks.again import started
-from manager.state.lookup import find
+from manager.stacks.again import start_service
+from manager.state.lookup import require_object
 from manager.store.base import Change, Put, View
-from manager.validation.releases import check_managers
+from manager.validation.releases import check_managers_support
 
 PATH = "/shoal/v1/cluster/services/{id}"
 
 
-class Stopping(Endpoints):
+class StartStopApi(Endpoints):
     """Neither waits for the tasks."""
 
     def routes(self) -> list[web.RouteDef]:
         return [web.post(f"{PATH}/stop", self.stop), web.post(f"{PATH}/start", self.start)]
 
     async def stop(self, request: web.Request) -> web.Response:
-        def stopped(view: View, service: Service) -> Sequence[Change]:
-            check_managers(view, STOPPED, "stopped services")
+        def mark_stopped(view: View, service: Service) -> Sequence[Change]:
+            check_managers_support(view, STOPPED, "stopped services")
             return () if service.stopped else (Put(replace(service, stopped=True)),)
 
-        return await self._change(request, stopped)
+        return await self._update_service(request, mark_stopped)
 
     async def start(self, request: web.Request) -> web.Response:
-        return await self._change(request, lambda view, service: started(view, service, object_id))
+        return await self._update_service(request, lambda view, service: start_service(view, service, object_id))
 
-    async def _change(self, request: web.Request, changes: Callable[[View, Service], Sequence[Change]]) -> web.Response:
+    async def _update_service(
+        self, request: web.Request, changes: Callable[[View, Service], Sequence[Change]]
+    ) -> web.Response:
         def build(view: View) -> tuple[Sequence[Change], None]:
-            return changes(view, find(view, Service, request.match_info["id"])), None
+            return changes(view, require_object(view, Service, request.match_info["id"])), None
 
         await self._context.transact(build)
-        return http.empty()
+        return http.empty_response()

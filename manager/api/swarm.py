@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from common import http
 from common.errors import Conflict, NotAcceptable, Unavailable, VersionConflict
-from common.identity.identity import digest_of, new_key
+from common.identity.identity import cluster_key_digest, new_key
 from common.identity.sealing import make_unlock_key
 from common.identity.tls import Peer
 from common.model import (
@@ -35,25 +35,25 @@ from common.model import (
     Task,
 )
 from common.model.node import EncryptionConfig, JoinSecrets, ManagerStatus
-from manager.allocator.services import ingress
+from manager.allocator.services import find_ingress_network
 from manager.api import shapes
-from manager.api.ca import certified
+from manager.api.ca import certificate_response
 from manager.api.context import Endpoints
-from manager.api.docker_clients import check_founded
+from manager.api.docker_clients import check_swarm_initialized
 from manager.ca import removal
-from manager.ca.authority import certify, founded, issuing_root, probe
-from manager.ca.rotation import awaited, respecified
-from manager.ca.tokens import ROLES, renewed, tokens
-from manager.raft.node import NO_LEADER
-from manager.state.bootstrap import manager_node, predefined, seed, this_machine
+from manager.ca.authority import initialize_ca, issue_certificate, issuing_root, probe_external_ca
+from manager.ca.rotation import apply_cluster_spec, managers_missing_next_key
+from manager.ca.tokens import JOIN_ROLES, build_join_tokens, rotate_join_secrets
+from manager.raft.node import NO_LEADER_MESSAGE
+from manager.state.bootstrap import bootstrap_changes, describe_local_node, is_predefined_network, new_manager_node
 from manager.state.lookup import node_name
-from manager.state.slots import remove
+from manager.state.slots import remove_task
 from manager.state.specs import task_spec
 from manager.state.vault import Vault
-from manager.store.base import Change, Delete, Put, Stored, View
-from manager.validation.swarm import InitRequest, check_init, check_spec, with_defaults
+from manager.store.base import Change, Delete, Put, StoredObject, View
+from manager.validation.swarm import InitRequest, check_cluster_spec, check_init_request, with_cluster_defaults
 
-PORT = 2377
+DEFAULT_MANAGER_PORT = 2377
 LEGACY_IDLE_STATUS_PATH = "/shoal/v1/rest"
 
 
@@ -64,14 +64,14 @@ class LegacyIdleStatus(msgspec.Struct, frozen=True, kw_only=True):
     can_suspend: bool = msgspec.field(name="idle")
 
 
-class Swarm(Endpoints):
+class SwarmApi(Endpoints):
     def routes(self) -> list[web.RouteDef]:
         return [
             web.get("/swarm", self.inspect),
             web.post("/swarm/init", self.init),
             web.post("/swarm/leave", self.leave),
             web.post("/swarm/update", self.update),
-            web.get("/swarm/unlockkey", self.unlock_key),
+            web.get("/swarm/unlockkey", self.get_unlock_key),
             web.get("/shoal/v1/swarm-info", self.info),
             web.get(LEGACY_IDLE_STATUS_PATH, self.report_legacy_idle_status),
         ]
@@ -83,102 +83,114 @@ class Swarm(Endpoints):
         and blocks requests until the session is reported, or for 30 seconds. Remove the route when that release is unsupported.
         """
         has_session = self._context.node_id in self._context.dispatcher.sessions
-        return http.answer(LegacyIdleStatus(has_session=has_session, can_suspend=False))
+        return http.json_response(LegacyIdleStatus(has_session=has_session, can_suspend=False))
 
     async def inspect(self, request: web.Request) -> web.Response:
-        cluster = _cluster(self._context.view)
-        check_founded(cluster, request.headers.get("User-Agent", ""))
-        opened: dict[str, Any] = {"JoinTokens": shapes.builtins(tokens(cluster, self._context.vault))}
+        cluster = _require_cluster(self._context.view)
+        check_swarm_initialized(cluster, request.headers.get("User-Agent", ""))
+        opened: dict[str, Any] = {"JoinTokens": shapes.to_json(build_join_tokens(cluster, self._context.vault))}
         if cluster.next_key:
-            opened["KeyRotationAwaits"] = [*map(node_name, awaited(cluster, self._context.view.all(Node)))]
-        return http.answer(_shown(cluster) | opened)
+            opened["KeyRotationAwaits"] = [
+                *map(node_name, managers_missing_next_key(cluster, self._context.view.all(Node)))
+            ]
+        return http.json_response(_cluster_json(cluster) | opened)
 
     async def init(self, request: web.Request) -> web.Response:
         """Answers the node's id or, where it sends its request for a certificate with it, its certificate."""
-        given = await http.body(request, InitRequest)
-        check_init(given)
+        given = await http.read_json(request, InitRequest)
+        check_init_request(given)
         context = self._context
-        present = _cluster(context.view)
+        present = _require_cluster(context.view)
         if not present.implicit and not given.csr:  # its own daemon asks again where it died before it had the answer
             raise Unavailable(
                 'This node is already part of a swarm. Use "docker swarm leave" to leave this swarm and join another one.'
             )
-        cluster = locking(founded(_initialized(present, given), context.vault), context.vault)
+        cluster = apply_autolock(initialize_ca(_apply_init_request(present, given), context.vault), context.vault)
         own = Peer(context.node_id, "manager", cluster.id)
-        certificate = await certify(cluster, context.vault, given.csr, own) if given.csr else ""
+        certificate = await issue_certificate(cluster, context.vault, given.csr, own) if given.csr else ""
 
         def build(view: View) -> tuple[Sequence[Change], None]:
-            return [Put(cluster), *_own_node(view, context.node_id, given), *_unallocated(view)], None
+            return [
+                Put(cluster),
+                *_update_local_node(view, context.node_id, given),
+                *_reset_ingress_allocation(view),
+            ], None
 
         await context.transact(build)
         if not given.csr:
-            return http.answer(context.node_id)
-        return http.answer(certified(context, cluster, own, certificate))
+            return http.json_response(context.node_id)
+        return http.json_response(certificate_response(context, cluster, own, certificate))
 
     async def leave(self, _: web.Request) -> web.Response:
         """A cluster of one that nobody has made begins anew."""
         node_id = self._context.node_id
 
         def build(view: View) -> tuple[Sequence[Change], None]:
-            return _erased(view, node_id), None
+            return _erase_cluster(view, node_id), None
 
         await self._context.transact(build)
-        await self._context.transact(lambda view: (seed(view, node_id, self._context.pools, this_machine()), None))
-        return http.empty(200)
+        await self._context.transact(
+            lambda view: (bootstrap_changes(view, node_id, self._context.pools, describe_local_node()), None)
+        )
+        return http.empty_response(200)
 
     async def update(self, request: web.Request) -> web.Response:
-        spec = await http.body(request, ClusterSpec)
-        seen = http.required_number(request, "version")
-        check_spec(spec)
-        rotated = [role for role in ROLES if http.flag(request, f"rotate{role.capitalize()}Token")]
+        spec = await http.read_json(request, ClusterSpec)
+        seen = http.required_query_int(request, "version")
+        check_cluster_spec(spec)
+        rotated = [role for role in JOIN_ROLES if http.query_bool(request, f"rotate{role.capitalize()}Token")]
 
         await self._context.store.barrier()  # the view is at least of the version that the user has seen
-        cluster = _seen(self._context.view, seen)
-        changed = respecified(cluster, spec, self._context.vault)
+        cluster = _cluster_at_version(self._context.view, seen)
+        changed = apply_cluster_spec(cluster, spec, self._context.vault)
         if rotated:
             issuing_root(cluster)  # or there is nothing to join
-            changed = replace(changed, join_secrets=renewed(changed.join_secrets, self._context.vault, *rotated))
-        changed = locking(changed, self._context.vault, anew=http.flag(request, "rotateManagerUnlockKey"))
-        if http.flag(request, "rotateNetworkKeys"):
+            changed = replace(
+                changed, join_secrets=rotate_join_secrets(changed.join_secrets, self._context.vault, *rotated)
+            )
+        changed = apply_autolock(changed, self._context.vault, anew=http.query_bool(request, "rotateManagerUnlockKey"))
+        if http.query_bool(request, "rotateNetworkKeys"):
             changed = replace(changed, network_keys=changed.network_keys + 1)
-        if http.flag(request, "rotateClusterKey"):
-            changed = _rekeyed(changed, self._context.vault, self._context.view)
+        if http.query_bool(request, "rotateClusterKey"):
+            changed = _start_key_rotation(changed, self._context.vault, self._context.view)
         if spec.ca_config != cluster.spec.ca_config:
-            await probe(changed, self._context.vault)
+            await probe_external_ca(changed, self._context.vault)
 
         def build(view: View) -> tuple[Sequence[Change], None]:
-            _seen(view, seen)
+            _cluster_at_version(view, seen)
             return [Put(changed)], None
 
-        return await self._carry_out(build, 200)
+        return await self._commit_and_respond(build, 200)
 
-    async def unlock_key(self, _: web.Request) -> web.Response:
-        return http.answer({"UnlockKey": self._context.vault.unlock_key(_cluster(self._context.view)) or ""})
+    async def get_unlock_key(self, _: web.Request) -> web.Response:
+        return http.json_response(
+            {"UnlockKey": self._context.vault.unlock_key(_require_cluster(self._context.view)) or ""}
+        )
 
     async def info(self, _: web.Request) -> web.Response:
         """What a manager adds to the Swarm part of GET /info."""
         view = self._context.view
         cluster = next(iter(view.all(Cluster)), None)
         if cluster is None or view.get(Node, self._context.node_id) is None:
-            return http.answer({"LocalNodeState": "pending"})
+            return http.json_response({"LocalNodeState": "pending"})
         managers = [node for node in view.all(Node) if node.spec.role == "manager"]
         leads = any(member.leader for member in self._context.group.members())
-        return http.answer(
+        return http.json_response(
             {
                 "LocalNodeState": "active",
                 "ControlAvailable": True,
-                "Error": "" if leads else NO_LEADER,
+                "Error": "" if leads else NO_LEADER_MESSAGE,
                 "RemoteManagers": [
                     {"NodeID": n.id, "Addr": n.manager_status.addr} for n in managers if n.manager_status
                 ],
                 "Nodes": view.count(Node),
                 "Managers": len(managers),
-                "Cluster": _shown(cluster),
+                "Cluster": _cluster_json(cluster),
             }
         )
 
 
-def _cluster(view: View) -> Cluster:
+def _require_cluster(view: View) -> Cluster:
     cluster = next(iter(view.all(Cluster)), None)
     if cluster is None:
         raise NotAcceptable(
@@ -187,15 +199,15 @@ def _cluster(view: View) -> Cluster:
     return cluster
 
 
-def _seen(view: View, version: int) -> Cluster:
+def _cluster_at_version(view: View, version: int) -> Cluster:
     """The cluster where it is still what its user saw. Raises VersionConflict."""
-    cluster = _cluster(view)
+    cluster = _require_cluster(view)
     if cluster.version.index != version:
         raise VersionConflict("update out of sequence", ("swarm", cluster.id))
     return cluster
 
 
-def _shown(cluster: Cluster) -> dict[str, Any]:
+def _cluster_json(cluster: Cluster) -> dict[str, Any]:
     hidden = replace(
         cluster,
         implicit=False,
@@ -210,26 +222,26 @@ def _shown(cluster: Cluster) -> dict[str, Any]:
         unlock_key=b"",
         network_keys=0,
     )
-    raw = shapes.plain(hidden)
+    raw = shapes.object_json(hidden)
     raw.pop("JoinSecrets", None)
-    raw["DefaultAddrPool"] = _whole(cluster.default_addr_pool)
+    raw["DefaultAddrPool"] = _outermost_pools(cluster.default_addr_pool)
     raw["SubnetSize"] = cluster.subnet_size
     raw["DataPathPort"] = cluster.data_path_port
     raw["KeyRotationInProgress"] = bool(cluster.next_key)
     raw["RootRotationInProgress"] = cluster.root_rotation is not None
     raw.setdefault("TLSInfo", {})
-    raw["Spec"] = shapes.builtins(cluster.spec) | {"Name": cluster.spec.name}
+    raw["Spec"] = shapes.to_json(cluster.spec) | {"Name": cluster.spec.name}
     raw["Spec"].setdefault("Labels", {})
     for name in ("Orchestration", "Raft", "Dispatcher", "EncryptionConfig"):
         field = {"EncryptionConfig": "encryption_config"}.get(name, name.lower())
-        raw["Spec"][name] = shapes.builtins(getattr(cluster.spec, field))
+        raw["Spec"][name] = shapes.to_json(getattr(cluster.spec, field))
     config = cluster.spec.ca_config
-    raw["Spec"]["CAConfig"] = {"NodeCertExpiry": config.node_cert_expiry} | shapes.builtins(config)
+    raw["Spec"]["CAConfig"] = {"NodeCertExpiry": config.node_cert_expiry} | shapes.to_json(config)
     raw["Spec"].setdefault("TaskDefaults", {})
     return raw
 
 
-def _whole(pools: Sequence[str]) -> list[str]:
+def _outermost_pools(pools: Sequence[str]) -> list[str]:
     """Without those that are parts of others: they say where the first networks of a daemon beside others lie."""
     networks = {pool: ip_network(pool) for pool in pools}
     return [
@@ -242,15 +254,17 @@ def _whole(pools: Sequence[str]) -> list[str]:
     ]
 
 
-def _rekeyed(cluster: Cluster, vault: Vault, view: View) -> Cluster:
+def _start_key_rotation(cluster: Cluster, vault: Vault, view: View) -> Cluster:
     """On the way to another key of the cluster. Raises Conflict, Unavailable.
 
     The key is in this process alone until managers' nodes have kept it. Where it went with the process, another one takes its place.
     """
     issuing_root(cluster)  # or no other manager has ever known the present one
-    managers = [node for node in view.all(Node) if removal.role(node) == "manager" and node.status.state != "down"]
+    managers = [
+        node for node in view.all(Node) if removal.effective_role(node) == "manager" and node.status.state != "down"
+    ]
     if cluster.next_key and any(cluster.next_key in node.description.known_keys for node in managers):
-        late = ", ".join(map(node_name, awaited(cluster, managers)))
+        late = ", ".join(map(node_name, managers_missing_next_key(cluster, managers)))
         raise Conflict(
             f"a change of the cluster's key is under way{late and f', and waits for {late}'}: try again when it is over"
         )
@@ -260,11 +274,11 @@ def _rekeyed(cluster: Cluster, vault: Vault, view: View) -> Cluster:
             "(`shoal swarm unlock`), and upgrade those of an earlier version"
         )
     key = new_key()
-    vault.learn(key)
-    return replace(cluster, next_key=digest_of(key))
+    vault.add_keys(key)
+    return replace(cluster, next_key=cluster_key_digest(key))
 
 
-def locking(cluster: Cluster, vault: Vault, *, anew: bool = False) -> Cluster:
+def apply_autolock(cluster: Cluster, vault: Vault, *, anew: bool = False) -> Cluster:
     """`cluster` with the key that its spec asks for: none, the present one, or (`anew`) another one. Raises NotAcceptable."""
     if not cluster.spec.encryption_config.auto_lock_managers:
         return replace(cluster, unlock_key=b"")
@@ -275,26 +289,26 @@ def locking(cluster: Cluster, vault: Vault, *, anew: bool = False) -> Cluster:
     return replace(cluster, unlock_key=vault.seal(cluster.id, make_unlock_key().encode()))
 
 
-def _initialized(cluster: Cluster, given: InitRequest) -> Cluster:
+def _apply_init_request(cluster: Cluster, given: InitRequest) -> Cluster:
     return replace(
         cluster,
         implicit=False,
-        spec=_spec(given),
+        spec=_initial_spec(given),
         data_path_port=given.data_path_port or cluster.data_path_port,
         default_addr_pool=given.default_addr_pool or cluster.default_addr_pool,
         subnet_size=given.subnet_size or cluster.subnet_size,
     )
 
 
-def _spec(given: InitRequest) -> ClusterSpec:
-    spec = with_defaults(given.spec)
+def _initial_spec(given: InitRequest) -> ClusterSpec:
+    spec = with_cluster_defaults(given.spec)
     autolock = given.auto_lock_managers or spec.encryption_config.auto_lock_managers
     return replace(spec, encryption_config=EncryptionConfig(auto_lock_managers=autolock))
 
 
-def _unallocated(view: View) -> Iterator[Change]:
+def _reset_ingress_allocation(view: View) -> Iterator[Change]:
     """The ingress network gets its subnet anew, by the new cluster's pools and addresses, where nobody uses it yet."""
-    network = ingress(view)
+    network = find_ingress_network(view)
     if (
         network is not None
         and not view.find(Service, "network", network.id)
@@ -303,8 +317,8 @@ def _unallocated(view: View) -> Iterator[Change]:
         yield Put(replace(network, ipam=IPAM(), vni=0))
 
 
-def _own_node(view: View, node_id: str, given: InitRequest) -> list[Change]:
-    node = view.get(Node, node_id) or manager_node(node_id)
+def _update_local_node(view: View, node_id: str, given: InitRequest) -> list[Change]:
+    node = view.get(Node, node_id) or new_manager_node(node_id)
     status = replace(node.manager_status or ManagerStatus(), addr=_manager_address(given.advertise_addr))
     spec = replace(node.spec, availability=given.availability or "active")
     wanted = replace(node, spec=spec, manager_status=status)
@@ -314,14 +328,14 @@ def _own_node(view: View, node_id: str, given: InitRequest) -> list[Change]:
 def _manager_address(advertised: str) -> str:
     """Where other nodes would find this manager: host and port."""
     host, colon, port = advertised.rpartition(":")
-    return f"{host}:{port}" if colon and port.isdecimal() else f"{advertised or '127.0.0.1'}:{PORT}"
+    return f"{host}:{port}" if colon and port.isdecimal() else f"{advertised or '127.0.0.1'}:{DEFAULT_MANAGER_PORT}"
 
 
-def _erased(view: View, node_id: str) -> list[Change]:
+def _erase_cluster(view: View, node_id: str) -> list[Change]:
     """Everything goes; tasks stay as records until their workers have ended them."""
-    tasks = [remove(replace(task, spec=task_spec(view, task))) for task in view.all(Task)]
-    networks = [network for network in view.all(Network) if not predefined(network)]
-    kinds: tuple[type[Stored], ...] = (
+    tasks = [remove_task(replace(task, spec=task_spec(view, task))) for task in view.all(Task)]
+    networks = [network for network in view.all(Network) if not is_predefined_network(network)]
+    kinds: tuple[type[StoredObject], ...] = (
         Service,
         Secret,
         Config,

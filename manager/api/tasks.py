@@ -12,44 +12,48 @@ from common.filters import Filters
 from common.model import Node, Service, Task, TaskState
 from manager.api import shapes
 from manager.api.context import Endpoints
-from manager.state.lookup import find, search
+from manager.state.lookup import find_object, require_object
 from manager.store.base import T, View
 
 FILTERS = ("desired-state", "id", "label", "name", "node", "service", "runtime", "_up-to-date")
-_DESIRED = {"running", "shutdown", "accepted", "pending", "ready", "complete", "remove"}
+_DESIRED_STATE_FILTERS = {"running", "shutdown", "accepted", "pending", "ready", "complete", "remove"}
 
 
-class Tasks(Endpoints):
+class TasksApi(Endpoints):
     def routes(self) -> list[web.RouteDef]:
         return [web.get("/tasks", self.list), web.get("/tasks/{id}", self.inspect)]
 
     async def list(self, request: web.Request) -> web.Response:
         filters = Filters.parse(request.query.get("filters"), FILTERS)
         for state in filters.values("desired-state"):
-            if state not in _DESIRED:
-                raise InvalidArgument(f"invalid task state filter {state!r}: use {', '.join(sorted(_DESIRED))}")
+            if state not in _DESIRED_STATE_FILTERS:
+                raise InvalidArgument(
+                    f"invalid task state filter {state!r}: use {', '.join(sorted(_DESIRED_STATE_FILTERS))}"
+                )
         view = self._context.view
-        services = _ids(view, Service, filters.values("service"))
+        services = _resolve_ids(view, Service, filters.values("service"))
         own = self._context.node_id
-        nodes = _ids(view, Node, (own if name == "self" else name for name in filters.values("node")))
-        tasks = _candidates(view, services, nodes)
-        return http.answer([shapes.task(view, task) for task in tasks if _wanted(view, task, filters, nodes)])
+        nodes = _resolve_ids(view, Node, (own if name == "self" else name for name in filters.values("node")))
+        tasks = _candidate_tasks(view, services, nodes)
+        return http.json_response(
+            [shapes.task_json(view, task) for task in tasks if _matches_filters(view, task, filters, nodes)]
+        )
 
     async def inspect(self, request: web.Request) -> web.Response:
         view = self._context.view
-        return http.answer(shapes.task(view, find(view, Task, request.match_info["id"])))
+        return http.json_response(shapes.task_json(view, require_object(view, Task, request.match_info["id"])))
 
 
-def _ids(view: View, kind: type[T], names: Iterable[str]) -> set[str] | None:
+def _resolve_ids(view: View, kind: type[T], names: Iterable[str]) -> set[str] | None:
     """The ids of what is named; a name that nothing has finds nothing. None where nothing is named."""
     ids = set()
     for name in names:
-        found = search(view, kind, name)
+        found = find_object(view, kind, name)
         ids.add(found.id if found is not None else name)
     return ids or None
 
 
-def _candidates(view: View, services: set[str] | None, nodes: set[str] | None) -> list[Task]:
+def _candidate_tasks(view: View, services: set[str] | None, nodes: set[str] | None) -> list[Task]:
     if services is not None:
         return [task for id in sorted(services) for task in view.find(Task, "service", id)]
     if nodes is not None:
@@ -57,29 +61,29 @@ def _candidates(view: View, services: set[str] | None, nodes: set[str] | None) -
     return list(view.all(Task))
 
 
-def _wanted(view: View, task: Task, filters: Filters, nodes: set[str] | None) -> bool:
+def _matches_filters(view: View, task: Task, filters: Filters, nodes: set[str] | None) -> bool:
     return (
         (nodes is None or task.node_id in nodes)
-        and (not filters.values("desired-state") or _desired(task) in filters.values("desired-state"))
-        and filters.prefix("id", task.id)
-        and filters.prefix("name", task.name)
-        and filters.exact("runtime", "container")
-        and (not filters.values("label") or filters.labels(_labels(view, task)))
-        and _current(view, task, filters.flag("_up-to-date"))
+        and (not filters.values("desired-state") or _desired_state_name(task) in filters.values("desired-state"))
+        and filters.matches_prefix("id", task.id)
+        and filters.matches_prefix("name", task.name)
+        and filters.matches_exact("runtime", "container")
+        and (not filters.values("label") or filters.matches_labels(_task_labels(view, task)))
+        and _matches_up_to_date(view, task, filters.flag("_up-to-date"))
     )
 
 
-def _current(view: View, task: Task, wanted: bool | None) -> bool:
+def _matches_up_to_date(view: View, task: Task, wanted: bool | None) -> bool:
     service = view.get(Service, task.service_id)
     return wanted is None or (service is not None and task.spec_version == service.spec_version) is wanted
 
 
-def _desired(task: Task) -> str:
+def _desired_state_name(task: Task) -> str:
     """As the filter knows it: a job's task that is wanted to complete counts as running."""
     return "running" if task.desired_state == TaskState.COMPLETE else task.desired_state.value
 
 
-def _labels(view: View, task: Task) -> dict[str, str]:
+def _task_labels(view: View, task: Task) -> dict[str, str]:
     """Those of its service. Where that is gone its container still has its stack's, for who waits for the stack's end."""
     service = view.get(Service, task.service_id)
     container = task.spec.container_spec if task.spec else None

@@ -8,27 +8,31 @@ from aiohttp import web
 
 from common import http, tickets
 from common.errors import Unavailable
-from manager.ca.guard import PEER
+from manager.ca.guard import PEER_KEY
 from manager.remote.managers import RemoteManagers
 
-LIMIT = 5.0  # seconds that the leader may take to answer
+LEADER_REQUEST_TIMEOUT = 5.0  # seconds that the leader may take to answer
 
 
-class Tickets:
+class TicketsApi:
     def __init__(self, others: RemoteManagers) -> None:
-        self._others = others
-        self._kept = tickets.Tickets()
+        self._remote_managers = others
+        self._ticket_store = tickets.TicketStore()
 
     def routes(self) -> list[web.RouteDef]:
-        return [web.put(tickets.PATH, self.answer), web.delete(tickets.PATH, self.answer)]
+        return [web.put(tickets.TICKETS_PATH, self.handle), web.delete(tickets.TICKETS_PATH, self.handle)]
 
-    async def answer(self, request: web.Request) -> web.Response:
+    async def handle(self, request: web.Request) -> web.Response:
         holder = await request.read()
-        if PEER not in request:  # this node's daemon asks, and no other manager
+        if PEER_KEY not in request:  # this node's daemon asks, and no other manager
             with suppress(Unavailable):  # this manager leads, or the leader is of an earlier release
-                return web.Response(body=await self._others.ask_leader(request.method, request.path, holder, LIMIT))
+                return web.Response(
+                    body=await self._remote_managers.call_leader(
+                        request.method, request.path, holder, LEADER_REQUEST_TIMEOUT
+                    )
+                )
         key = request.match_info["key"]
         if request.method == "DELETE":
-            return web.Response(body=self._kept.take(key))
-        self._kept.keep(key, holder)
-        return http.empty()
+            return web.Response(body=self._ticket_store.redeem(key))
+        self._ticket_store.add(key, holder)
+        return http.empty_response()

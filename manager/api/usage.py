@@ -12,56 +12,63 @@ from common import caller, http
 from common.caller import DEPLOY
 from common.errors import InvalidArgument
 from common.model import Node, Service
-from common.wire import Used
+from common.wire import UsageSample
 from manager.api.context import Endpoints
-from manager.api.glance import stack_of
-from manager.state.lookup import find, node_name
+from manager.api.glance import stack_name_of
+from manager.state.lookup import node_name, require_object
 from manager.store.base import View
-from manager.usage.points import DAY, FINE, HOUR, KEPT, Point, completed
+from manager.usage.points import DAY, HOUR, RETENTION_DAYS, SAMPLE_INTERVAL, UsagePoint, rescale_partial_step
 
 PATH = "/shoal/v1/cluster/usage/history"
 
 
-class History(Endpoints):
+class UsageHistoryApi(Endpoints):
     def routes(self) -> list[web.RouteDef]:
         return [web.get(PATH, self.show)]
 
     async def show(self, request: web.Request) -> web.Response:
         """Of services by their names or ids, and of nodes where none is named. A user of stacks sees his services alone."""
         now, view = time.time(), self._context.view
-        since = http.number(request, "since", int(now) - DAY) or 0
+        since = http.query_int(request, "since", int(now) - DAY) or 0
         if since > now:
             raise InvalidArgument(f"nothing was used since {since}: that is to come")
         names = request.query.getall("service", [])
-        services = [find(view, Service, name) for name in names] if names else [*view.all(Service)]
-        nodes = [] if names or caller.present().role == DEPLOY else [*view.all(Node)]
-        since = max(since, int(now) - KEPT * DAY)
-        step = FINE if now - since <= DAY + FINE else HOUR
+        services = [require_object(view, Service, name) for name in names] if names else [*view.all(Service)]
+        nodes = [] if names or caller.current().role == DEPLOY else [*view.all(Node)]
+        since = max(since, int(now) - RETENTION_DAYS * DAY)
+        step = SAMPLE_INTERVAL if now - since <= DAY + SAMPLE_INTERVAL else HOUR
         wanted = None if nodes else frozenset(service.id for service in services)
-        points, silent = await self._context.dispatcher.usage(since, step, wanted)
-        points = completed(points, now)
-        return http.answer(
+        points, silent = await self._context.dispatcher.query_usage(since, step, wanted)
+        points = rescale_partial_step(points, now)
+        return http.json_response(
             {
                 "Since": since,
                 "Services": [
-                    {"ID": one.id, "Name": one.spec.name, "Stack": stack_of(one), "Points": _of(one.id, points)}
+                    {
+                        "ID": one.id,
+                        "Name": one.spec.name,
+                        "Stack": stack_name_of(one),
+                        "Points": _series_for(one.id, points),
+                    }
                     for one in sorted(services, key=lambda service: service.spec.name)
                 ],
                 "Nodes": [
-                    {"ID": one.id, "Name": node_name(one), "Points": _of(one.id, points, nodes=True)}
+                    {"ID": one.id, "Name": node_name(one), "Points": _series_for(one.id, points, nodes=True)}
                     for one in sorted(nodes, key=node_name)
                 ],
-                "Missing": sorted(_names(view, silent)),
+                "Missing": sorted(_manager_names(view, silent)),
             }
         )
 
 
-def _of(id: str, points: Iterable[Point], *, nodes: bool = False) -> list[tuple[Any, ...]]:
-    parts: Iterable[tuple[Point, Mapping[str, Used]]] = ((p, p.nodes if nodes else p.services) for p in points)
+def _series_for(id: str, points: Iterable[UsagePoint], *, nodes: bool = False) -> list[tuple[Any, ...]]:
+    parts: Iterable[tuple[UsagePoint, Mapping[str, UsageSample]]] = (
+        (p, p.nodes if nodes else p.services) for p in points
+    )
     return [(point.at, point.seconds, *found[id]) for point, found in parts if id in found]
 
 
-def _names(view: View, addresses: Iterable[str]) -> Iterable[str]:
+def _manager_names(view: View, addresses: Iterable[str]) -> Iterable[str]:
     """Of managers' nodes."""
     known = {node.manager_status.addr: node_name(node) for node in view.all(Node) if node.manager_status}
     return (known.get(address, address) for address in addresses)

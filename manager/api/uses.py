@@ -9,17 +9,17 @@ from common.filters import Filters
 from common.model import Config, Network, Secret, Service
 from common.notation.ports import port_range
 from common.reference import parse_reference
-from manager.state.homes import mounted
-from manager.state.lookup import search
+from manager.state.homes import mounted_volume_names
+from manager.state.lookup import find_object
 from manager.state.specs import host_ports
 from manager.store.base import View
 from manager.store.indices import port_key
-from manager.validation.use import uses
+from manager.validation.use import service_uses_file
 
-_Found = Iterable[Service]
+_Services = Iterable[Service]
 
 
-def users(view: View, filters: Filters) -> Collection[str] | None:
+def matching_service_ids(view: View, filters: Filters) -> Collection[str] | None:
     """Ids of the services that use one of the things that each of these filters names; None where there is no such filter."""
     found = [
         {service.id for text in filters.values(name) for service in find(view, text)}
@@ -29,26 +29,34 @@ def users(view: View, filters: Filters) -> Collection[str] | None:
     return set.intersection(*found) if found else None
 
 
-def _secret(view: View, text: str) -> _Found:
-    known = search(view, Secret, text)
-    return (s for s in view.find(Service, "held", known.id) if uses(view, s, "secret", known.id)) if known else ()
+def _filter_by_secret(view: View, text: str) -> _Services:
+    known = find_object(view, Secret, text)
+    return (
+        (s for s in view.find(Service, "held", known.id) if service_uses_file(view, s, "secret", known.id))
+        if known
+        else ()
+    )
 
 
-def _config(view: View, text: str) -> _Found:
-    known = search(view, Config, text)
-    return (s for s in view.find(Service, "held", known.id) if uses(view, s, "config", known.id)) if known else ()
+def _filter_by_config(view: View, text: str) -> _Services:
+    known = find_object(view, Config, text)
+    return (
+        (s for s in view.find(Service, "held", known.id) if service_uses_file(view, s, "config", known.id))
+        if known
+        else ()
+    )
 
 
-def _network(view: View, text: str) -> _Found:
-    known = search(view, Network, text)
+def _filter_by_network(view: View, text: str) -> _Services:
+    known = find_object(view, Network, text)
     return view.find(Service, "network", known.id) if known else ()
 
 
-def _volume(view: View, text: str) -> _Found:
-    return (service for service in view.all(Service) if text in mounted(view, service))
+def _filter_by_volume(view: View, text: str) -> _Services:
+    return (service for service in view.all(Service) if text in mounted_volume_names(view, service))
 
 
-def _port(view: View, text: str) -> _Found:
+def _filter_by_port(view: View, text: str) -> _Services:
     """ "80", "80/udp", "8000-8010"."""
     numbers, _, protocol = text.partition("/")
     try:
@@ -61,22 +69,22 @@ def _port(view: View, text: str) -> _Found:
             yield service
 
 
-def _image(view: View, text: str) -> _Found:
+def _filter_by_image(view: View, text: str) -> _Services:
     """By a tag, "latest" where none is given, or by a digest."""
-    wanted = parse_reference(text).tagged()
+    wanted = parse_reference(text).with_default_tag()
     for service in view.all(Service):
         container = service.spec.task_template.container_spec
         if container and container.image:
-            has = parse_reference(container.image).tagged()
+            has = parse_reference(container.image).with_default_tag()
             if has.name == wanted.name and (has.digest == wanted.digest if wanted.digest else has.tag == wanted.tag):
                 yield service
 
 
-FILTERS: dict[str, Callable[[View, str], _Found]] = {
-    "secret": _secret,
-    "config": _config,
-    "network": _network,
-    "volume": _volume,
-    "publish": _port,
-    "ancestor": _image,
+FILTERS: dict[str, Callable[[View, str], _Services]] = {
+    "secret": _filter_by_secret,
+    "config": _filter_by_config,
+    "network": _filter_by_network,
+    "volume": _filter_by_volume,
+    "publish": _filter_by_port,
+    "ancestor": _filter_by_image,
 }

@@ -7,21 +7,26 @@ from datetime import timedelta
 
 from common.checkup import WARNING, Finding
 from common.model import Service, VolumeHome
-from manager.scheduler.copies import has_current, no_place
-from manager.state.homes import left_behind
+from manager.scheduler.copies import has_current_replica, replica_shortage_reason
+from manager.state.homes import find_stranded_volumes
 from manager.state.lookup import node_name
 from manager.store.base import View
 
-NEW = timedelta(minutes=15)  # until the first copies of a volume are missed
-OLD = timedelta(minutes=30)  # after which a copy is
+INITIAL_REPLICATION_GRACE = timedelta(minutes=15)  # until the first copies of a volume are missed
+MAX_REPLICA_AGE = timedelta(minutes=30)  # after which a copy is
 
 
-def copies(view: View) -> Iterator[Finding]:
+def check_replicas(view: View) -> Iterator[Finding]:
     """Volumes with fewer copies than wanted, or with old ones."""
     for home in view.all(VolumeHome):
-        if home.spec.copies and not home.leaving and home.created_at + NEW < view.now and (text := _lack(view, home)):
+        if (
+            home.spec.copies
+            and not home.leaving
+            and home.created_at + INITIAL_REPLICATION_GRACE < view.now
+            and (text := _describe_shortfall(view, home))
+        ):
             trouble = next((state.trouble for state in home.states.values() if state.trouble), "")
-            if without := no_place(view, home):
+            if without := replica_shortage_reason(view, home):
                 trouble, step = without, "bring nodes back, free space there, or add some"
             else:
                 step = "`shoal volume ls --cluster`"
@@ -29,18 +34,18 @@ def copies(view: View) -> Iterator[Finding]:
             yield Finding(level=WARNING, topic="volumes", text=text, next=step)
 
 
-def _lack(view: View, home: VolumeHome) -> str:
-    taken = [home.states[id].taken for id in home.copies if has_current(home, id)]
+def _describe_shortfall(view: View, home: VolumeHome) -> str:
+    taken = [home.states[id].taken for id in home.copies if has_current_replica(home, id)]
     if len(taken) < home.spec.copies:
         return f"{len(taken) or 'none'} of {home.spec.copies} copies"
     old = view.now - max(taken)
-    return f"no copy that is younger than {int(old.total_seconds() // 60)} minutes" if old > OLD else ""
+    return f"no copy that is younger than {int(old.total_seconds() // 60)} minutes" if old > MAX_REPLICA_AGE else ""
 
 
-def behind(view: View) -> Iterator[Finding]:
+def check_stranded_volumes(view: View) -> Iterator[Finding]:
     """Tasks of Docker's services that went on without the data that they had."""
     for service in view.all(Service):
-        for task, name, node in left_behind(view, service):
+        for task, name, node in find_stranded_volumes(view, service):
             text = (
                 f"{service.spec.name}.{task.slot} runs without its data: volume {name} stayed on node {node_name(node)}"
             )

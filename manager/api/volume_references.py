@@ -5,7 +5,7 @@ from __future__ import annotations
 from aiohttp import web
 
 from common import http
-from common.compose.names import RENEWED
+from common.compose.names import VOLUMES_RENEWED_LABEL
 from common.model import Service
 from common.volume_references import PATH, ReferenceQuery, VolumeCandidate
 from manager.api.context import Endpoints
@@ -13,15 +13,15 @@ from manager.state.volume_references import find_referencing_services
 from manager.store.base import View
 
 
-class VolumeReferences(Endpoints):
+class VolumeReferencesApi(Endpoints):
     def routes(self) -> list[web.RouteDef]:
         return [web.post(PATH, self.list_referenced)]
 
     async def list_referenced(self, request: web.Request) -> web.Response:
-        query = await http.body(request, ReferenceQuery)
+        query = await http.read_json(request, ReferenceQuery)
         await self._context.store.barrier()  # a stale view would let the node delete a new service's volume
         view = self._context.view
-        return http.answer([volume.name for volume in query.volumes if _is_referenced(view, volume)])
+        return http.json_response([volume.name for volume in query.volumes if _is_referenced(view, volume)])
 
 
 def _is_referenced(view: View, volume: VolumeCandidate) -> bool:
@@ -30,5 +30,7 @@ def _is_referenced(view: View, volume: VolumeCandidate) -> bool:
     service = view.get(Service, volume.service_id)
     if service is None or service.pending_delete:
         return False
-    renewed = service.spec.labels.get(RENEWED, "")  # `up -V` abandons the anonymous volumes of earlier versions
+    renewed = service.spec.labels.get(
+        VOLUMES_RENEWED_LABEL, ""
+    )  # `up -V` abandons the anonymous volumes of earlier versions
     return not renewed.isdecimal() or volume.spec_version >= int(renewed)

@@ -14,114 +14,123 @@ from common.errors import Conflict, NotFound
 from common.ids import object_id
 from common.model import EPOCH, Cluster, Node, Service, Volume, VolumeHome, VolumeSpec, VolumeState
 from common.model.base import EngineSpec
-from common.model.beyond import HOMES
-from common.sizes import size
+from common.model.beyond import VOLUME_PLACEMENTS
+from common.sizes import format_size
 from manager.api.context import Endpoints
-from manager.loops.moves import asked
-from manager.scheduler.copies import has_room, may_hold, no_place, size_of
+from manager.loops.moves import request_move
+from manager.scheduler.copies import can_host_volumes, has_free_space, replica_shortage_reason, volume_size
 from manager.scheduler.filters import node_allows
-from manager.state.homes import can_give, home_of, is_ready, mounted, party, users
-from manager.state.lookup import find, node_name
-from manager.state.seen import Owners
+from manager.state.homes import (
+    colocated_volumes,
+    find_placement,
+    is_node_ready,
+    is_primary_available,
+    mounted_volume_names,
+    pinned_volume_users,
+)
+from manager.state.lookup import node_name, require_object
+from manager.state.seen import StackOwnership
 from manager.store.base import Change, Put, View
-from manager.validation.releases import check_managers
+from manager.validation.releases import check_managers_support
 
 PATH = "/shoal/v1/cluster/volumes"
 
 
-class Move(EngineSpec, frozen=True, kw_only=True):
+class MoveVolumeRequest(EngineSpec, frozen=True, kw_only=True):
     """`node`: name or id."""
 
     node: str
 
 
-class Settings(EngineSpec, frozen=True, kw_only=True):
+class VolumeSettingsRequest(EngineSpec, frozen=True, kw_only=True):
     """`homes`: volumes of all services have homes, not only those of `shoal up`."""
 
     homes: bool
 
 
-class Volumes(Endpoints):
+class VolumesApi(Endpoints):
     def routes(self) -> list[web.RouteDef]:
         one = f"{PATH}/{{name}}"
         return [
             web.get(PATH, self.list),
-            web.post(PATH, self.set),
+            web.post(PATH, self.configure),
             web.delete(one, self.remove),
             web.post(f"{one}/move", self.move),
         ]
 
     async def list(self, _: web.Request) -> web.Response:
         """As nodes tell. A user of stacks sees those of his."""
-        asker, view = caller.present(), self._context.store.view()
-        owners = Owners(view, asker.stacks)
+        asker, view = caller.current(), self._context.store.view()
+        owners = StackOwnership(view, asker.stacks)
         names = sorted({*view.sizes(Node, "volume"), *(home.spec.name for home in view.all(VolumeHome))})
         if asker.role == DEPLOY:
-            names = [name for name in names if owners.of_name(name) in asker.stacks]
-        services = _services(view)
-        return http.answer([_shown(view, name, services.get(name, ())) for name in names])
+            names = [name for name in names if owners.owner_of_name(name) in asker.stacks]
+        services = _services_by_volume(view)
+        return http.json_response([_volume_json(view, name, services.get(name, ())) for name in names])
 
-    async def set(self, request: web.Request) -> web.Response:
-        given = await http.body(request, Settings)
+    async def configure(self, request: web.Request) -> web.Response:
+        given = await http.read_json(request, VolumeSettingsRequest)
 
         def change(view: View) -> tuple[Sequence[Change], None]:
-            check_managers(view, HOMES, "homes of volumes")
+            check_managers_support(view, VOLUME_PLACEMENTS, "homes of volumes")
             cluster = next(iter(view.all(Cluster)))
             return [Put(replace(cluster, homes=given.homes))] if cluster.homes != given.homes else [], None
 
-        return await self._carry_out(change)
+        return await self._commit_and_respond(change)
 
     async def remove(self, request: web.Request) -> web.Response:
         """From all nodes, with its copies; from those that are down when they are back."""
         name = request.match_info["name"]
-        return await self._carry_out(lambda view: (_removed(view, name), None))
+        return await self._commit_and_respond(lambda view: (_remove_volume(view, name), None))
 
     async def move(self, request: web.Request) -> web.Response:
-        given, name = await http.body(request, Move), request.match_info["name"]
-        return await self._carry_out(lambda view: (sent_to(view, name, given.node), None))
+        given, name = await http.read_json(request, MoveVolumeRequest), request.match_info["name"]
+        return await self._commit_and_respond(lambda view: (move_volume(view, name, given.node), None))
 
 
-def _removed(view: View, name: str) -> Sequence[Change]:
-    if home_of(view, name) is None and not view.size(Node, "volume", name):
+def _remove_volume(view: View, name: str) -> Sequence[Change]:
+    if find_placement(view, name) is None and not view.size(Node, "volume", name):
         raise NotFound(f"no such volume: {name}", ("volume", name))
-    if found := sorted(service.spec.name for service in view.all(Service) if name in mounted(view, service)):
+    if found := sorted(
+        service.spec.name for service in view.all(Service) if name in mounted_volume_names(view, service)
+    ):
         raise Conflict(f"volume {name} is in use by service {', '.join(found)}: remove it first", ("volume", name))
     known = view.find(Volume, "name", name.lower())
     return [] if known else [Put(Volume(id=object_id(), spec=VolumeSpec(name=name)))]
 
 
-def sent_to(view: View, name: str, wanted: str) -> Sequence[Change]:
+def move_volume(view: View, name: str, wanted: str) -> Sequence[Change]:
     """The volume is to be on this node, and so are those that tasks mount with it. Raises NotFound, Conflict."""
-    home, node = home_of(view, name), find(view, Node, wanted)
+    home, node = find_placement(view, name), require_object(view, Node, wanted)
     if home is None:
         if not view.size(Node, "volume", name):
             raise NotFound(f"no such volume: {name}", ("volume", name))
         raise Conflict(f"volume {name} is not kept by the cluster: no service of `shoal up` uses it", ("volume", name))
     changes = []
-    for one in party(view, home):
-        if one is home or one.moving or can_give(view, one):
+    for one in colocated_volumes(view, home):
+        if one is home or one.moving or is_primary_available(view, one):
             if node.id != one.node_id:
-                _check_way(view, one, node)
-            after = asked(view, one, node.id)
+                _check_can_move(view, one, node)
+            after = request_move(view, one, node.id)
             if (after.moving, one.closed, one.note) != (one.moving, False, ""):
                 changes.append(Put(after))
     return changes
 
 
-def _check_way(view: View, home: VolumeHome, node: Node) -> None:
+def _check_can_move(view: View, home: VolumeHome, node: Node) -> None:
     name, about = node_name(node), ("volume", home.spec.name)
-    if not is_ready(view, home.node_id):
+    if not is_node_ready(view, home.node_id):
         raise Conflict(f"volume {home.spec.name} is on a node that is down: nobody could give it away", about)
-    if not may_hold(node):
+    if not can_host_volumes(node):
         state = node.status.state if node.status.state != "ready" else node.spec.availability
         why = f"it is in state {state}" if state != "active" else "it has an earlier release of Shoal: upgrade it first"
         raise Conflict(f"node {name} takes no volumes now: {why}", about)
-    if not has_room(home, node):
-        needed, free = size(size_of(home), 3), size(node.description.room or 0, 3)
+    if not has_free_space(home, node):
+        needed, free = format_size(volume_size(home), 3), format_size(node.description.room or 0, 3)
         raise Conflict(
             f"node {name} has no room for the volume: it takes {needed}, about {free} may be used there", about
         )
-    for service, _ in users(view, home.spec.name):
+    for service, _ in pinned_volume_users(view, home.spec.name):
         if not node_allows(node, service.spec.task_template):
             raise Conflict(
                 f"service {service.spec.name}, which uses the volume, may not run on node {name}: see its placement",
@@ -129,39 +138,48 @@ def _check_way(view: View, home: VolumeHome, node: Node) -> None:
             )
 
 
-def _shown(view: View, name: str, services: Iterable[str]) -> dict[str, Any]:
-    home = home_of(view, name)
+def _volume_json(view: View, name: str, services: Iterable[str]) -> dict[str, Any]:
+    home = find_placement(view, name)
     found = {node.id: node for node in view.find(Node, "volume", name)}
     shown = {
         "Name": name,
-        "Home": _name(view, home.node_id) if home else "",
+        "Home": _node_name_by_id(view, home.node_id) if home else "",
         "Nodes": [
             {"Name": node_name(node), "State": node.status.state} for node in sorted(found.values(), key=node_name)
         ],
         "Services": sorted(services),
     }
-    return shown | (_data(view, home) if home else {})
+    return shown | (_placement_json(view, home) if home else {})
 
 
-def _data(view: View, home: VolumeHome) -> dict[str, Any]:
+def _placement_json(view: View, home: VolumeHome) -> dict[str, Any]:
     """`Copies` wanted, and those that there are: their data is of the moment `Taken`."""
     own = home.states.get(home.node_id, VolumeState())
     copies = {id: home.states.get(id, VolumeState()) for id in (*home.copies, *home.states) if id != home.node_id}
     return {
         "HomeID": home.node_id,
-        "Size": size_of(home),
+        "Size": volume_size(home),
         "Wanted": home.spec.copies,
         "Copies": [
-            {"Node": _name(view, id), "State": _state(view, id), "Taken": state.taken if state.taken != EPOCH else None}
+            {
+                "Node": _node_name_by_id(view, id),
+                "State": _node_state(view, id),
+                "Taken": state.taken if state.taken != EPOCH else None,
+            }
             for id, state in copies.items()
             if id in home.copies or state.taken != EPOCH
         ],
-        "Aside": [{"Node": _name(view, id), "Name": name} for id, state in home.states.items() for name in state.aside],
-        "Moving": _name(view, home.moving),
+        "Aside": [
+            {"Node": _node_name_by_id(view, id), "Name": name}
+            for id, state in home.states.items()
+            for name in state.aside
+        ],
+        "Moving": _node_name_by_id(view, home.moving),
         "Closed": home.closed,
         "Note": home.note,
         "Trouble": next(
-            filter(None, (*(state.trouble for state in (own, *copies.values())), no_place(view, home))), ""
+            filter(None, (*(state.trouble for state in (own, *copies.values())), replica_shortage_reason(view, home))),
+            "",
         ),
         "Target": home.spec.backup.to if home.spec.backup else "",
         "BackedUp": own.backed_up if own.backed_up != EPOCH else None,
@@ -169,20 +187,20 @@ def _data(view: View, home: VolumeHome) -> dict[str, Any]:
     }
 
 
-def _name(view: View, id: str) -> str:
+def _node_name_by_id(view: View, id: str) -> str:
     node = view.get(Node, id) if id else None
     return node_name(node) if node else ""
 
 
-def _state(view: View, id: str) -> str:
+def _node_state(view: View, id: str) -> str:
     node = view.get(Node, id)
     return node.status.state if node else "removed"
 
 
-def _services(view: View) -> dict[str, set[str]]:
+def _services_by_volume(view: View) -> dict[str, set[str]]:
     """Names of services by the volumes that their tasks mount."""
     found: dict[str, set[str]] = {}
     for service in view.all(Service):
-        for name in mounted(view, service):
+        for name in mounted_volume_names(view, service):
             found.setdefault(name, set()).add(service.spec.name)
     return found

@@ -10,64 +10,68 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from common import http
-from common.letters import letters
-from common.model import Node, Service, Task, TaskState, WebAddress, WebCertificate
-from common.webaddresses import addresses, certified, covers
+from common.letters import display_hostname
+from common.model import Node, Service, Task, TaskState, WebCertificate, WebRoute
+from common.webaddresses import all_routes, covers_hostname, needs_acme_certificate
 from manager.api import web_facts
 from manager.api.context import Endpoints
-from manager.state.health import health
-from manager.state.lookup import node_name, told
-from manager.state.scale import wakes
-from manager.state.slots import at_once
+from manager.state.health import assess_health
+from manager.state.lookup import node_name, redact_if_hidden
+from manager.state.scale import wakes_on_request
+from manager.state.slots import desired_replicas
 from manager.store.base import View
 
 PATH = "/shoal/v1/cluster/web"
 
 
-class Web(Endpoints):
+class WebRoutesApi(Endpoints):
     def routes(self) -> list[web.RouteDef]:
-        return [web.get(PATH, self.list), web.get(f"{PATH}/ready", self.ready)]
+        return [web.get(PATH, self.list), web.get(f"{PATH}/ready", self.wait_until_ready)]
 
     async def list(self, request: web.Request) -> web.Response:
         """Of the services that the asker sees."""
         names = self._context.names
         services = sorted(self._context.view.all(Service), key=lambda service: service.spec.name)
-        found = [(service, address) for service in services for address in addresses(service.spec)]
+        found = [(service, address) for service in services for address in all_routes(service.spec)]
         hosts = {host for _, address in found for host in (address.host, *address.also)}
-        await names.look_again(self._context.store.view(), hosts)
-        return http.answer([self._shown(*one) for one in found])
+        await names.recheck_failed(self._context.store.view(), hosts)
+        return http.json_response([self._route_json(*one) for one in found])
 
-    async def ready(self, request: web.Request) -> web.Response:
+    async def wait_until_ready(self, request: web.Request) -> web.Response:
         """Answers once all nodes lead to services as the managers know them now, or after a few seconds."""
-        await self._context.dispatcher.caught_up()
-        return http.answer({})
+        await self._context.dispatcher.wait_for_endpoints_applied()
+        return http.json_response({})
 
-    def _shown(self, service: Service, address: WebAddress) -> dict[str, Any]:
+    def _route_json(self, service: Service, address: WebRoute) -> dict[str, Any]:
         """`Troubles` ends with those of nodes, which are in `Nodes` by themselves. `Steps`: what to do about some of them.
         `Shown`: the URL in people's own letters.
         `Pending`: the first certificate is on the way."""
         view = self._context.store.view()
-        known = view.all(WebCertificate) if certified(address) else ()
-        certificate = next((one for one in known if covers(one.spec.names, address.host)), None)
-        found = web_facts.certificate(view, address, certificate, self._context.vault.open)
-        troubles = [*_troubles(view, service, address, certificate), *web_facts.own_troubles(view, address, found)]
-        names = self._context.names.told(address)
+        known = view.all(WebCertificate) if needs_acme_certificate(address) else ()
+        certificate = next((one for one in known if covers_hostname(one.spec.names, address.host)), None)
+        found = web_facts.route_certificate(view, address, certificate, self._context.vault.unseal_secret)
+        troubles = [
+            *_route_errors(view, service, address, certificate),
+            *web_facts.custom_certificate_errors(view, address, found),
+        ]
+        names = self._context.names.problems_for(address)
         nodes = {
             node_name(node): node.description.web
             for node in view.all(Node)
             if node.description.web and node.status.state != "down"
         }
-        away = {f"node {name}: {trouble}": web_facts.FREE_PORTS for name, trouble in nodes.items()}
+        away = {f"node {name}: {trouble}": web_facts.PORT_CONFLICT_HINT for name, trouble in nodes.items()}
         return {
-            "Address": address.at,
+            "Address": address.host_path,
             "URL": address.url,
-            "Shown": replace(address, host=letters(address.host)).url,
+            "Shown": replace(address, host=display_hostname(address.host)).url,
             "Service": service.spec.name,
             "ServiceID": service.id,
-            "Port": address.port or _port(view, service),
-            "Settings": web_facts.settings(view, address),
-            "Certificate": web_facts.issued(found, certificate) if found else None,
-            "Pending": certified(address) and not (certificate and (certificate.chain or certificate.trouble)),
+            "Port": address.port or _exposed_port(view, service),
+            "Settings": web_facts.route_settings_json(view, address),
+            "Certificate": web_facts.certificate_json(found, certificate) if found else None,
+            "Pending": needs_acme_certificate(address)
+            and not (certificate and (certificate.chain or certificate.trouble)),
             "Until": datetime.fromtimestamp(found.not_after, UTC) if found else None,
             "Troubles": [*troubles, *names, *away],
             "Steps": {**names, **away},
@@ -75,33 +79,33 @@ class Web(Endpoints):
         }
 
 
-def urls(view: View, service: Service) -> list[str]:
+def service_urls(view: View, service: Service) -> list[str]:
     """None while no node leads there."""
-    found = addresses(service.spec)
+    found = all_routes(service.spec)
     leads = found and any(node.status.state != "down" and not node.description.web for node in view.all(Node))
     return [address.url for address in found] if leads else []
 
 
-def _port(view: View, service: Service) -> int:
+def _exposed_port(view: View, service: Service) -> int:
     """The one that the image exposes, as far as a task has told."""
     return max((task.status.web_port for task in view.find(Task, "service", service.id)), default=0)
 
 
-def _troubles(view: View, service: Service, address: WebAddress, certificate: WebCertificate | None) -> Iterator[str]:
+def _route_errors(view: View, service: Service, address: WebRoute, certificate: WebCertificate | None) -> Iterator[str]:
     runs = [task for task in view.find(Task, "service", service.id) if task.status.state is TaskState.RUNNING]
-    sleeps = wakes(service.spec) and not service.stopped and not at_once(service.spec.mode)
+    sleeps = wakes_on_request(service.spec) and not service.stopped and not desired_replicas(service.spec.mode)
     if not (runs or sleeps or address.redirect):
-        why = health(view, service).why
+        why = assess_health(view, service).why
         yield f"no task is ready: {why}" if why else "no task runs"
-    elif not (address.port or _port(view, service) or address.redirect or sleeps):
+    elif not (address.port or _exposed_port(view, service) or address.redirect or sleeps):
         yield f"its image exposes no TCP port, or several: name one, as {address.host}:8000{address.path}"
     if address.raw:
-        refusals = (node.description.raw_refusals.get(address.at) for node in view.all(Node))
+        refusals = (node.description.raw_refusals.get(address.host_path) for node in view.all(Node))
         yield from (f"its raw lines are left out: {refusal}" for refusal in sorted({*filter(None, refusals)}))
-    if certified(address) and not (certificate and certificate.chain):
+    if needs_acme_certificate(address) and not (certificate and certificate.chain):
         yield (certificate.trouble if certificate else "") or "its certificate is on the way"
     elif certificate and certificate.trouble:
         yield f"its certificate could not be renewed: {certificate.trouble}"
-    for other in view.find(Service, "web", address.at):
+    for other in view.find(Service, "web", address.host_path):
         if other.id != service.id and not address.weight:  # labels began to count when both were there
-            yield f"{told(view, other, f'service {other.spec.name}')} has this address, too"
+            yield f"{redact_if_hidden(view, other, f'service {other.spec.name}')} has this address, too"

@@ -10,78 +10,78 @@ from email.utils import parsedate_to_datetime
 import aiohttp
 
 from common import trust
-from common.checkup import WARNING, Finding, clocks
+from common.checkup import WARNING, Finding, clock_skew_findings
 from common.model import Cluster, Node, WebConfig
-from common.reasons import reason
-from common.webaddresses import is_here, named, to_prove
-from manager.api.web_names import Names
-from manager.api.web_proxies import PLAIN, SECURE, Proxies
-from manager.dispatcher.web import served
-from manager.state.lookup import node_name, several
+from common.reasons import describe_request_error
+from common.webaddresses import acme_hostnames, explicit_routes, is_private_hostname
+from manager.api.web_names import HostnameChecker
+from manager.api.web_proxies import HTTP_PORT, HTTPS_PORT, ProxyProber
+from manager.dispatcher.web import services_with_routes
+from manager.state.lookup import node_name, summarize_names
 from manager.store.base import View
 
-ANSWER = 10.0  # seconds, of the authority
+CA_REQUEST_TIMEOUT = 10.0  # seconds, of the authority
 
 
-async def look(view: View, nodes: Sequence[Node], names: Names) -> list[Finding]:
+async def check_web_routes(view: View, nodes: Sequence[Node], names: HostnameChecker) -> list[Finding]:
     """Nothing where there are only addresses that no one else asks for."""
-    addresses = [address for service in served(view) for address in named(service.spec)]
-    hosts = {host for address in addresses for host in (address.host, *address.also) if not is_here(host)}
+    addresses = [address for service in services_with_routes(view) for address in explicit_routes(service.spec)]
+    hosts = {host for address in addresses for host in (address.host, *address.also) if not is_private_hostname(host)}
     if not hosts:
         return []
-    proxies = Proxies.of(view)
-    asked: list[Awaitable[list[Finding]]] = [_lead(view, sorted(hosts), names)]
-    asked += [_open(node, proxies) for node in nodes if node.status.addr and not node.description.web]
-    if to_prove(addresses):
+    proxies = ProxyProber.from_view(view)
+    asked: list[Awaitable[list[Finding]]] = [_check_hostnames(view, sorted(hosts), names)]
+    asked += [_check_proxy_ports(node, proxies) for node in nodes if node.status.addr and not node.description.web]
+    if acme_hostnames(addresses):
         config = next((cluster.web for cluster in view.all(Cluster)), WebConfig())
-        asked.append(authority(config))
+        asked.append(check_acme_ca(config))
     return [finding for found in await asyncio.gather(*asked) for finding in found]
 
 
-async def _lead(view: View, hosts: Sequence[str], names: Names) -> list[Finding]:
-    await names.look(view, hosts)
-    troubled = [host for host in hosts if host in names.troubles]
+async def _check_hostnames(view: View, hosts: Sequence[str], names: HostnameChecker) -> list[Finding]:
+    await names.check_hosts(view, hosts)
+    troubled = [host for host in hosts if host in names.problems]
     return [
         Finding(
             level=trouble.level,
             topic="web",
-            text=f"{several([host for host in troubled if names.troubles[host] == trouble])}: {trouble.text}",
+            text=f"{summarize_names([host for host in troubled if names.problems[host] == trouble])}: {trouble.text}",
             next=trouble.step,
         )
-        for trouble in dict.fromkeys(names.troubles[host] for host in troubled)
+        for trouble in dict.fromkeys(names.problems[host] for host in troubled)
     ]
 
 
-async def _open(node: Node, proxies: Proxies) -> list[Finding]:
+async def _check_proxy_ports(node: Node, proxies: ProxyProber) -> list[Finding]:
     """Whether the node's proxy can be reached. What else has its ports it says itself."""
-    if not (closed := await proxies.closed(node.status.addr)):
+    if not (closed := await proxies.probe_node_ports(node.status.addr)):
         return []
     text = f"web addresses do not answer at this node: {' and '.join(closed)}"
-    step = f"open ports {PLAIN} and {SECURE}/TCP there, or let DNS name other nodes alone"
+    step = f"open ports {HTTP_PORT} and {HTTPS_PORT}/TCP there, or let DNS name other nodes alone"
     return [Finding(level=WARNING, topic="web", text=text, next=step, node=node_name(node))]
 
 
-async def authority(config: WebConfig) -> list[Finding]:
+async def check_acme_ca(config: WebConfig) -> list[Finding]:
     """Whether this manager can ask for certificates, and has the time that the authority has."""
-    tls = trust.context()
+    tls = trust.create_client_context()
     if config.roots:
         tls.load_verify_locations(cadata=config.roots)
-    limit, began = aiohttp.ClientTimeout(total=ANSWER), time.time()
+    limit, began = aiohttp.ClientTimeout(total=CA_REQUEST_TIMEOUT), time.time()
     try:
         async with (
             aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=tls), timeout=limit, trust_env=True) as session,
-            session.get(config.authority) as response,
+            session.get(config.directory_url) as response,
         ):
             date = response.headers.get("Date", "")
-            return [*_apart(date, began, time.time())]
+            return [*_check_clock_skew(date, began, time.time())]
     except (aiohttp.ClientError, OSError, ValueError) as error:
-        text = f"this manager does not reach the authority for certificates, {config.authority}: {reason(error)}"
+        text = f"this manager does not reach the authority for certificates, {config.directory_url}: {describe_request_error(error)}"
         step = "look at its clock, and let managers connect there; `shoal web update --acme` names another authority"
         return [Finding(level=WARNING, topic="web", text=text, next=step)]
 
 
-def _apart(date: str, asked: float, answered: float) -> Iterator[Finding]:
+def _check_clock_skew(date: str, asked: float, answered: float) -> Iterator[Finding]:
     """`date` as in RFC 9110, 5.6.7: in whole seconds, those that began."""
     if date:
         theirs = parsedate_to_datetime(date).timestamp()
-        yield from clocks(asked - theirs - 1, theirs - answered, "the certificate authority's")
+        yield from clock_skew_findings(asked - theirs - 1, theirs - answered, "the certificate authority's")

@@ -9,68 +9,68 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from common.checkup import ending
+from common.checkup import expiry_findings
 from common.errors import InvalidArgument, Unavailable
-from common.identity.certificate import Certificate, title
-from common.model import Config, Secret, WebAddress, WebCertificate
+from common.identity.certificate import Certificate, format_x509_name
+from common.model import Config, Secret, WebCertificate, WebRoute
 from manager.store.base import View
 
-FREE_PORTS = "free what it names, or let DNS name other nodes alone; `ss -lntp` there shows who listens"
+PORT_CONFLICT_HINT = "free what it names, or let DNS name other nodes alone; `ss -lntp` there shows who listens"
 
 
-def settings(view: View, address: WebAddress) -> dict[str, Any]:
+def route_settings_json(view: View, address: WebRoute) -> dict[str, Any]:
     """Those that somebody chose. Secrets and configs go by their names, and users without their passwords."""
     shown = replace(
         address,
         host="",
         path="",
         port=0,
-        certificate=_name(view, address.certificate),
-        accounts=_name(view, address.accounts),
+        certificate=_secret_or_config_name(view, address.certificate),
+        accounts=_secret_or_config_name(view, address.accounts),
         users=[user.partition(":")[0] for user in address.users],
-        errors={status: _name(view, id) for status, id in address.errors.items()},
+        errors={status: _secret_or_config_name(view, id) for status, id in address.errors.items()},
     )
     found: dict[str, Any] = msgspec.to_builtins(shown)
     return found
 
 
-def _name(view: View, id: str) -> str:
+def _secret_or_config_name(view: View, id: str) -> str:
     found = view.get(Secret, id) or view.get(Config, id)
     return found.spec.name if found else id
 
 
-def certificate(
-    view: View, address: WebAddress, known: WebCertificate | None, reveal: Callable[[Secret], Secret]
+def route_certificate(
+    view: View, address: WebRoute, known: WebCertificate | None, reveal: Callable[[Secret], Secret]
 ) -> Certificate | None:
     """The cluster's, which is `known`, or the address's own. None where there is none (yet)."""
     try:
-        return Certificate.of_pem(known.chain if known else _own(view, address, reveal))
+        return Certificate.from_pem(known.chain if known else _custom_certificate_pem(view, address, reveal))
     except (InvalidArgument, Unavailable):
         return None
 
 
-def _own(view: View, address: WebAddress, reveal: Callable[[Secret], Secret]) -> str:
+def _custom_certificate_pem(view: View, address: WebRoute, reveal: Callable[[Secret], Secret]) -> str:
     secret = view.get(Secret, address.certificate)
     return reveal(secret).spec.data.decode(errors="replace") if secret else ""
 
 
-def issued(found: Certificate, known: WebCertificate | None) -> dict[str, Any]:
+def certificate_json(found: Certificate, known: WebCertificate | None) -> dict[str, Any]:
     """By whom, from when to when, and when the cluster asks for the next one."""
     return {
-        "Issuer": title(found.issuer),
+        "Issuer": format_x509_name(found.issuer),
         "Since": datetime.fromtimestamp(found.not_before, UTC),
         "Until": datetime.fromtimestamp(found.not_after, UTC),
         "Renewal": max(known.renew_at, known.next_try) if known else None,
     }
 
 
-def own_troubles(view: View, address: WebAddress, found: Certificate | None) -> Iterator[str]:
+def custom_certificate_errors(view: View, address: WebRoute, found: Certificate | None) -> Iterator[str]:
     """Nobody but its owner renews it."""
     if not address.certificate:
         return
-    secret = f"secret {_name(view, address.certificate)}"
+    secret = f"secret {_secret_or_config_name(view, address.certificate)}"
     if found is None:
         yield f"{secret} has no certificate: its chain and its key are needed, in PEM"
     else:
         step = "name a secret with a new one"
-        yield from (f"{one.text}: {one.next}" for one in ending(secret, found, view.now.timestamp(), step))
+        yield from (f"{one.text}: {one.next}" for one in expiry_findings(secret, found, view.now.timestamp(), step))

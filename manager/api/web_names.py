@@ -10,22 +10,22 @@ from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
-from common.aside import aside
+from common.aside import run_in_daemon_thread
 from common.checkup import UNKNOWN, WARNING
-from common.model import WebAddress
-from common.nearby import is_of_link
-from common.reasons import reason
-from manager.api.web_proxies import ANSWER, PLAIN, SECURE, Proxies
+from common.model import WebRoute
+from common.nearby import is_link_scoped
+from common.reasons import describe_request_error
+from manager.api.web_proxies import HTTP_PORT, HTTPS_PORT, PROBE_TIMEOUT, ProxyProber
 from manager.store.base import View
 
-PATIENCE = 15.0  # seconds for all names together
-AT_ONCE = 20
-AGAIN = 5.0  # seconds between looks at names in trouble: a page that shows them asks all the time
-_IN_NO_DNS = (socket.EAI_NONAME, socket.EAI_NODATA)
-_NAMED = 3  # nodes in a sentence
+CHECK_TIMEOUT = 15.0  # seconds for all names together
+MAX_CONCURRENT_CHECKS = 20
+RECHECK_INTERVAL = 5.0  # seconds between looks at names in trouble: a page that shows them asks all the time
+_NAME_NOT_FOUND_ERRORS = (socket.EAI_NONAME, socket.EAI_NODATA)
+_MAX_LISTED_NODES = 3  # nodes in a sentence
 
 
-class Trouble(NamedTuple):
+class HostnameProblem(NamedTuple):
     """`text` is about a name, `step` what to do."""
 
     text: str
@@ -33,82 +33,90 @@ class Trouble(NamedTuple):
     level: str = WARNING
 
 
-def places(host: str) -> list[str]:
+def resolve_host(host: str) -> list[str]:
     """The addresses behind a name. Blocks; raises OSError."""
-    found = socket.getaddrinfo(host, PLAIN, type=socket.SOCK_STREAM)
+    found = socket.getaddrinfo(host, HTTP_PORT, type=socket.SOCK_STREAM)
     return [*dict.fromkeys(str(address[0]) for *_, address in found)]
 
 
-class Names:
+class HostnameChecker:
     """`troubles` of names, as they were when somebody last asked this manager."""
 
-    def __init__(self, places: Callable[[str], list[str]] = places) -> None:
-        self._places = places
-        self.troubles: dict[str, Trouble] = {}
-        self._looked = 0.0
+    def __init__(self, places: Callable[[str], list[str]] = resolve_host) -> None:
+        self._resolve = places
+        self.problems: dict[str, HostnameProblem] = {}
+        self._last_recheck_time = 0.0
 
-    async def look(self, view: View, hosts: Iterable[str]) -> None:
+    async def check_hosts(self, view: View, hosts: Iterable[str]) -> None:
         """At all of these."""
-        late = Trouble("there was no time to look where the name leads", "run `shoal doctor` again", UNKNOWN)
-        self.troubles |= dict.fromkeys(await self._follow(view, hosts, PATIENCE), late)
+        late = HostnameProblem("there was no time to look where the name leads", "run `shoal doctor` again", UNKNOWN)
+        self.problems |= dict.fromkeys(await self._check_with_timeout(view, hosts, CHECK_TIMEOUT), late)
 
-    async def look_again(self, view: View, hosts: Collection[str]) -> None:
+    async def recheck_failed(self, view: View, hosts: Collection[str]) -> None:
         """At those that were in trouble, for who puts that right."""
-        troubled = [host for host in self.troubles if host in hosts]
-        if troubled and time.monotonic() >= self._looked + AGAIN:
-            self._looked = time.monotonic()
-            await self._follow(view, troubled, ANSWER)
+        troubled = [host for host in self.problems if host in hosts]
+        if troubled and time.monotonic() >= self._last_recheck_time + RECHECK_INTERVAL:
+            self._last_recheck_time = time.monotonic()
+            await self._check_with_timeout(view, troubled, PROBE_TIMEOUT)
 
-    async def _follow(self, view: View, hosts: Iterable[str], patience: float) -> Iterable[str]:
+    async def _check_with_timeout(self, view: View, hosts: Iterable[str], patience: float) -> Iterable[str]:
         """Those that are left when the time is over."""
-        proxies, free, left = Proxies.of(view), asyncio.Semaphore(AT_ONCE), dict.fromkeys(hosts)
+        proxies, free, left = (
+            ProxyProber.from_view(view),
+            asyncio.Semaphore(MAX_CONCURRENT_CHECKS),
+            dict.fromkeys(hosts),
+        )
 
-        async def follow(host: str) -> None:
+        async def check_one(host: str) -> None:
             async with free:
-                trouble = await self._trouble(host.replace("*", "shoal"), proxies)
+                trouble = await self._check_host(host.replace("*", "shoal"), proxies)
             del left[host]
-            self.troubles.pop(host, None)
+            self.problems.pop(host, None)
             if trouble:
-                self.troubles[host] = trouble
+                self.problems[host] = trouble
 
         with suppress(TimeoutError):
             async with asyncio.timeout(patience):
-                await asyncio.gather(*map(follow, [*left]))
+                await asyncio.gather(*map(check_one, [*left]))
         return left
 
-    def told(self, address: WebAddress) -> dict[str, str]:
+    def problems_for(self, address: WebRoute) -> dict[str, str]:
         """What is known to be wrong with its names, each with what to do."""
-        known = {host: self.troubles[host] for host in (address.host, *address.also) if host in self.troubles}
+        known = {host: self.problems[host] for host in (address.host, *address.also) if host in self.problems}
         return {f"{host}: {trouble.text}": trouble.step for host, trouble in known.items() if trouble.level != UNKNOWN}
 
-    async def _trouble(self, host: str, proxies: Proxies) -> Trouble | None:
+    async def _check_host(self, host: str, proxies: ProxyProber) -> HostnameProblem | None:
         try:
-            async with asyncio.timeout(ANSWER):
-                found = await asyncio.wrap_future(aside(partial(self._places, host), "names"))
+            async with asyncio.timeout(PROBE_TIMEOUT):
+                found = await asyncio.wrap_future(run_in_daemon_thread(partial(self._resolve, host), "names"))
         except (OSError, UnicodeError) as error:
-            return _unfound(error, proxies)
+            return _lookup_problem(error, proxies)
         for place in found:
-            if is_of_link(place):
-                return Trouble(f"the name leads to {place}, which is no address for others", _step(place, proxies))
-            if why := await proxies.objection(place, host):
-                return Trouble(f"the name leads to {place}, where {why}", _step(place, proxies))
+            if is_link_scoped(place):
+                return HostnameProblem(
+                    f"the name leads to {place}, which is no address for others", _suggest_fix(place, proxies)
+                )
+            if why := await proxies.probe(place, host):
+                return HostnameProblem(f"the name leads to {place}, where {why}", _suggest_fix(place, proxies))
         return None
 
 
-def _unfound(error: Exception, proxies: Proxies) -> Trouble:
-    if getattr(error, "errno", None) in _IN_NO_DNS:
-        return Trouble("DNS does not know the name", _right(proxies))
+def _lookup_problem(error: Exception, proxies: ProxyProber) -> HostnameProblem:
+    if getattr(error, "errno", None) in _NAME_NOT_FOUND_ERRORS:
+        return HostnameProblem("DNS does not know the name", _dns_hint(proxies))
     step = "`cat /etc/resolv.conf` there shows the DNS servers: one of them has to answer"
-    return Trouble(f"the name could not be looked up on a manager's machine: {reason(error)}", step, UNKNOWN)
+    return HostnameProblem(
+        f"the name could not be looked up on a manager's machine: {describe_request_error(error)}", step, UNKNOWN
+    )
 
 
-def _step(place: str, proxies: Proxies) -> str:
+def _suggest_fix(place: str, proxies: ProxyProber) -> str:
     if place in proxies.nodes:
-        return f"that is node {proxies.nodes[place]}: open ports {PLAIN} and {SECURE}/TCP there"
-    return f"{_right(proxies)}; some routers do not answer their own network: then try the address from elsewhere"
+        return f"that is node {proxies.nodes[place]}: open ports {HTTP_PORT} and {HTTPS_PORT}/TCP there"
+    return f"{_dns_hint(proxies)}; some routers do not answer their own network: then try the address from elsewhere"
 
 
-def _right(proxies: Proxies) -> str:
+def _dns_hint(proxies: ProxyProber) -> str:
     known = sorted(proxies.nodes)
-    nodes = ", ".join(known[:_NAMED]) + (", …" if len(known) > _NAMED else "")
-    return f"let DNS name your nodes ({nodes}), or what leads ports {PLAIN} and {SECURE} to them"
+    nodes = ", ".join(known[:_MAX_LISTED_NODES]) + (", …" if len(known) > _MAX_LISTED_NODES else "")
+    return f"let DNS name your nodes ({nodes}), or what leads ports {HTTP_PORT} and {HTTPS_PORT} to them"

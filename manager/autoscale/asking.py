@@ -8,71 +8,79 @@ from itertools import chain, islice
 
 from common.model import EPOCH, Node, Service, Task, TaskState
 from common.model.beyond import AUTOSCALE
-from common.wire import LoadReport, NumberRequest
+from common.wire import LoadReport, MetricRequest
 from manager.state.lookup import node_name
-from manager.state.scale import asks_tasks
-from manager.state.slots import by_slot, live
+from manager.state.scale import is_per_task_metric
+from manager.state.slots import group_by_slot, should_run
 from manager.store.base import View
 
-START = timedelta(minutes=1)
-LATELY = 15.0  # seconds: a little more than lie between two looks
+STARTUP_GRACE_PERIOD = timedelta(minutes=1)
+RECENT_REQUEST_WINDOW = 15.0  # seconds: a little more than lie between two looks
 
 
-def followed(view: View) -> Iterator[Service]:
+def autoscaled_services(view: View) -> Iterator[Service]:
     """Services whose number of tasks follows the load now."""
     return (one for one in view.all(Service) if one.spec.autoscale and not (one.stopped or one.pending_delete))
 
 
-def present(view: View, service: Service) -> list[Task]:
+def current_tasks(view: View, service: Service) -> list[Task]:
     """One task of each slot: during an update the one that does the work."""
-    slots = by_slot(filter(live, view.find(Task, "service", service.id)))
-    return [max(tasks, key=lambda task: (ready(view, task), task.created_at)) for tasks in slots.values()]
+    slots = group_by_slot(filter(should_run, view.find(Task, "service", service.id)))
+    return [max(tasks, key=lambda task: (is_task_serving(view, task), task.created_at)) for tasks in slots.values()]
 
 
-def ready(view: View, task: Task) -> bool:
+def is_task_serving(view: View, task: Task) -> bool:
     """Whether it does work. One that is unhealthy starts still, or later has too much to do."""
     status = task.status
-    return status.state is TaskState.RUNNING and (status.healthy or view.now - (status.up_since or EPOCH) >= START)
+    return status.state is TaskState.RUNNING and (
+        status.healthy or view.now - (status.up_since or EPOCH) >= STARTUP_GRACE_PERIOD
+    )
 
 
-def knows(view: View, node_id: str) -> bool:
+def supports_load_reports(view: View, node_id: str) -> bool:
     """Whether the node is of a release that says what its tasks use."""
     node = view.get(Node, node_id)
     return node is not None and AUTOSCALE in node.description.task_fields
 
 
-def proxies(view: View) -> list[str]:
+def proxy_node_ids(view: View) -> list[str]:
     """Ids of the nodes at which people may ask for web addresses."""
-    return [node.id for node in view.all(Node) if node.status.state == "ready" and knows(view, node.id)]
+    return [node.id for node in view.all(Node) if node.status.state == "ready" and supports_load_reports(view, node.id)]
 
 
-def visited(service: Service, nodes: Iterable[str], reports: Mapping[str, LoadReport]) -> bool | None:
+def has_recent_requests(service: Service, nodes: Iterable[str], reports: Mapping[str, LoadReport]) -> bool | None:
     """Whether somebody asked for its web addresses at one of `nodes` of late; None where one that does not say may know of it."""
     idle = [reports[id].idle.get(service.id) if id in reports else None for id in nodes]
-    if any(seconds is not None and seconds <= LATELY for seconds in idle):
+    if any(seconds is not None and seconds <= RECENT_REQUEST_WINDOW for seconds in idle):
         return True
     return None if None in idle else False
 
 
-def numbers(view: View, service: Service, tasks: Sequence[Task]) -> Iterator[tuple[str, str, NumberRequest]]:
+def custom_metric_requests(
+    view: View, service: Service, tasks: Sequence[Task]
+) -> Iterator[tuple[str, str, MetricRequest]]:
     """(node, key, question) for the address of the service's rule. Each of its `tasks` is asked for its own number, or one of them for a
     common one; without any, some other task on the same networks."""
     rule = service.spec.autoscale
     if rule is None or not rule.url:
         return
-    if asks_tasks(rule):
+    if is_per_task_metric(rule):
         for task in tasks:
-            yield task.node_id, task.id, NumberRequest(task=task.id, url=rule.url, metric=rule.metric)
+            yield task.node_id, task.id, MetricRequest(task=task.id, url=rule.url, metric=rule.metric)
         return
     networks = [attachment.target for attachment in service.spec.task_template.networks]
     there = (task for network in networks for task in view.find(Task, "network", network))
-    others = (task for task in there if live(task) and ready(view, task) and knows(view, task.node_id))
+    others = (
+        task
+        for task in there
+        if should_run(task) and is_task_serving(view, task) and supports_load_reports(view, task.node_id)
+    )
     for task in islice(chain(tasks, others), 1):
-        question = NumberRequest(task=task.id, url=rule.url, metric=rule.metric, networks=networks)
+        question = MetricRequest(task=task.id, url=rule.url, metric=rule.metric, networks=networks)
         yield task.node_id, service.id, question
 
 
-def trouble(
+def metrics_error(
     view: View,
     service: Service,
     tasks: Iterable[Task],
@@ -80,16 +88,16 @@ def trouble(
     said: Mapping[str, float | str],
 ) -> str:
     """What cannot be known of the service's load, as a sentence; "" where all is well."""
-    silent = {task.node_id for task in tasks if ready(view, task) and task.node_id not in reports}
+    silent = {task.node_id for task in tasks if is_task_serving(view, task) and task.node_id not in reports}
     nodes = sorted(filter(None, (view.get(Node, id) for id in silent)), key=node_name)
-    if older := [node_name(node) for node in nodes if not knows(view, node.id)]:
+    if older := [node_name(node) for node in nodes if not supports_load_reports(view, node.id)]:
         return f"{', '.join(older)}: of an earlier release, which does not say what tasks use: upgrade it"
     if nodes:
         return f"{', '.join(map(node_name, nodes))}: does not say what its tasks use"
     rule = service.spec.autoscale
     if rule is None or not rule.url:
         return ""
-    if asks_tasks(rule):
+    if is_per_task_metric(rule):
         answers = [said[task.id] for task in tasks if task.id in said]
         return next((f"{rule.url}: {answer}" for answer in answers if isinstance(answer, str)), "")
     answer = said.get(service.id, "no task on the service's networks runs that could ask")

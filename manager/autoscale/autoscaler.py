@@ -11,13 +11,13 @@ import structlog
 
 from common.errors import NoSpace, Unavailable, VersionConflict
 from common.model import Service
-from common.model.service import Scaling
-from manager.autoscale.following import Following, Reports
-from manager.remote.managers import Loads
-from manager.state.slots import at_once
+from common.model.service import ScalingStatus
+from manager.autoscale.following import LoadReports, LoadTracker
+from manager.remote.managers import LoadRequests
+from manager.state.slots import desired_replicas
 from manager.store.base import Put, Store
 
-EVERY = 10.0  # seconds between two looks
+POLL_INTERVAL = 10.0  # seconds between two looks
 
 log = structlog.get_logger()
 
@@ -25,30 +25,35 @@ log = structlog.get_logger()
 class Autoscaler:
     """`run()` for as long as the manager runs. `ask`: nodes for what their tasks use."""
 
-    def __init__(self, store: Store, ask: Callable[[Loads], Awaitable[Reports]]) -> None:
+    def __init__(self, store: Store, ask: Callable[[LoadRequests], Awaitable[LoadReports]]) -> None:
         self._store = store
-        self._ask = ask
+        self._query_loads = ask
 
     async def run(self) -> None:
         while True:
-            await self._store.leadership(True)
-            following = Following()
+            await self._store.wait_for_leadership(True)
+            following = LoadTracker()
             while self._store.is_leader():
-                await self._look(following)
-                await asyncio.sleep(EVERY)
+                await self._poll(following)
+                await asyncio.sleep(POLL_INTERVAL)
 
-    async def _look(self, following: Following) -> None:
-        requests = following.requests(self._store.view())
-        reports = await self._ask(requests) if requests else {}
-        for service in following.changes(self._store.view(), reports, time.monotonic()):
+    async def _poll(self, following: LoadTracker) -> None:
+        requests = following.build_requests(self._store.view())
+        reports = await self._query_loads(requests) if requests else {}
+        for service in following.process_reports(self._store.view(), reports, time.monotonic()):
             await self._commit(service)
 
     async def _commit(self, service: Service) -> None:
         """What somebody changes just now is looked at again the next time."""
         with suppress(VersionConflict, Unavailable, NoSpace):
             await self._store.commit([Put(service)], leading=True)
-            told, name = service.scaling or Scaling(), service.spec.name
+            told, name = service.scaling or ScalingStatus(), service.spec.name
             if told.trouble:
                 log.warning("the load of a service is not known", service=name, reason=told.trouble)
             else:
-                log.info("a service follows its load", service=name, tasks=at_once(service.spec.mode), reason=told.why)
+                log.info(
+                    "a service follows its load",
+                    service=name,
+                    tasks=desired_replicas(service.spec.mode),
+                    reason=told.why,
+                )

@@ -11,18 +11,18 @@ from aiohttp import web
 from common import backup, http
 from common.errors import Conflict, InvalidArgument
 from common.identity.identity import KEY_SIZE
-from common.identity.requests import Certified
+from common.identity.requests import CertificateResponse
 from common.identity.tls import Peer
 from common.model import Service
 from common.settings import Settings
-from manager.backup.restoring import Restored, capture, restored
-from manager.ca.authority import certify
-from manager.migration.places import present_place
+from manager.backup.restoring import RestoredState, build_restored_state, capture_backup
+from manager.ca.authority import issue_certificate
+from manager.migration.places import current_store_location
 from manager.state.vault import Vault
 from manager.store.store import StateStore
 
 
-class Backup:
+class ClusterBackupEndpoints:
     def __init__(self, store: StateStore, vault: Vault, settings: Settings, node_id: str) -> None:
         self._store = store
         self._vault = vault
@@ -30,13 +30,13 @@ class Backup:
         self._node_id = node_id
 
     def routes(self) -> list[web.RouteDef]:
-        return [web.get(backup.BACKUP, self.download), web.post(backup.RESTORE, self.restore)]
+        return [web.get(backup.BACKUP_PATH, self.download), web.post(backup.RESTORE_PATH, self.restore)]
 
     async def download(self, _: web.Request) -> web.Response:
         """Unsealed: who may ask here is as good as root on this node."""
-        cluster, content = await capture(self._store, self._vault)
+        cluster, content = await capture_backup(self._store, self._vault)
         made = datetime.now(UTC).isoformat(timespec="seconds")
-        packed = await asyncio.to_thread(backup.pack, cluster.id, made, content)
+        packed = await asyncio.to_thread(backup.pack_backup, cluster.id, made, content)
         return web.Response(body=packed, content_type="application/octet-stream")
 
     async def restore(self, request: web.Request) -> web.Response:
@@ -44,15 +44,15 @@ class Backup:
 
         It begins once the node has taken on the identity that holds the order's log key.
         """
-        order = _order(await http.large_body(request))
-        self._check()
-        content = await asyncio.to_thread(backup.unpack, order.backup)
-        made = await asyncio.to_thread(restored, content, self._node_id, order.address)
+        order = _parse_restore_request(await http.read_large_body(request))
+        self._check_can_restore()
+        content = await asyncio.to_thread(backup.unpack_backup, order.backup)
+        made = await asyncio.to_thread(build_restored_state, content, self._node_id, order.address)
         vault = Vault(content.cluster_key, content.other_keys)
         own = Peer(self._node_id, "manager", made.cluster.id)
-        chain = await certify(made.cluster, vault, order.csr, own)
-        await asyncio.to_thread(self._lay_aside, made, order)
-        answer = Certified(
+        chain = await issue_certificate(made.cluster, vault, order.csr, own)
+        await asyncio.to_thread(self._stage_log, made, order)
+        answer = CertificateResponse(
             node_id=self._node_id,
             cluster_id=made.cluster.id,
             role=own.role,
@@ -60,32 +60,32 @@ class Backup:
             roots=made.cluster.tls_info.trust_root,
             managers=[order.address],
             cluster_key=vault.key,
-            other_keys=vault.others,
+            other_keys=vault.other_keys,
             unlock_key=vault.unlock_key(made.cluster),
         )
-        return http.answer(answer)
+        return http.json_response(answer)
 
-    def _check(self) -> None:
+    def _check_can_restore(self) -> None:
         if self._store.view().count(Service):
             raise Conflict("this node's cluster has services: a backup is restored on a node that has none")
-        if present_place(self._settings).store != "raft":
+        if current_store_location(self._settings).store != "raft":
             raise Conflict(
                 "this node's state is not in its own Raft log: start it without --store, restore, and then move the state by "
                 "`shoal cluster migrate`"
             )
 
-    def _lay_aside(self, made: Restored, order: backup.Order) -> None:
-        from manager.raft.seeding import aside, forget_waiting, seed
+    def _stage_log(self, made: RestoredState, order: backup.PrepareRestoreRequest) -> None:
+        from manager.raft.seeding import remove_staged_logs, seed_raft_log, staged_log_path
 
         folder = self._settings.root / "raft"
-        forget_waiting(folder)
-        waiting, members = aside(folder, order.log_key), {self._node_id: order.address}
-        seed(waiting, self._node_id, members, "restored", made.index, made.state, [order.log_key])
+        remove_staged_logs(folder)
+        waiting, members = staged_log_path(folder, order.log_key), {self._node_id: order.address}
+        seed_raft_log(waiting, self._node_id, members, "restored", made.index, made.state, [order.log_key])
 
 
-def _order(data: bytes) -> backup.Order:
+def _parse_restore_request(data: bytes) -> backup.PrepareRestoreRequest:
     try:
-        order = msgspec.msgpack.decode(data, type=backup.Order)
+        order = msgspec.msgpack.decode(data, type=backup.PrepareRestoreRequest)
     except msgspec.DecodeError as error:
         raise InvalidArgument(f"the request to restore cannot be read: {error}") from None
     if len(order.log_key) != KEY_SIZE:

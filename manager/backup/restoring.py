@@ -13,23 +13,23 @@ from datetime import UTC, datetime
 import msgspec
 from msgspec.structs import replace
 
-from common.backup import Content
+from common.backup import BackupContent
 from common.errors import InvalidArgument, Unavailable
 from common.model import Cluster, Node
 from common.model.node import ManagerStatus
 from manager.ca import removal
-from manager.ca.authority import founded
-from manager.state.bootstrap import manager_node
+from manager.ca.authority import initialize_ca
+from manager.state.bootstrap import new_manager_node
 from manager.state.vault import Vault
 from manager.store.base import Change, Put, View
 from manager.store.codec import encode_transaction
 from manager.store.store import StateMachine, StateStore
 from manager.store.view import LiveView
 
-BEYOND = 1_000_000_000  # entries
+REVISION_GAP = 1_000_000_000  # entries
 
 
-class Restored(msgspec.Struct, frozen=True):
+class RestoredState(msgspec.Struct, frozen=True):
     """`state` is the first snapshot of the new log, at entry `index`."""
 
     cluster: Cluster
@@ -37,18 +37,18 @@ class Restored(msgspec.Struct, frozen=True):
     state: bytes
 
 
-async def capture(store: StateStore, vault: Vault) -> tuple[Cluster, Content]:
+async def capture_backup(store: StateStore, vault: Vault) -> tuple[Cluster, BackupContent]:
     """All that was committed before the call, at one revision. Raises Unavailable."""
     await store.barrier()
-    revision, encode = store.capture()
-    cluster = _cluster(store.view())
-    if cluster.key and vault.by_digest(cluster.key) is None:
+    revision, encode = store.capture_snapshot()
+    cluster = _require_cluster(store.view())
+    if cluster.key and vault.find_key(cluster.key) is None:
         raise Unavailable("this manager has still to get the cluster's new key: ask another one, or try again")
     state = await asyncio.to_thread(encode)
-    return cluster, Content(cluster_key=vault.key, other_keys=vault.others, revision=revision, state=state)
+    return cluster, BackupContent(cluster_key=vault.key, other_keys=vault.other_keys, revision=revision, state=state)
 
 
-def restored(content: Content, node_id: str, address: str) -> Restored:
+def build_restored_state(content: BackupContent, node_id: str, address: str) -> RestoredState:
     """The state in which node `node_id`, which listens at `address`, goes on alone. Raises InvalidArgument. Takes long."""
     machine = StateMachine()
     try:
@@ -56,30 +56,30 @@ def restored(content: Content, node_id: str, address: str) -> Restored:
     except msgspec.DecodeError as error:
         raise InvalidArgument(f"the backup holds no state that this version can read: {error}") from None
     now = datetime.now(UTC)
-    view, index = LiveView(machine.tables, now), content.revision + BEYOND
-    changes = [*_changes(view, Vault(content.cluster_key, content.other_keys), node_id, address)]
-    if refused := machine.apply(index, encode_transaction(changes, now, machine.foreign)):
+    view, index = LiveView(machine.tables, now), content.revision + REVISION_GAP
+    changes = [*_restore_changes(view, Vault(content.cluster_key, content.other_keys), node_id, address)]
+    if refused := machine.apply(index, encode_transaction(changes, now, machine.unknown_fields)):
         raise refused
-    return Restored(_cluster(view), index, machine.first_snapshot()())
+    return RestoredState(_require_cluster(view), index, machine.seed_snapshot()())
 
 
-def _changes(view: View, vault: Vault, node_id: str, address: str) -> Iterable[Change]:
-    cluster = _cluster(view)
+def _restore_changes(view: View, vault: Vault, node_id: str, address: str) -> Iterable[Change]:
+    cluster = _require_cluster(view)
     if cluster.root_ca is None:  # of a node that was a cluster of its own
-        cluster = replace(founded(cluster, vault), implicit=False)
-    if vault.by_digest(cluster.next_key) is None:  # the manager that was asked had not got it yet
+        cluster = replace(initialize_ca(cluster, vault), implicit=False)
+    if vault.find_key(cluster.next_key) is None:  # the manager that was asked had not got it yet
         cluster = replace(cluster, next_key="")
-    yield Put(removal.regranted(cluster))
+    yield Put(removal.rotate_grant_salt(cluster))
     for node in view.all(Node):
-        if node.id != node_id and removal.role(node) == "manager":
+        if node.id != node_id and removal.effective_role(node) == "manager":
             spec = replace(node.spec, role="worker")
             yield Put(replace(node, spec=spec, manager_status=None, manages=False, demoted_at=view.now))
-    own = view.get(Node, node_id) or manager_node(node_id)
+    own = view.get(Node, node_id) or new_manager_node(node_id)
     status = ManagerStatus(leader=True, reachability="reachable", addr=address)
     yield Put(replace(own, spec=replace(own.spec, role="manager"), manages=True, manager_status=status))
 
 
-def _cluster(view: View) -> Cluster:
+def _require_cluster(view: View) -> Cluster:
     """Raises InvalidArgument where there is none."""
     cluster = next(iter(view.all(Cluster)), None)
     if cluster is None:

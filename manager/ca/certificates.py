@@ -16,56 +16,56 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from common.errors import Forbidden, InvalidArgument
 from common.identity.building import (
-    BACK,
-    certificate,
-    is_authority,
-    issued,
-    load,
-    load_all,
-    load_key,
+    BACKDATE,
+    certificate_builder,
+    is_ca,
+    is_issued_by,
+    load_certificate,
+    load_certificates,
+    load_private_key,
     public_key,
-    raw,
-    signed,
+    public_key_to_der,
+    sign_certificate,
 )
 from common.identity.tls import Peer
-from common.users import SERVER_UNIT, UNIT
+from common.users import SERVER_OU, USER_OU
 
 _SERVER, _CLIENT = ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH
-_USAGE = {UNIT: [_CLIENT], SERVER_UNIT: [_SERVER]}
-_UNIT = "shoal-"  # before the role, in OU and host names
-_SUBJECT = (NameOID.COMMON_NAME, NameOID.ORGANIZATIONAL_UNIT_NAME, NameOID.ORGANIZATION_NAME)
+_KEY_USAGE_BY_ROLE = {USER_OU: [_CLIENT], SERVER_OU: [_SERVER]}
+_ROLE_PREFIX = "shoal-"  # before the role, in OU and host names
+_SUBJECT_OIDS = (NameOID.COMMON_NAME, NameOID.ORGANIZATIONAL_UNIT_NAME, NameOID.ORGANIZATION_NAME)
 
 
-def issue(csr: str, node: Peer, life: timedelta, root: str, key: str, names: Sequence[str] = ()) -> str:
+def sign_csr(csr: str, node: Peer, life: timedelta, root: str, key: str, names: Sequence[str] = ()) -> str:
     """A certificate for the CSR's key by `root`, good until `life` from now, or as long as the root. Raises InvalidArgument.
 
     `names`: what else a server that shows it is called, addresses too.
     """
-    authority, now = load(root), datetime.now(UTC)
-    begin = max(now - BACK, authority.not_valid_before_utc)
+    authority, now = load_certificate(root), datetime.now(UTC)
+    begin = max(now - BACKDATE, authority.not_valid_before_utc)
     end = min(now + life, authority.not_valid_after_utc)
-    usage = x509.ExtendedKeyUsage(_USAGE.get(node.role, [_SERVER, _CLIENT]))
-    alternatives = x509.SubjectAlternativeName([_general(name) for name in (*host_names(node), *names)])
-    builder = certificate(_subject(node), csr_key(csr), (begin, end), issuer=authority)
-    return signed(
-        builder.add_extension(usage, critical=False).add_extension(alternatives, critical=False), load_key(key)
+    usage = x509.ExtendedKeyUsage(_KEY_USAGE_BY_ROLE.get(node.role, [_SERVER, _CLIENT]))
+    alternatives = x509.SubjectAlternativeName([_general_name(name) for name in (*host_names(node), *names)])
+    builder = certificate_builder(_subject(node), csr_key(csr), (begin, end), issuer=authority)
+    return sign_certificate(
+        builder.add_extension(usage, critical=False).add_extension(alternatives, critical=False), load_private_key(key)
     )
 
 
-def _general(name: str) -> x509.GeneralName:
+def _general_name(name: str) -> x509.GeneralName:
     try:
         return x509.IPAddress(ip_address(name))
     except ValueError:
         return x509.DNSName(name)
 
 
-def unit(role: str) -> str:
+def role_unit_name(role: str) -> str:
     """The OU of a role, and the host name that its certificates are for."""
-    return _UNIT + role
+    return _ROLE_PREFIX + role
 
 
 def host_names(node: Peer) -> list[str]:
-    return [unit(node.role), node.node_id]
+    return [role_unit_name(node.role), node.node_id]
 
 
 def csr_key(csr: str) -> ec.EllipticCurvePublicKey:
@@ -84,47 +84,47 @@ def csr_key(csr: str) -> ec.EllipticCurvePublicKey:
     return key
 
 
-def is_for(chain: str, csr: str) -> bool:
+def matches_csr(chain: str, csr: str) -> bool:
     """Whether the first certificate of `chain` is for the CSR's key."""
-    return raw(public_key(load(chain))) == raw(csr_key(csr))
+    return public_key_to_der(public_key(load_certificate(chain))) == public_key_to_der(csr_key(csr))
 
 
-def is_for_servers(chain: str) -> bool:
+def allows_server_auth(chain: str) -> bool:
     """Whether a server can show the first certificate of `chain`: also one that does not say what it is for."""
     try:
-        return _SERVER in load(chain).extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
+        return _SERVER in load_certificate(chain).extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
     except x509.ExtensionNotFound:
         return True
 
 
-def is_for_names(chain: str, names: Iterable[str]) -> bool:
+def has_exact_names(chain: str, names: Iterable[str]) -> bool:
     """Whether a server that shows the first certificate of `chain` is called by these names, and by no others."""
     try:
-        found = load(chain).extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+        found = load_certificate(chain).extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except x509.ExtensionNotFound:
         return False
-    return {str(name.value).lower() for name in found} == {str(_general(name).value).lower() for name in names}
+    return {str(name.value).lower() for name in found} == {str(_general_name(name).value).lower() for name in names}
 
 
-def is_usable(chain: str) -> bool:
+def is_usable_leaf(chain: str) -> bool:
     """Whether the first certificate of `chain` has not ended, and can certify nobody else."""
-    found = load(chain)
-    return found.not_valid_after_utc > datetime.now(UTC) and not is_authority(found)
+    found = load_certificate(chain)
+    return found.not_valid_after_utc > datetime.now(UTC) and not is_ca(found)
 
 
-def holder(chain: str) -> Peer:
+def certificate_identity(chain: str) -> Peer:
     """Whose node certificate the first one is, unchecked, as `peer()` reads it in a handshake. Raises InvalidArgument."""
-    subject = load(chain).subject
-    texts = [[str(part.value) for part in subject.get_attributes_for_oid(kind)] or [""] for kind in _SUBJECT]
-    return Peer(texts[0][-1], texts[1][-1].removeprefix(_UNIT), texts[2][-1])
+    subject = load_certificate(chain).subject
+    texts = [[str(part.value) for part in subject.get_attributes_for_oid(kind)] or [""] for kind in _SUBJECT_OIDS]
+    return Peer(texts[0][-1], texts[1][-1].removeprefix(_ROLE_PREFIX), texts[2][-1])
 
 
 def check_chain(chain: str, roots: str) -> None:
     """That the first certificate of `chain` leads by the others to one of `roots`, whatever the time. Raises Forbidden, InvalidArgument."""
-    present, *above = load_all(chain)
-    trusted = load_all(roots)
-    while not any(issued(present, root) for root in trusted):
-        step = next((other for other in above if issued(present, other)), None)
+    present, *above = load_certificates(chain)
+    trusted = load_certificates(roots)
+    while not any(is_issued_by(present, root) for root in trusted):
+        step = next((other for other in above if is_issued_by(present, other)), None)
         if step is None:
             raise Forbidden("the certificate does not come from this cluster's root")
         above.remove(step)
@@ -132,5 +132,5 @@ def check_chain(chain: str, roots: str) -> None:
 
 
 def _subject(node: Peer) -> x509.Name:
-    texts = (node.node_id, unit(node.role), node.cluster_id)
-    return x509.Name([x509.NameAttribute(kind, text) for kind, text in zip(_SUBJECT, texts, strict=True)])
+    texts = (node.node_id, role_unit_name(node.role), node.cluster_id)
+    return x509.Name([x509.NameAttribute(kind, text) for kind, text in zip(_SUBJECT_OIDS, texts, strict=True)])

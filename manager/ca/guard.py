@@ -14,91 +14,101 @@ from aiohttp import web
 
 from common import checkup, doctor, http, places, registry, volume_references
 from common.errors import Forbidden, Unauthorized
-from common.identity.requests import JOIN, RENEW, REVIVE, ROOTS
-from common.identity.tls import LOCKED, Peer, peer_of
+from common.identity.requests import JOIN_PATH, RENEW_EXPIRED_PATH, RENEW_PATH, ROOTS_PATH
+from common.identity.tls import LOCKED_ROLE, Peer, peer_from_request
 from common.model import Cluster, Node
-from common.unauthenticated import check_size, read_in_time
+from common.unauthenticated import check_body_size, read_with_timeout
 from manager.ca import removal
-from manager.store.base import Changed, Store, View
+from manager.store.base import ObjectChange, Store, View
 
-SESSION, RAFT, SNAPSHOT = "/shoal/v1/session", "/shoal/v1/raft", "/shoal/v1/raft/snapshot"
-ANYBODY = frozenset({ROOTS, JOIN, REVIVE})
-NODES = (
-    frozenset({RENEW, SESSION, places.PATH, places.LOOK, doctor.NODES, checkup.CLUSTER, volume_references.PATH})
-    | registry.PATHS
+SESSION_PATH, RAFT_STREAM_PATH, RAFT_SNAPSHOT_PATH = "/shoal/v1/session", "/shoal/v1/raft", "/shoal/v1/raft/snapshot"
+PUBLIC_PATHS = frozenset({ROOTS_PATH, JOIN_PATH, RENEW_EXPIRED_PATH})
+NODE_PATHS = (
+    frozenset(
+        {
+            RENEW_PATH,
+            SESSION_PATH,
+            places.ATTACHMENTS_PATH,
+            places.NETWORK_LOOKUP_PATH,
+            doctor.CLUSTER_DOCTOR_PATH,
+            checkup.CLUSTER_CHECKUP_PATH,
+            volume_references.PATH,
+        }
+    )
+    | registry.NODE_PATHS
 )  # all else is for managers
-GROUP = frozenset({RAFT, SNAPSHOT})
-PEER: web.RequestKey[Peer] = web.RequestKey("peer", Peer)
+RAFT_PATHS = frozenset({RAFT_STREAM_PATH, RAFT_SNAPSHOT_PATH})
+PEER_KEY: web.RequestKey[Peer] = web.RequestKey("peer", Peer)
 
 
-def audience(path: str) -> str:
+def path_audience(path: str) -> str:
     """For whom the path is, as docs/security.md has it."""
-    return "anybody" if path in ANYBODY else "nodes" if path in NODES else "managers"
+    return "anybody" if path in PUBLIC_PATHS else "nodes" if path in NODE_PATHS else "managers"
 
 
-class _Open(NamedTuple):
+class _OpenRequest(NamedTuple):
     request: web.Request
     peer: Peer
     path: str
 
 
-class Guard:
+class PeerAuthorizer:
     """`check` is the port's middleware; `run` cuts what removed nodes have open, for as long as the port is served."""
 
     def __init__(self, store: Store, cluster_id: str) -> None:
         self._store = store
         self._cluster_id = cluster_id
-        self._open: dict[int, _Open] = {}  # by the request's identity
+        self._open_requests: dict[int, _OpenRequest] = {}  # by the request's identity
 
     @web.middleware
     async def check(self, request: web.Request, handler: http.Handler) -> web.StreamResponse:
         resource = request.match_info.route.resource
         path = resource.canonical if resource is not None else ""
-        if path in ANYBODY:
-            check_size(request)
-            await read_in_time(request)
+        if path in PUBLIC_PATHS:
+            check_body_size(request)
+            await read_with_timeout(request)
             return await handler(request)
-        peer = peer_of(request)
+        peer = peer_from_request(request)
         if peer is None:
             raise Unauthorized("a node's certificate is needed here: this port is for the nodes of the cluster")
-        await self._admit(peer, path)
-        request[PEER] = peer
-        with self._listed(request, peer, path):
+        await self._authorize(peer, path)
+        request[PEER_KEY] = peer
+        with self._track_request(request, peer, path):
             return await handler(request)
 
     async def run(self) -> None:
         async for event in self._store.watch():
-            changed = {change.object.id for change in event.changes if _is_less(change)}
-            for one in list(self._open.values()):
-                if one.peer.node_id in changed and self._refusal(one.peer, one.path) and one.request.transport:
+            changed = {change.object.id for change in event.changes if _may_revoke_access(change)}
+            for one in list(self._open_requests.values()):
+                if one.peer.node_id in changed and self._denial_reason(one.peer, one.path) and one.request.transport:
                     one.request.transport.abort()
 
-    async def _admit(self, peer: Peer, path: str) -> None:
+    async def _authorize(self, peer: Peer, path: str) -> None:
         """Raises Forbidden, and Unavailable where this manager cannot tell."""
-        if self._refusal(peer, path) is None:
+        if self._denial_reason(peer, path) is None:
             return
         await self._store.barrier()
-        refusal = self._refusal(peer, path)
+        refusal = self._denial_reason(peer, path)
         if refusal is not None:
             raise Forbidden(refusal, ("node", peer.node_id))
 
-    def _refusal(self, peer: Peer, path: str) -> str | None:
+    def _denial_reason(self, peer: Peer, path: str) -> str | None:
         """Why the peer may not, as far as this manager knows."""
         if peer.cluster_id != self._cluster_id:
             return f"node {peer.node_id} is of another cluster"
         view = self._store.view()
         node = view.get(Node, peer.node_id)
-        if path in GROUP and peer.role == "manager" and self._may_be_new(peer, node):
+        if path in RAFT_PATHS and peer.role == "manager" and self._may_be_new_manager(peer, node):
             return None
         if node is None:
             return f"node {peer.node_id} is not in this cluster any more: it was removed. Let it leave and join again"
-        if path == RENEW and peer.role == LOCKED:
+        if path == RENEW_PATH and peer.role == LOCKED_ROLE:
             return f"node {peer.node_id} is locked: unlock it"
-        if path not in NODES and (peer.role != "manager" or removal.role(node) != "manager"):
+        if path not in NODE_PATHS and (peer.role != "manager" or removal.effective_role(node) != "manager"):
             return f"node {peer.node_id} is not a manager: only managers may do this"
         return None
 
-    def _may_be_new(self, peer: Peer, node: Node | None) -> bool:
+    def _may_be_new_manager(self, peer: Peer, node: Node | None) -> bool:
         """In the managers' group a member that is behind has to listen to managers that it does not know as such yet.
 
         The certificate says that the node is one, and what is known here may only be older than that. It begins before it was
@@ -107,34 +117,34 @@ class Guard:
         if node is None:
             removed = [id for cluster in self._store.view().all(Cluster) for id in cluster.removed_nodes]
             return peer.node_id not in removed
-        return removal.role(node) == "manager" or peer.begin > node.demoted_at.timestamp()
+        return removal.effective_role(node) == "manager" or peer.begin > node.demoted_at.timestamp()
 
     @contextmanager
-    def _listed(self, request: web.Request, peer: Peer, path: str) -> Iterator[None]:
-        self._open[id(request)] = _Open(request, peer, path)
+    def _track_request(self, request: web.Request, peer: Peer, path: str) -> Iterator[None]:
+        self._open_requests[id(request)] = _OpenRequest(request, peer, path)
         try:
             yield
         finally:
-            del self._open[id(request)]
+            del self._open_requests[id(request)]
 
 
-def is_manager(request: web.Request, view: View) -> bool:
+def is_manager_request(request: web.Request, view: View) -> bool:
     """Whether a manager asks; so does the own node, on the UNIX socket."""
-    peer = request.get(PEER)
+    peer = request.get(PEER_KEY)
     node = view.get(Node, peer.node_id) if peer is not None else None
-    return peer is None or (peer.role == "manager" and node is not None and removal.role(node) == "manager")
+    return peer is None or (peer.role == "manager" and node is not None and removal.effective_role(node) == "manager")
 
 
-def check_own(request: web.Request, node_id: str) -> None:
+def check_node_identity(request: web.Request, node_id: str) -> None:
     """A node speaks for itself alone. Raises Forbidden; the own node, on the UNIX socket, may all."""
-    peer = request.get(PEER)
+    peer = request.get(PEER_KEY)
     if peer is not None and peer.node_id != node_id:
         raise Forbidden(f"node {peer.node_id} cannot ask for node {node_id}", ("node", peer.node_id))
 
 
-def _is_less(change: Changed) -> bool:
+def _may_revoke_access(change: ObjectChange) -> bool:
     """Whether a node was removed, or is a manager no more."""
     before, after = change.before, change.after
     if not isinstance(before, Node):
         return False
-    return not isinstance(after, Node) or removal.role(before) != removal.role(after)
+    return not isinstance(after, Node) or removal.effective_role(before) != removal.effective_role(after)

@@ -15,46 +15,52 @@ from common.model import EPOCH, SECOND, Cluster, Node
 from common.model.node import CAConfig
 from manager.store.base import Change, Delete, Put, View
 
-LATELY = timedelta(hours=1)
-LONGEST = timedelta(seconds=CAConfig().node_cert_expiry // SECOND)  # of a certificate whose end nobody noted
-ASTRAY = timedelta(days=30)  # so long a manager that is out of touch may renew a node that the others removed
-SALT = 16  # bytes
+REMOVAL_RETENTION = timedelta(hours=1)
+ASSUMED_CERT_LIFETIME = timedelta(
+    seconds=CAConfig().node_cert_expiry // SECOND
+)  # of a certificate whose end nobody noted
+MAX_PARTITION_TIME = timedelta(
+    days=30
+)  # so long a manager that is out of touch may renew a node that the others removed
+SALT_SIZE = 16  # bytes
 
 
-def role(node: Node) -> str:
+def effective_role(node: Node) -> str:
     """What the node's certificate should say: manager as long as it is wanted as one, or still in the managers' group."""
     return "manager" if node.spec.role == "manager" or node.manager_status is not None else "worker"
 
 
-def removed(view: View, *nodes: Node) -> list[Change]:
+def node_removal_changes(view: View, *nodes: Node) -> list[Change]:
     """What removes the nodes from the cluster, with all that they may do."""
     cluster = next(iter(view.all(Cluster)), None)
     for node in nodes:
-        cluster = cluster and _without(cluster, node, view.now)
-    return [*map(Delete, nodes), *([Put(regranted(cluster))] if cluster else [])]
+        cluster = cluster and _record_removal(cluster, node, view.now)
+    return [*map(Delete, nodes), *([Put(rotate_grant_salt(cluster))] if cluster else [])]
 
 
-def recent(cluster: Cluster, since: datetime) -> list[str]:
+def recently_removed_ids(cluster: Cluster, since: datetime) -> list[str]:
     """Ids of the nodes that were removed since then, the last one last. They are remembered for an hour."""
     return sorted((id for id, at in cluster.removed_at.items() if at >= since), key=cluster.removed_at.__getitem__)
 
 
-def regranted(cluster: Cluster) -> Cluster:
+def rotate_grant_salt(cluster: Cluster) -> Cluster:
     """With new keys for grants, which nobody knows who is no manager any more."""
-    return replace(cluster, grant_salt=os.urandom(SALT))
+    return replace(cluster, grant_salt=os.urandom(SALT_SIZE))
 
 
-def _without(cluster: Cluster, node: Node, now: datetime) -> Cluster:
+def _record_removal(cluster: Cluster, node: Node, now: datetime) -> Cluster:
     ends = {id: end for id, end in cluster.removed_nodes.items() if end > now}
-    times = {id: at for id, at in cluster.removed_at.items() if at > now - LATELY}
+    times = {id: at for id, at in cluster.removed_at.items() if at > now - REMOVAL_RETENTION}
     return replace(
-        cluster, removed_nodes={**ends, node.id: _end(cluster, node, now)}, removed_at={**times, node.id: now}
+        cluster,
+        removed_nodes={**ends, node.id: _latest_cert_expiry(cluster, node, now)},
+        removed_at={**times, node.id: now},
     )
 
 
-def _end(cluster: Cluster, node: Node, now: datetime) -> datetime:
+def _latest_cert_expiry(cluster: Cluster, node: Node, now: datetime) -> datetime:
     """When the last certificate of the node is over: also one that it was given a moment ago, and has not been noted, or will be given
     by a manager that does not know yet."""
     life = timedelta(seconds=(cluster.spec.ca_config.node_cert_expiry or CAConfig().node_cert_expiry) // SECOND)
-    noted = now + LONGEST if node.certified_until == EPOCH else node.certified_until
-    return max(noted, now + life + ASTRAY)
+    noted = now + ASSUMED_CERT_LIFETIME if node.certified_until == EPOCH else node.certified_until
+    return max(noted, now + life + MAX_PARTITION_TIME)

@@ -11,48 +11,50 @@ from cryptography.x509.oid import NameOID
 
 from common.errors import InvalidArgument
 from common.identity.building import (
-    BACK,
-    certificate,
-    is_authority,
-    issued,
-    key_id_of,
-    load,
-    load_key,
-    private_text,
+    BACKDATE,
+    certificate_builder,
+    certificate_to_pem,
+    is_ca,
+    is_issued_by,
+    load_certificate,
+    load_private_key,
+    private_key_to_pem,
     public_key,
-    raw,
-    signed,
-    text_of,
+    public_key_to_der,
+    sign_certificate,
+    subject_key_id,
 )
 
-LIFE = timedelta(days=20 * 365)
+ROOT_LIFETIME = timedelta(days=20 * 365)
 
 
-def make_root() -> tuple[str, str]:
+def generate_root() -> tuple[str, str]:
     """A root certificate and its key, PEM. Each has a name of its own, so that nobody takes one for another."""
     key, now = ec.generate_private_key(ec.SECP256R1()), datetime.now(UTC)
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"shoal-ca-{secrets.token_hex(4)}")])
-    builder = certificate(name, key.public_key(), (now - BACK, now + LIFE), path_length=1)
-    return signed(builder, key), private_text(key)
+    builder = certificate_builder(name, key.public_key(), (now - BACKDATE, now + ROOT_LIFETIME), path_length=1)
+    return sign_certificate(builder, key), private_key_to_pem(key)
 
 
-def check_root(text: str, key: str = "") -> str:
+def validate_root(text: str, key: str = "") -> str:
     """A user's root as this cluster keeps it. Raises InvalidArgument where it is none, or `key` is not its own."""
-    root = load(text)
-    if root.subject != root.issuer or not is_authority(root) or not issued(root, root):
+    root = load_certificate(text)
+    if root.subject != root.issuer or not is_ca(root) or not is_issued_by(root, root):
         raise InvalidArgument("invalid CA certificate: a root is needed, signed by itself and with CA:TRUE")
     if not root.not_valid_before_utc <= datetime.now(UTC) < root.not_valid_after_utc:
         raise InvalidArgument(
             f"invalid CA certificate: it is valid from {root.not_valid_before_utc:%F %T} to {root.not_valid_after_utc:%F %T} UTC only"
         )
-    if key and raw(load_key(key).public_key()) != raw(public_key(root)):
+    if key and public_key_to_der(load_private_key(key).public_key()) != public_key_to_der(public_key(root)):
         raise InvalidArgument("invalid CA key: it is not the key of the CA certificate")
-    return text_of(root)
+    return certificate_to_pem(root)
 
 
 def cross_sign(text: str, by: str, key: str) -> str:
     """The root `text` signed by the root `by` with its key, so that who trusts only that one finds the way."""
-    root, older = load(text), load(by)
+    root, older = load_certificate(text), load_certificate(by)
     life = (root.not_valid_before_utc, min(root.not_valid_after_utc, older.not_valid_after_utc))
-    builder = certificate(root.subject, public_key(root), life, issuer=older, key_id=key_id_of(root), path_length=0)
-    return signed(builder, load_key(key))
+    builder = certificate_builder(
+        root.subject, public_key(root), life, issuer=older, key_id=subject_key_id(root), path_length=0
+    )
+    return sign_certificate(builder, load_private_key(key))

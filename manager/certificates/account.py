@@ -9,18 +9,18 @@ from msgspec import Struct
 
 from common.errors import Unavailable
 
-Record = tuple[str, str]  # name and value of a TXT record in DNS
+TxtRecord = tuple[str, str]  # name and value of a TXT record in DNS
 
 
-class Refused(Unavailable):
+class AcmeError(Unavailable):
     """With what the authority said. `names` could not be proved; nothing is to be asked before `until`."""
 
     def __init__(self, text: str, names: Sequence[str] = (), until: datetime | None = None) -> None:
         super().__init__(text)
-        self.names, self.until = names, until
+        self.failed_names, self.retry_after = names, until
 
 
-class Account(Struct, frozen=True):
+class AcmeAccount(Struct, frozen=True):
     """`key`: PEM. `roots`: certificates of the authority's own server, where no browser knows them."""
 
     directory: str

@@ -23,37 +23,37 @@ from josepy.jwa import ES256
 from josepy.jwk import JWKEC
 
 from common.errors import InvalidArgument
-from common.identity.building import load, private_text
+from common.identity.building import load_certificate, private_key_to_pem
 from common.version import VERSION
-from manager.certificates.account import Account, Record, Refused
+from manager.certificates.account import AcmeAccount, AcmeError, TxtRecord
 
-PROOF = timedelta(minutes=3)  # for all names of an order
-ANSWER = 30  # seconds for each request
-NONCES = 5
-_RETRY = re.compile(r"retry after (\d{4}-\d\d-\d\d) (\d\d:\d\d:\d\d) UTC", re.IGNORECASE)
+VALIDATION_TIMEOUT = timedelta(minutes=3)  # for all names of an order
+REQUEST_TIMEOUT = 30  # seconds for each request
+MAX_NONCE_RETRIES = 5
+_RETRY_AFTER_PATTERN = re.compile(r"retry after (\d{4}-\d\d-\d\d) (\d\d:\d\d:\d\d) UTC", re.IGNORECASE)
 
 
-def new_key() -> bytes:
+def generate_key() -> bytes:
     """PEM, for an account or a certificate."""
-    return private_text(ec.generate_private_key(ec.SECP256R1())).encode()
+    return private_key_to_pem(ec.generate_private_key(ec.SECP256R1())).encode()
 
 
 def thumbprint(key: bytes) -> str:
     """What an account proves names with by HTTP: TOKEN.THUMBPRINT is the answer to each question (RFC 8555, 8.3)."""
-    return b64encode(_jwk(key).thumbprint()).decode()
+    return b64encode(_load_jwk(key).thumbprint()).decode()
 
 
-def _jwk(key: bytes) -> JWKEC:
+def _load_jwk(key: bytes) -> JWKEC:
     found = JWKEC.load(key)
     assert isinstance(found, JWKEC)
     return found
 
 
-class _Network(client.ClientNetwork):
+class _NonceRetryingNetwork(client.ClientNetwork):
     """The library tries once more where a server does not know a nonce any more; one behind several machines may say so a few times."""
 
     def post(self, *args: Any, **options: Any) -> requests.Response:
-        for _ in range(NONCES):
+        for _ in range(MAX_NONCE_RETRIES):
             try:
                 return super().post(*args, **options)
             except messages.Error as error:
@@ -63,10 +63,12 @@ class _Network(client.ClientNetwork):
 
 
 @contextmanager
-def _client(account: Account) -> Iterator[client.ClientV2]:
+def _open_client(account: AcmeAccount) -> Iterator[client.ClientV2]:
     """Raises Refused for all that goes wrong meanwhile."""
     known = messages.RegistrationResource(uri=account.url, body=messages.Registration()) if account.url else None
-    net = _Network(_jwk(account.key), known, ES256, user_agent=f"shoal/{VERSION}", timeout=ANSWER)
+    net = _NonceRetryingNetwork(
+        _load_jwk(account.key), known, ES256, user_agent=f"shoal/{VERSION}", timeout=REQUEST_TIMEOUT
+    )
     with TemporaryDirectory(prefix="shoal-acme-") as folder:
         if account.roots:
             roots = Path(folder) / "roots.pem"
@@ -75,39 +77,39 @@ def _client(account: Account) -> Iterator[client.ClientV2]:
         try:
             yield client.ClientV2(client.ClientV2.get_directory(account.directory, net), net)
         except errors.ValidationError as error:
-            raise _unproved(error) from None
+            raise _convert_validation_error(error) from None
         except messages.Error as error:
-            raise _refused(error) from None
+            raise _convert_problem(error) from None
         except errors.TimeoutError:
-            raise Refused("the authority did not look at all names in time") from None
+            raise AcmeError("the authority did not look at all names in time") from None
         except (errors.Error, requests.RequestException, ValueError) as error:
-            raise Refused(f"the authority does not answer as it should: {error or type(error).__name__}") from None
+            raise AcmeError(f"the authority does not answer as it should: {error or type(error).__name__}") from None
 
 
-def _refused(error: messages.Error) -> Refused:
+def _convert_problem(error: messages.Error) -> AcmeError:
     said = str(error.detail or error.description or error)
     names = [one.identifier.value for one in error.subproblems or () if one.identifier]
-    match = _RETRY.search(said)
+    match = _RETRY_AFTER_PATTERN.search(said)
     until = datetime.fromisoformat(f"{match[1]}T{match[2]}+00:00") if match else None
-    return Refused(f"the authority refuses: {said}", names, until)
+    return AcmeError(f"the authority refuses: {said}", names, until)
 
 
-def _unproved(error: errors.ValidationError) -> Refused:
+def _convert_validation_error(error: errors.ValidationError) -> AcmeError:
     said = {
         authorization.body.identifier.value: str(challenge.error.detail or challenge.error)
         for authorization in error.failed_authzrs
         for challenge in authorization.body.challenges
         if challenge.error is not None
     }
-    return Refused("; ".join(f"{name} could not be proved: {why}" for name, why in said.items()), [*said])
+    return AcmeError("; ".join(f"{name} could not be proved: {why}" for name, why in said.items()), [*said])
 
 
-def register(account: Account, email: str, binding: str, binding_key: str) -> str:
+def register_account(account: AcmeAccount, email: str, binding: str, binding_key: str) -> str:
     """The account's URL, of a new one or of the one that the key has already. `binding` is an account outside of ACME."""
-    with _client(account) as acme:
+    with _open_client(account) as acme:
         bound: dict[str, Any] = {}
         if binding:
-            public = _jwk(account.key).public_key()
+            public = _load_jwk(account.key).public_key()
             bound["external_account_binding"] = messages.ExternalAccountBinding.from_data(
                 public, binding, binding_key, acme.directory
             )
@@ -118,58 +120,58 @@ def register(account: Account, email: str, binding: str, binding_key: str) -> st
             return str(known.location)
 
 
-def order(account: Account, names: Sequence[str], key: bytes, profile: str) -> str:
+def create_order(account: AcmeAccount, names: Sequence[str], key: bytes, profile: str) -> str:
     """A new order. `key` is the certificate's."""
     private = serialization.load_pem_private_key(key, None)
     assert isinstance(private, ec.EllipticCurvePrivateKey)
     alternatives = x509.SubjectAlternativeName([x509.DNSName(name) for name in names])
     request = x509.CertificateSigningRequestBuilder(x509.Name([])).add_extension(alternatives, critical=False)
     asked = request.sign(private, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
-    with _client(account) as acme:
+    with _open_client(account) as acme:
         return str(acme.new_order(asked, profile or None).json_dumps())
 
 
-def finish(account: Account, order: str, publish: Callable[[Sequence[Record]], None] | None) -> str:
+def complete_order(account: AcmeAccount, order: str, publish: Callable[[Sequence[TxtRecord]], None] | None) -> str:
     """Prove all names and return the certificate's chain. By HTTP, every node answers by itself; where there is `publish`, it puts
     records into DNS instead."""
-    with _client(account) as acme:
+    with _open_client(account) as acme:
         given = messages.OrderResource.json_loads(order)
         open_ones = [
             one for one in map(acme.poll, given.authorizations) if one[0].body.status == messages.STATUS_PENDING
         ]
-        asked = [(one, _challenge(one, dns=publish is not None)) for one, _ in open_ones]
+        asked = [(one, _select_challenge(one, dns=publish is not None)) for one, _ in open_ones]
         if publish is not None and asked:
-            publish([_record(one, challenge, acme.net.key) for one, challenge in asked])
+            publish([_dns01_record(one, challenge, acme.net.key) for one, challenge in asked])
         for _, challenge in asked:
             acme.answer_challenge(challenge, challenge.response(acme.net.key))
-        deadline = datetime.now() + PROOF
+        deadline = datetime.now() + VALIDATION_TIMEOUT
         return str(acme.poll_and_finalize(given, deadline).fullchain_pem)
 
 
-def _challenge(one: messages.AuthorizationResource, *, dns: bool) -> messages.ChallengeBody:
+def _select_challenge(one: messages.AuthorizationResource, *, dns: bool) -> messages.ChallengeBody:
     kind = challenges.DNS01 if dns else challenges.HTTP01
     found = next((challenge for challenge in one.body.challenges if isinstance(challenge.chall, kind)), None)
     if found is None:
         name = f"{'*.' if one.body.wildcard else ''}{one.body.identifier.value}"
-        raise Refused(f"{name} can be proved by DNS alone: `shoal web update --dns` says how", [name])
+        raise AcmeError(f"{name} can be proved by DNS alone: `shoal web update --dns` says how", [name])
     return found
 
 
-def _record(one: messages.AuthorizationResource, challenge: messages.ChallengeBody, key: Any) -> Record:
+def _dns01_record(one: messages.AuthorizationResource, challenge: messages.ChallengeBody, key: Any) -> TxtRecord:
     return challenge.chall.validation_domain_name(one.body.identifier.value), challenge.chall.validation(key)
 
 
-def life(chain: str) -> tuple[datetime, datetime]:
+def validity_period(chain: str) -> tuple[datetime, datetime]:
     """When it begins and ends. Raises Refused."""
     try:
-        found = load(chain)
+        found = load_certificate(chain)
     except InvalidArgument:
-        raise Refused("the authority does not answer as it should: what it gave is no certificate") from None
+        raise AcmeError("the authority does not answer as it should: what it gave is no certificate") from None
     return found.not_valid_before_utc, found.not_valid_after_utc
 
 
-def advice(account: Account, chain: str) -> datetime | None:
+def suggested_renewal_time(account: AcmeAccount, chain: str) -> datetime | None:
     """When the authority wants the certificate to be renewed; None where it does not say."""
-    with _client(account) as acme:
+    with _open_client(account) as acme:
         at, _ = acme.renewal_time(chain.encode())
         return None if at is None else at if at.tzinfo else at.replace(tzinfo=UTC)

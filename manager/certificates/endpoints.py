@@ -15,19 +15,19 @@ from common.errors import InvalidArgument, NotFound
 from common.model import EPOCH, Cluster, WebCertificate, WebConfig
 from common.model.base import Spec
 from common.model.beyond import WEB
-from common.webaddresses import covers
+from common.webaddresses import covers_hostname
 from manager.api.context import Endpoints
 from manager.api.web import PATH
-from manager.certificates.noting import BINDING, DNS, config
-from manager.state.labels import recounted
+from manager.certificates.noting import BINDING_KEY_SEAL_ID, DNS_SETTINGS_SEAL_ID, get_web_config
+from manager.state.labels import traefik_setting_updates
 from manager.state.vault import Vault
 from manager.store.base import Change, Put, View
-from manager.validation.releases import check_managers
+from manager.validation.releases import check_managers_support
 
-LABELS = ("", "traefik")
+LABEL_FORMATS = ("", "traefik")
 
 
-class WebChange(Spec, frozen=True, kw_only=True):
+class WebSettingsRequest(Spec, frozen=True, kw_only=True):
     """What is None stays as it is. `binding_key` as the authority gave it, in base64url; `dns_settings` belong to `dns`."""
 
     directory: str | None = None
@@ -43,19 +43,19 @@ class WebChange(Spec, frozen=True, kw_only=True):
     labels: str | None = None
 
 
-class WebSettings(Endpoints):
+class WebSettingsApi(Endpoints):
     def routes(self) -> list[web.RouteDef]:
         return [
             web.get(f"{PATH}/settings", self.show),
-            web.post(f"{PATH}/settings", self.change),
+            web.post(f"{PATH}/settings", self.update),
             web.post(f"{PATH}/renew", self.renew),
         ]
 
     async def show(self, _: web.Request) -> web.Response:
-        known = config(self._context.store.view())
-        return http.answer(
+        known = get_web_config(self._context.store.view())
+        return http.json_response(
             {
-                "Directory": known.authority,
+                "Directory": known.directory_url,
                 "Email": known.email,
                 "Profile": known.profile,
                 "Binding": known.binding,
@@ -67,37 +67,37 @@ class WebSettings(Endpoints):
             }
         )
 
-    async def change(self, request: web.Request) -> web.Response:
-        wish = await http.body(request, WebChange)
-        _check(wish)
+    async def update(self, request: web.Request) -> web.Response:
+        wish = await http.read_json(request, WebSettingsRequest)
+        _check_settings(wish)
 
         def build(view: View) -> tuple[Sequence[Change], None]:
-            check_managers(view, WEB, "web addresses")
+            check_managers_support(view, WEB, "web addresses")
             changed = [
-                Put(replace(cluster, web=_changed(cluster.web, wish, self._context.vault)))
+                Put(replace(cluster, web=_apply_settings(cluster.web, wish, self._context.vault)))
                 for cluster in view.all(Cluster)
             ]
-            services = () if wish.labels is None else recounted(view, count=wish.labels == "traefik")
+            services = () if wish.labels is None else traefik_setting_updates(view, count=wish.labels == "traefik")
             return [*changed, *services], None
 
-        return await self._carry_out(build)
+        return await self._commit_and_respond(build)
 
     async def renew(self, request: web.Request) -> web.Response:
         """The certificate for a name, now."""
         name = request.query.get("name", "").strip().lower()
 
         def build(view: View) -> tuple[Sequence[Change], None]:
-            found = [one for one in view.all(WebCertificate) if covers(one.spec.names, name)]
+            found = [one for one in view.all(WebCertificate) if covers_hostname(one.spec.names, name)]
             if not found:
                 raise NotFound(
                     f"there is no certificate for {name} from an authority: `shoal web ls` lists all addresses"
                 )
             return [Put(replace(one, next_try=EPOCH, renew_at=EPOCH)) for one in found], None
 
-        return await self._carry_out(build)
+        return await self._commit_and_respond(build)
 
 
-def _changed(config: WebConfig, wish: WebChange, vault: Vault) -> WebConfig:
+def _apply_settings(config: WebConfig, wish: WebSettingsRequest, vault: Vault) -> WebConfig:
     """Another authority, or another account there, means a new one of the cluster's."""
     plain: dict[str, Any] = {
         name: value
@@ -105,9 +105,13 @@ def _changed(config: WebConfig, wish: WebChange, vault: Vault) -> WebConfig:
         if (value := getattr(wish, name)) is not None
     }
     if wish.binding is not None:
-        plain["sealed_binding_key"] = vault.seal(BINDING, wish.binding_key.encode()) if wish.binding else b""
+        plain["sealed_binding_key"] = (
+            vault.seal(BINDING_KEY_SEAL_ID, wish.binding_key.encode()) if wish.binding else b""
+        )
     if wish.dns is not None:
-        plain["sealed_dns"] = vault.seal(DNS, msgspec.json.encode(wish.dns_settings)) if wish.dns else b""
+        plain["sealed_dns"] = (
+            vault.seal(DNS_SETTINGS_SEAL_ID, msgspec.json.encode(wish.dns_settings)) if wish.dns else b""
+        )
     if wish.labels is not None:
         plain["traefik"] = wish.labels == "traefik"
     changed = replace(config, **plain)
@@ -116,7 +120,7 @@ def _changed(config: WebConfig, wish: WebChange, vault: Vault) -> WebConfig:
     return changed
 
 
-def _check(wish: WebChange) -> None:
+def _check_settings(wish: WebSettingsRequest) -> None:
     """Raises InvalidArgument."""
     if wish.directory and not wish.directory.startswith("https://"):
         raise InvalidArgument(
@@ -133,7 +137,7 @@ def _check(wish: WebChange) -> None:
             ) from None
     if wish.binding and not wish.binding_key:
         raise InvalidArgument(f"account {wish.binding} needs its key, as the authority gave it")
-    if wish.dns and not wish.dns.startswith("/") and wish.dns not in (known := _providers()):
+    if wish.dns and not wish.dns.startswith("/") and wish.dns not in (known := _dns_providers()):
         raise InvalidArgument(
             f"unknown DNS provider {wish.dns!r}: use the path of a program, or one of {', '.join(known)}"
         )
@@ -142,11 +146,11 @@ def _check(wish: WebChange) -> None:
             ip_network(network)
         except ValueError as error:
             raise InvalidArgument(f"invalid network {network!r}: {error}") from None
-    if wish.labels not in (None, *LABELS):
+    if wish.labels not in (None, *LABEL_FORMATS):
         raise InvalidArgument(f"unknown labels {wish.labels!r}: traefik is known")
 
 
-def _providers() -> list[str]:
-    from manager.certificates.proving import providers
+def _dns_providers() -> list[str]:
+    from manager.certificates.proving import dns_provider_names
 
-    return providers()
+    return dns_provider_names()

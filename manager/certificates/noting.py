@@ -8,13 +8,17 @@ from msgspec.structs import replace
 
 from common.errors import VersionConflict
 from common.model import Cluster, WebCertificate, WebConfig
-from common.model.web import SECRETS
+from common.model.web import WEB_SECRET_CONTEXTS
 from manager.store.base import Change, Put, Store, View
 
-ACCOUNT, BINDING, DNS = SECRETS["sealed_account_key"], SECRETS["sealed_binding_key"], SECRETS["sealed_dns"]
+ACCOUNT_KEY_SEAL_ID, BINDING_KEY_SEAL_ID, DNS_SETTINGS_SEAL_ID = (
+    WEB_SECRET_CONTEXTS["sealed_account_key"],
+    WEB_SECRET_CONTEXTS["sealed_binding_key"],
+    WEB_SECRET_CONTEXTS["sealed_dns"],
+)
 
 
-async def note(store: Store, changes: Callable[[View], Iterable[Change]]) -> None:
+async def commit_with_retry(store: Store, changes: Callable[[View], Iterable[Change]]) -> None:
     while made := [*changes(store.view())]:
         try:
             await store.commit(made, leading=True)
@@ -23,16 +27,16 @@ async def note(store: Store, changes: Callable[[View], Iterable[Change]]) -> Non
             continue
 
 
-async def note_certificate(store: Store, id: str, change: Callable[[WebCertificate], Iterable[Change]]) -> None:
+async def update_certificate(store: Store, id: str, change: Callable[[WebCertificate], Iterable[Change]]) -> None:
     """Nothing where it is gone."""
-    await note(store, lambda view: change(known) if (known := view.get(WebCertificate, id)) else ())
+    await commit_with_retry(store, lambda view: change(known) if (known := view.get(WebCertificate, id)) else ())
 
 
-async def configure(store: Store, change: Callable[[WebConfig], WebConfig]) -> WebConfig:
+async def update_web_config(store: Store, change: Callable[[WebConfig], WebConfig]) -> WebConfig:
     """Change what is known of the authority, and return it."""
-    await note(store, lambda view: [Put(replace(one, web=change(one.web))) for one in view.all(Cluster)])
-    return config(store.view())
+    await commit_with_retry(store, lambda view: [Put(replace(one, web=change(one.web))) for one in view.all(Cluster)])
+    return get_web_config(store.view())
 
 
-def config(view: View) -> WebConfig:
+def get_web_config(view: View) -> WebConfig:
     return next((cluster.web for cluster in view.all(Cluster)), WebConfig())

@@ -10,58 +10,62 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 
-from manager.certificates.account import Record, Refused
+from manager.certificates.account import AcmeError, TxtRecord
 
-WAIT = 30.0  # seconds until all of a provider's servers have a new record
-PROGRAM = 120  # seconds that a program may take
-ANSWER = 10  # seconds, of a DNS server
+DEFAULT_PROPAGATION_DELAY = 30.0  # seconds until all of a provider's servers have a new record
+EXEC_TIMEOUT = 120  # seconds that a program may take
+DNS_UPDATE_TIMEOUT = 10  # seconds, of a DNS server
 TTL = 60
 RFC_2136 = "rfc2136"
-Change = Callable[[str, Record], None]  # "add" or "remove"
+RecordUpdater = Callable[[str, TxtRecord], None]  # "add" or "remove"
 
 
 @contextmanager
-def zone(dns: str, settings: Mapping[str, str]) -> Iterator[Callable[[Sequence[Record]], None]]:
+def challenge_publisher(dns: str, settings: Mapping[str, str]) -> Iterator[Callable[[Sequence[TxtRecord]], None]]:
     """What puts records into DNS, until the end of the block. `dns`: the provider's name, or the path of a program on managers' nodes.
     `settings`: what it needs, and `wait` in seconds."""
-    kind = _program if dns.startswith("/") else _server if dns == RFC_2136 else _provider
+    kind = _exec_updater if dns.startswith("/") else _rfc2136_updater if dns == RFC_2136 else _lexicon_updater
     change = kind(dns, settings)
-    added: list[Record] = []
+    added: list[TxtRecord] = []
 
-    def publish(records: Sequence[Record]) -> None:
+    def publish(records: Sequence[TxtRecord]) -> None:
         for record in records:
             added.append(record)
             change("add", record)
-        time.sleep(float(settings.get("wait", WAIT)))
+        time.sleep(float(settings.get("wait", DEFAULT_PROPAGATION_DELAY)))
 
     try:
         yield publish
     finally:
         for record in added:
-            with suppress(Refused):  # a record that stays does no harm
+            with suppress(AcmeError):  # a record that stays does no harm
                 change("remove", record)
 
 
-def _program(path: str, settings: Mapping[str, str]) -> Change:
+def _exec_updater(path: str, settings: Mapping[str, str]) -> RecordUpdater:
     """PATH add|remove NAME VALUE, with the settings as environment variables."""
 
-    def change(action: str, record: Record) -> None:
+    def change(action: str, record: TxtRecord) -> None:
         env = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", **settings}
         try:
-            done = subprocess.run([path, action, *record], env=env, capture_output=True, timeout=PROGRAM, check=False)
+            done = subprocess.run(
+                [path, action, *record], env=env, capture_output=True, timeout=EXEC_TIMEOUT, check=False
+            )
         except (OSError, subprocess.TimeoutExpired) as error:
-            raise Refused(f"{path} could not {action} the record {record[0]}: {error}") from None
+            raise AcmeError(f"{path} could not {action} the record {record[0]}: {error}") from None
         if done.returncode:
             said = (done.stderr or done.stdout).decode(errors="replace").strip()[-300:]
-            raise Refused(f"{path} could not {action} the record {record[0]}: {said or f'exit code {done.returncode}'}")
+            raise AcmeError(
+                f"{path} could not {action} the record {record[0]}: {said or f'exit code {done.returncode}'}"
+            )
 
     return change
 
 
-def _server(_: str, settings: Mapping[str, str]) -> Change:
+def _rfc2136_updater(_: str, settings: Mapping[str, str]) -> RecordUpdater:
     """A server that takes updates by RFC 2136, signed by a TSIG key."""
 
-    def change(action: str, record: Record) -> None:
+    def change(action: str, record: TxtRecord) -> None:
         import dns.exception  # with the library for providers
         import dns.query
         import dns.tsigkeyring
@@ -77,21 +81,23 @@ def _server(_: str, settings: Mapping[str, str]) -> Change:
                 update.add(name, TTL, "TXT", record[1])
             else:
                 update.delete(name, "TXT", record[1])
-            answer = dns.query.tcp(update, settings["server"], timeout=ANSWER, port=int(settings.get("port", 53)))
+            answer = dns.query.tcp(
+                update, settings["server"], timeout=DNS_UPDATE_TIMEOUT, port=int(settings.get("port", 53))
+            )
         except KeyError as missing:
-            raise Refused(f"{RFC_2136} needs the setting {missing.args[0]}") from None
+            raise AcmeError(f"{RFC_2136} needs the setting {missing.args[0]}") from None
         except (dns.exception.DNSException, OSError, ValueError, EOFError) as error:
-            raise Refused(
+            raise AcmeError(
                 f"{settings['server']} could not {action} the record {record[0]}: {error or type(error).__name__}"
             ) from None
         if answer.rcode():
-            raise Refused(f"{settings['server']} refuses the record {record[0]}: {dns.rcode.to_text(answer.rcode())}")
+            raise AcmeError(f"{settings['server']} refuses the record {record[0]}: {dns.rcode.to_text(answer.rcode())}")
 
     return change
 
 
-def _provider(name: str, settings: Mapping[str, str]) -> Change:
-    def change(action: str, record: Record) -> None:
+def _lexicon_updater(name: str, settings: Mapping[str, str]) -> RecordUpdater:
+    def change(action: str, record: TxtRecord) -> None:
         from lexicon.client import Client  # it takes a while, and few need it
         from lexicon.config import ConfigResolver
 
@@ -108,14 +114,14 @@ def _provider(name: str, settings: Mapping[str, str]) -> Change:
                 method = client.create_record if action == "add" else client.delete_record
                 method(rtype="TXT", name=record[0], content=record[1])
         except Exception as error:  # noqa: BLE001 each provider raises its own
-            raise Refused(
+            raise AcmeError(
                 f"{name} could not {action} the record {record[0]}: {error or type(error).__name__}"
             ) from None
 
     return change
 
 
-def providers() -> list[str]:
+def dns_provider_names() -> list[str]:
     from lexicon._private.discovery import find_providers
 
     return sorted((*find_providers(), RFC_2136))

@@ -11,52 +11,58 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
-from common.backoff import doubled
+from common.backoff import backoff_delay
 from common.ids import object_id
 from common.model import WebCertificate, WebCertificateSpec
 from common.model.beyond import WEB
-from common.webaddresses import covers, named, to_prove
-from manager.dispatcher.web import served
+from common.webaddresses import acme_hostnames, covers_hostname, explicit_routes
+from manager.dispatcher.web import services_with_routes
 from manager.store.base import Change, Delete, Put, View
-from manager.validation.releases import older_manager
+from manager.validation.releases import find_outdated_manager
 
-MOST = 25  # names in one certificate: what Let's Encrypt takes for its shortest ones
+MAX_NAMES_PER_CERTIFICATE = 25  # names in one certificate: what Let's Encrypt takes for its shortest ones
 WEEK = timedelta(days=7)
-MOST_A_WEEK = 45  # certificates of one domain: Let's Encrypt gives 50, renewals beside them
-FIRST, LONGEST = (
+MAX_CERTIFICATES_PER_WEEK = 45  # certificates of one domain: Let's Encrypt gives 50, renewals beside them
+MIN_RETRY_DELAY, MAX_RETRY_DELAY = (
     timedelta(minutes=2),
     timedelta(hours=12),
 )  # until what failed is tried again: five times in the first hour
-SHORT = timedelta(days=10)  # a certificate that lives no longer is renewed at half its life, others at two thirds
+SHORT_LIFETIME = timedelta(
+    days=10
+)  # a certificate that lives no longer is renewed at half its life, others at two thirds
 
 
-def names(view: View) -> list[str]:
+def required_hostnames(view: View) -> list[str]:
     """All names that need a certificate from the authority."""
-    return to_prove(address for service in served(view) for address in named(service.spec))
+    return acme_hostnames(
+        address for service in services_with_routes(view) for address in explicit_routes(service.spec)
+    )
 
 
-def changes(view: View) -> Iterator[Change]:
+def reconcile_certificates(view: View) -> Iterator[Change]:
     """New certificates to ask for, and those that nobody needs any more. None as long as a manager could not read the log then."""
-    if older_manager(view, WEB):
+    if find_outdated_manager(view, WEB):
         return
-    wanted, known = names(view), [*view.all(WebCertificate)]
+    wanted, known = required_hostnames(view), [*view.all(WebCertificate)]
     for certificate in known:
-        if not remaining(certificate, wanted):
+        if not names_still_needed(certificate, wanted):
             yield Delete(certificate)
-    missing = [name for name in wanted if not any(covers(certificate.spec.names, name) for certificate in known)]
+    missing = [
+        name for name in wanted if not any(covers_hostname(certificate.spec.names, name) for certificate in known)
+    ]
     wildcards = {name.removeprefix("*.") for name in missing if name.startswith("*.")}
     missing = [name for name in missing if name.startswith("*.") or name.partition(".")[2] not in wildcards]
-    for domain in sorted({*map(domain_of, missing)}):
-        together = [name for name in missing if domain_of(name) == domain]
-        for first in range(0, len(together), MOST):
-            yield Put(_new(together[first : first + MOST]))
+    for domain in sorted({*map(registered_domain, missing)}):
+        together = [name for name in missing if registered_domain(name) == domain]
+        for first in range(0, len(together), MAX_NAMES_PER_CERTIFICATE):
+            yield Put(_new_certificate(together[first : first + MAX_NAMES_PER_CERTIFICATE]))
 
 
-def _new(together: list[str]) -> WebCertificate:
+def _new_certificate(together: list[str]) -> WebCertificate:
     return WebCertificate(id=object_id(), spec=WebCertificateSpec(name=together[0], names=together))
 
 
-def remaining(certificate: WebCertificate, wanted: Collection[str]) -> list[str]:
+def names_still_needed(certificate: WebCertificate, wanted: Collection[str]) -> list[str]:
     """Its names that are still wanted, by themselves or for others that a * stands for."""
     return [
         name
@@ -65,26 +71,26 @@ def remaining(certificate: WebCertificate, wanted: Collection[str]) -> list[str]
     ]
 
 
-def domain_of(name: str) -> str:
+def registered_domain(name: str) -> str:
     """What authorities count certificates by, about: with the ending of some countries it is one label more."""
     return ".".join(name.split(".")[-2:])
 
 
-def due(view: View, certificate: WebCertificate) -> datetime:
+def next_order_time(view: View, certificate: WebCertificate) -> datetime:
     """When to ask for it, or for the next one."""
     at = max(certificate.renew_at, certificate.next_try)
     if certificate.chain:
         return at
-    domain = domain_of(certificate.spec.name)
+    domain = registered_domain(certificate.spec.name)
     given = sorted(
         one.since
         for one in view.all(WebCertificate)
-        if one.chain and domain_of(one.spec.name) == domain and one.since > view.now - WEEK
+        if one.chain and registered_domain(one.spec.name) == domain and one.since > view.now - WEEK
     )
-    return max(at, given[-MOST_A_WEEK] + WEEK) if len(given) >= MOST_A_WEEK else at
+    return max(at, given[-MAX_CERTIFICATES_PER_WEEK] + WEEK) if len(given) >= MAX_CERTIFICATES_PER_WEEK else at
 
 
-def issued(
+def record_issuance(
     certificate: WebCertificate,
     names: list[str],
     chain: str,
@@ -94,7 +100,7 @@ def issued(
 ) -> WebCertificate:
     """With a new chain, good from the first to the second time of `life`. `renew_at`: what the authority advises."""
     since, until = life
-    part = (until - since) / 2 if until - since <= SHORT else (until - since) * 2 / 3
+    part = (until - since) / 2 if until - since <= SHORT_LIFETIME else (until - since) * 2 / 3
     return replace(
         certificate,
         spec=WebCertificateSpec(name=names[0], names=names),
@@ -109,7 +115,7 @@ def issued(
     )
 
 
-def failed(
+def record_failure(
     certificate: WebCertificate,
     now: datetime,
     trouble: str,
@@ -122,13 +128,18 @@ def failed(
         order=b"",
         failures=certificate.failures + 1,
         trouble=trouble,
-        next_try=max(now + doubled(certificate.failures, FIRST, LONGEST), not_before or now),
+        next_try=max(now + backoff_delay(certificate.failures, MIN_RETRY_DELAY, MAX_RETRY_DELAY), not_before or now),
     )
     good = [name for name in certificate.spec.names if name not in {*bad}]
     if not good or len(good) == len(certificate.spec.names):
         return [Put(later)]
     apart = [name for name in certificate.spec.names if name not in good]
     parted = replace(
-        later, id=object_id(), version=type(later.version)(), spec=_new(apart).spec, chain="", sealed_key=b""
+        later,
+        id=object_id(),
+        version=type(later.version)(),
+        spec=_new_certificate(apart).spec,
+        chain="",
+        sealed_key=b"",
     )
     return [Put(replace(certificate, spec=WebCertificateSpec(name=good[0], names=good), order=b"")), Put(parted)]

@@ -8,28 +8,28 @@ from msgspec.structs import replace
 from common.errors import TooLarge
 from common.model import NodeDescription, TaskStatus
 
-DESCRIPTION = 256 << 10  # bytes: some thousand labels
-STATUS = 64 << 10  # bytes
-TEXT = 8 << 10  # characters of a task's error
-CUT = "… (cut)"
+MAX_DESCRIPTION_SIZE = 256 << 10  # bytes: some thousand labels
+MAX_STATUS_SIZE = 64 << 10  # bytes
+MAX_TEXT_LENGTH = 8 << 10  # characters of a task's error
+TRUNCATION_SUFFIX = "… (cut)"
 
 
-def check_description(description: NodeDescription) -> None:
+def check_description_size(description: NodeDescription) -> None:
     """Raises TooLarge."""
-    if (size := len(msgspec.msgpack.encode(description))) > DESCRIPTION:
+    if (size := len(msgspec.msgpack.encode(description))) > MAX_DESCRIPTION_SIZE:
         raise TooLarge(
-            f"the node's description takes {size} bytes, more than {DESCRIPTION}: use fewer or shorter --labels for its daemon"
+            f"the node's description takes {size} bytes, more than {MAX_DESCRIPTION_SIZE}: use fewer or shorter --labels for its daemon"
         )
 
 
-def bounded(status: TaskStatus) -> TaskStatus:
+def truncate_status(status: TaskStatus) -> TaskStatus:
     """With texts of a sensible length. Raises TooLarge where the rest is too much for any task."""
-    if len(status.err) > TEXT or len(status.message) > TEXT:
-        status = replace(status, err=_cut(status.err), message=_cut(status.message))
-    if len(msgspec.msgpack.encode(status)) > STATUS:
-        raise TooLarge(f"a task's status takes more than {STATUS} bytes")
+    if len(status.err) > MAX_TEXT_LENGTH or len(status.message) > MAX_TEXT_LENGTH:
+        status = replace(status, err=_truncate(status.err), message=_truncate(status.message))
+    if len(msgspec.msgpack.encode(status)) > MAX_STATUS_SIZE:
+        raise TooLarge(f"a task's status takes more than {MAX_STATUS_SIZE} bytes")
     return status
 
 
-def _cut(text: str) -> str:
-    return text if len(text) <= TEXT else text[:TEXT] + CUT
+def _truncate(text: str) -> str:
+    return text if len(text) <= MAX_TEXT_LENGTH else text[:MAX_TEXT_LENGTH] + TRUNCATION_SUFFIX

@@ -12,50 +12,53 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from common.within import within
+from common.within import wait_event
 
-SHORTEST, LONGEST = 0.02, 5.0  # seconds from one round to the next
-RATE = 1000  # messages in a second beyond which changes are gathered for longer, about
-GAP, SERIES = 0.04, 2.0  # seconds: after which a series is over, and for how long a round waits for that at most
+MIN_ROUND_INTERVAL, MAX_ROUND_INTERVAL = 0.02, 5.0  # seconds from one round to the next
+TARGET_MESSAGE_RATE = 1000  # messages in a second beyond which changes are gathered for longer, about
+SERIES_GAP, MAX_SERIES_WAIT = (
+    0.04,
+    2.0,
+)  # seconds: after which a series is over, and for how long a round waits for that at most
 
-Turn = Callable[[], None]
+FlushCallback = Callable[[], None]
 
 
-class Debounce:
+class AssignmentDebouncer:
     def __init__(self) -> None:
-        self._waiting: dict[Turn, None] = {}
-        self._asked = asyncio.Event()
+        self._callbacks: dict[FlushCallback, None] = {}
+        self._scheduled = asyncio.Event()
         self._series = asyncio.Event()
 
-    def ask(self, turn: Turn) -> None:
+    def schedule(self, turn: FlushCallback) -> None:
         """Call `turn` in the next round, once, however often it is asked for until then."""
-        self._waiting[turn] = None
-        self._asked.set()
+        self._callbacks[turn] = None
+        self._scheduled.set()
 
-    def more_may_follow(self) -> None:
+    def expect_series(self) -> None:
         """The change that is being asked for may be one of a series."""
         self._series.set()
-        self._asked.set()
+        self._scheduled.set()
 
     async def run(self) -> None:
         """Rounds for ever."""
         while True:
-            await self._asked.wait()
-            await self._end_of_series()
-            self._asked.clear()
-            turns, self._waiting = self._waiting, {}
+            await self._scheduled.wait()
+            await self._wait_for_series_end()
+            self._scheduled.clear()
+            turns, self._callbacks = self._callbacks, {}
             for turn in turns:
                 turn()
-            await asyncio.sleep(pause(len(turns)))
+            await asyncio.sleep(round_interval(len(turns)))
 
-    async def _end_of_series(self) -> None:
+    async def _wait_for_series_end(self) -> None:
         clock = asyncio.get_running_loop().time
-        limit = clock() + SERIES
+        limit = clock() + MAX_SERIES_WAIT
         while self._series.is_set() and clock() < limit:
             self._series.clear()
-            await within(GAP, self._series)
+            await wait_event(SERIES_GAP, self._series)
 
 
-def pause(messages: int) -> float:
+def round_interval(messages: int) -> float:
     """Seconds until the next round after one of so many."""
-    return min(max(messages / RATE, SHORTEST), LONGEST)
+    return min(max(messages / TARGET_MESSAGE_RATE, MIN_ROUND_INTERVAL), MAX_ROUND_INTERVAL)

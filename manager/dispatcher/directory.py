@@ -12,7 +12,7 @@ from typing import Protocol
 
 from msgspec.structs import replace
 
-from common.compose.unhealthy import goes_on
+from common.compose.unhealthy import keeps_running_unhealthy
 from common.model import (
     Cluster,
     Config,
@@ -29,23 +29,23 @@ from common.model import (
 )
 from common.wire import Peer, ServiceEndpoint, WebSettings
 from manager.dispatcher import accounts, endpoints, homes, peers, targets, web
-from manager.state.specs import only_files
-from manager.store.base import Changed, View
+from manager.state.specs import differs_only_in_files
+from manager.store.base import ObjectChange, View
 from manager.store.indices import networks_of_service
 
 
-class Holder(Protocol):
+class Subscriber(Protocol):
     """One node's assignments, as the directory sees them."""
 
     node_id: str
 
-    def mark(self, kind: str, id: str) -> None:
+    def mark_dirty(self, kind: str, id: str) -> None:
         """The object may have changed for this node."""
 
     def close(self, reason: str) -> None: ...
 
 
-class Directory:
+class SubscriptionIndex:
     """`reveal` opens a secret on its way to a worker, `unseal` what is kept with another object, by its id."""
 
     def __init__(
@@ -55,66 +55,66 @@ class Directory:
     ) -> None:
         self.unseal = unseal
         self.reveal = reveal
-        self._nodes: dict[str, Holder] = {}
-        self._holders: defaultdict[tuple[str, str], dict[str, Holder]] = defaultdict(dict)
+        self._nodes: dict[str, Subscriber] = {}
+        self._subscribers: defaultdict[tuple[str, str], dict[str, Subscriber]] = defaultdict(dict)
         self._endpoints: dict[str, ServiceEndpoint | None] = {}
         self._peers: dict[str, Peer | None] = {}
-        self._web: list[WebSettings | None] = []  # one, once somebody has asked
+        self._proxy_settings: list[WebSettings | None] = []  # one, once somebody has asked
 
     # -- who holds what
 
-    def enter(self, holder: Holder) -> None:
+    def register(self, holder: Subscriber) -> None:
         """From now on `holder` speaks for its node; one from before is told to go."""
         if (before := self._nodes.get(holder.node_id)) is not None:
             before.close("the node began a new session")
         self._nodes[holder.node_id] = holder
 
-    def leave(self, holder: Holder) -> None:
+    def unregister(self, holder: Subscriber) -> None:
         if self._nodes.get(holder.node_id) is holder:
             del self._nodes[holder.node_id]
 
-    def get(self, node_id: str) -> Holder | None:
+    def get(self, node_id: str) -> Subscriber | None:
         return self._nodes.get(node_id)
 
-    def hold(self, kind: str, id: str, holder: Holder) -> None:
-        self._holders[kind, id][holder.node_id] = holder
+    def subscribe(self, kind: str, id: str, holder: Subscriber) -> None:
+        self._subscribers[kind, id][holder.node_id] = holder
 
-    def release(self, kind: str, id: str, holder: Holder) -> None:
-        holders = self._holders[kind, id]
+    def unsubscribe(self, kind: str, id: str, holder: Subscriber) -> None:
+        holders = self._subscribers[kind, id]
         if holders.get(holder.node_id) is holder:
             del holders[holder.node_id]
         if not holders:
-            del self._holders[kind, id]
+            del self._subscribers[kind, id]
 
     def endpoint(self, view: View, id: str) -> ServiceEndpoint | None:
         """See endpoints.endpoint; computed once per change, whoever asks."""
         if id not in self._endpoints:
-            self._endpoints[id] = endpoints.endpoint(view, id)
+            self._endpoints[id] = endpoints.build_endpoint(view, id)
         return self._endpoints[id]
 
     def peer(self, view: View, id: str) -> Peer | None:
         """See peers.peer; computed once per change, whoever asks."""
         if id not in self._peers:
-            self._peers[id] = peers.peer(view, id)
+            self._peers[id] = peers.build_peer(view, id)
         return self._peers[id]
 
-    def web(self, view: View) -> WebSettings | None:
+    def proxy_settings(self, view: View) -> WebSettings | None:
         """See web.settings; computed once per change, whoever asks."""
-        if not self._web:
-            self._web.append(web.settings(view, self.reveal))
-        return self._web[0]
+        if not self._proxy_settings:
+            self._proxy_settings.append(web.build_proxy_settings(view, self.reveal))
+        return self._proxy_settings[0]
 
     # -- what changed
 
-    def mark(self, view: View, changed: Changed) -> None:
-        for id in web.touched(changed):
-            if id == web.SETTINGS:
-                self._web.clear()
+    def apply_change(self, view: View, changed: ObjectChange) -> None:
+        for id in web.affected_ids(changed):
+            if id == web.SETTINGS_ID:
+                self._proxy_settings.clear()
             for holder in self._nodes.values():
-                holder.mark("web" if id == web.SETTINGS else "certificates", id)
-        for name in targets.touched(view, changed):
+                holder.mark_dirty("web" if id == web.SETTINGS_ID else "certificates", id)
+        for name in targets.affected_targets(view, changed):
             for holder in self._nodes.values():
-                holder.mark("targets", name)
+                holder.mark_dirty("targets", name)
         match changed.object:
             case Task():
                 self._mark_task(changed)
@@ -123,9 +123,9 @@ class Directory:
             case Network(id=id):
                 self._mark_network(view, id, changed)
             case Secret(id=id):
-                self._mark_holders("secrets", id, id)
+                self._mark_subscribers("secrets", id, id)
             case Config(id=id):
-                self._mark_holders("configs", id, id)
+                self._mark_subscribers("configs", id, id)
             case Node():
                 self._mark_node(view, changed)
             case Cluster():
@@ -134,110 +134,110 @@ class Directory:
                 self._mark_content(id, changed)
             case Volume(id=id):
                 for holder in self._nodes.values():
-                    holder.mark("volumes", id)
+                    holder.mark_dirty("volumes", id)
             case VolumeHome():
-                self._mark_home(changed)
+                self._mark_placement(changed)
             case RegistryAccount():
-                for id in accounts.concerned(view, changed.object):
-                    self._mark_account(view, id)
+                for id in accounts.affected_services(view, changed.object):
+                    self._mark_credentials(view, id)
 
-    def _mark_task(self, changed: Changed) -> None:
+    def _mark_task(self, changed: ObjectChange) -> None:
         before, after = changed.before, changed.after
         assert isinstance(before, Task | None)
         assert isinstance(after, Task | None)
-        if not _only_reported(before, after):
+        if not _only_status_changed(before, after):
             for task in (before, after):
                 if task is not None and task.node_id in self._nodes:
-                    self._nodes[task.node_id].mark("tasks", task.id)
+                    self._nodes[task.node_id].mark_dirty("tasks", task.id)
         if any(task.networks_attachments for task in (before, after) if task is not None):
-            self.mark_endpoints(endpoints.touched(before, after))
-            self._mark_peers(peers.touched_by_task(before, after))
+            self.mark_endpoints(endpoints.endpoints_affected_by_task(before, after))
+            self._mark_peers(peers.peers_affected_by_task(before, after))
 
-    def _mark_service(self, view: View, changed: Changed) -> None:
+    def _mark_service(self, view: View, changed: ObjectChange) -> None:
         services = [s for s in (changed.before, changed.after) if isinstance(s, Service)]
         networks = dict.fromkeys(id for service in services for id in networks_of_service(service))
-        self.mark_endpoints(endpoints.key(changed.object.id, network_id) for network_id in networks)
+        self.mark_endpoints(endpoints.endpoint_id(changed.object.id, network_id) for network_id in networks)
         if len({service.account for service in services}) > 1:
-            self._mark_account(view, changed.object.id)
-        if len(services) > 1 and _renewed(*services):
+            self._mark_credentials(view, changed.object.id)
+        if len(services) > 1 and _spec_changed_in_place(*services):
             for task in view.find(Task, "service", changed.object.id):
                 if task.node_id in self._nodes:
-                    self._nodes[task.node_id].mark("tasks", task.id)
+                    self._nodes[task.node_id].mark_dirty("tasks", task.id)
 
-    def _mark_account(self, view: View, service_id: str) -> None:
+    def _mark_credentials(self, view: View, service_id: str) -> None:
         for task in view.find(Task, "service", service_id):
             if task.node_id in self._nodes:
-                self._nodes[task.node_id].mark("tasks", task.id)
-                self._nodes[task.node_id].mark("accounts", service_id)
+                self._nodes[task.node_id].mark_dirty("tasks", task.id)
+                self._nodes[task.node_id].mark_dirty("accounts", service_id)
 
-    def _mark_network(self, view: View, id: str, changed: Changed) -> None:
+    def _mark_network(self, view: View, id: str, changed: ObjectChange) -> None:
         network = changed.object
         assert isinstance(network, Network)
         everywhere = network.spec.ingress
-        for holder in list(self._nodes.values() if everywhere else self._holders_of("networks", id)):
-            holder.mark("networks", id)
+        for holder in list(self._nodes.values() if everywhere else self._subscribers_of("networks", id)):
+            holder.mark_dirty("networks", id)
         # Tasks carry their networks; a network changes so rarely that its tasks may be walked.
         for task in view.find(Task, "network", id):
             if task.node_id in self._nodes:
-                self._nodes[task.node_id].mark("tasks", task.id)
-        self.mark_endpoints(endpoints.key(service.id, id) for service in view.find(Service, "network", id))
+                self._nodes[task.node_id].mark_dirty("tasks", task.id)
+        self.mark_endpoints(endpoints.endpoint_id(service.id, id) for service in view.find(Service, "network", id))
 
-    def _mark_node(self, view: View, changed: Changed) -> None:
+    def _mark_node(self, view: View, changed: ObjectChange) -> None:
         before, after = changed.before, changed.after
         assert isinstance(before, Node | None)
         assert isinstance(after, Node | None)
-        self._mark_peers(peers.touched_by_node(view, before, after))
-        self.mark_endpoints(endpoints.touched_by_node(view, before, after))
-        for home in homes.readdressed(view, changed):
-            self._mark_home(Changed(home, home))
+        self._mark_peers(peers.peers_affected_by_node(view, before, after))
+        self.mark_endpoints(endpoints.endpoints_affected_by_node(view, before, after))
+        for home in homes.placements_affected_by_node(view, changed):
+            self._mark_placement(ObjectChange(home, home))
         holder = self._nodes.get(changed.object.id)
         if holder is not None and after is None:
             holder.close("the node was removed from the cluster")
         elif holder is not None:
-            self._mark_visited(changed)
+            self._mark_attached_networks(changed)
 
-    def _mark_home(self, changed: Changed) -> None:
-        for node_id in homes.concerned(changed):
+    def _mark_placement(self, changed: ObjectChange) -> None:
+        for node_id in homes.affected_nodes(changed):
             if node_id in self._nodes:
-                self._nodes[node_id].mark("homes", changed.object.id)
+                self._nodes[node_id].mark_dirty("homes", changed.object.id)
 
-    def _mark_cluster(self, changed: Changed) -> None:
+    def _mark_cluster(self, changed: ObjectChange) -> None:
         """Another data path port is that of all peers. A cluster chooses it once, when there are hardly any."""
         ports = [c.data_path_port for c in (changed.before, changed.after) if isinstance(c, Cluster)]
         if len(set(ports)) > 1:
             self._mark_peers(list(self._peers))
 
-    def _mark_content(self, id: str, changed: Changed) -> None:
+    def _mark_content(self, id: str, changed: ObjectChange) -> None:
         concerned = [c.wanted for c in (changed.before, changed.after) if isinstance(c, RegistryContent)]
         for node_id in dict.fromkeys(node_id for wanted in concerned for node_id in wanted):
             if node_id in self._nodes:
-                self._nodes[node_id].mark("holds", id)
+                self._nodes[node_id].mark_dirty("holds", id)
 
     def _mark_peers(self, ids: Iterable[str]) -> None:
         for id in ids:
             self._peers.pop(id, None)
-            self._mark_holders("networks", peers.network_of(id), id, as_kind="peers")
+            self._mark_subscribers("networks", peers.peer_network_id(id), id, as_kind="peers")
 
-    def _mark_visited(self, changed: Changed) -> None:
+    def _mark_attached_networks(self, changed: ObjectChange) -> None:
         before, after = ([*n.guests] if isinstance(n, Node) else [] for n in (changed.before, changed.after))
         for guest in [guest for guest in (*before, *after) if guest not in before or guest not in after]:
-            self._nodes[changed.object.id].mark("networks", guest.network_id)
+            self._nodes[changed.object.id].mark_dirty("networks", guest.network_id)
 
     def mark_endpoints(self, ids: Iterable[str]) -> None:
         """These endpoints may look different from now on."""
         for id in ids:
             self._endpoints.pop(id, None)
-            self._mark_holders("networks", id.partition("/")[2], id, as_kind="endpoints")
+            self._mark_subscribers("networks", id.partition("/")[2], id, as_kind="endpoints")
 
-    def _mark_holders(self, kind: str, id: str, marked: str, *, as_kind: str = "") -> None:
-        for holder in self._holders_of(kind, id):
-            holder.mark(as_kind or kind, marked)
+    def _mark_subscribers(self, kind: str, id: str, marked: str, *, as_kind: str = "") -> None:
+        for holder in self._subscribers_of(kind, id):
+            holder.mark_dirty(as_kind or kind, marked)
 
-    def _holders_of(self, kind: str, id: str) -> Iterator[Holder]:
-        yield from tuple(self._holders.get((kind, id), {}).values())
+    def _subscribers_of(self, kind: str, id: str) -> Iterator[Subscriber]:
+        yield from tuple(self._subscribers.get((kind, id), {}).values())
 
 
-def _only_reported(before: Task | None, after: Task | None) -> bool:
+def _only_status_changed(before: Task | None, after: Task | None) -> bool:
     """Whether nothing changed but what the worker itself said: most changes are such, and none is news to it."""
     if before is None or after is None or before.status.state.order < TaskState.ASSIGNED.order:
         return False
@@ -246,7 +246,7 @@ def _only_reported(before: Task | None, after: Task | None) -> bool:
     return replace(before, status=after.status, version=after.version, updated_at=after.updated_at) == after
 
 
-def _renewed(before: Service, after: Service) -> bool:
+def _spec_changed_in_place(before: Service, after: Service) -> bool:
     """Return whether running tasks must be sent again because their spec changed in place.
 
     That applies to the content of their files (manager/state/specs.py), their volumes' labels, and whether they keep running
@@ -258,7 +258,7 @@ def _renewed(before: Service, after: Service) -> bool:
     old_container, new_container = old.task_template.container_spec, new.task_template.container_spec
     if old_container and new_container and old_container.mounts != new_container.mounts:
         return True
-    wishes = {goes_on(spec.labels, spec.task_template) for spec in (old, new)}
+    wishes = {keeps_running_unhealthy(spec.labels, spec.task_template) for spec in (old, new)}
     return len(wishes) > 1 or (
-        old.task_template is not new.task_template and only_files(old.task_template, new.task_template)
+        old.task_template is not new.task_template and differs_only_in_files(old.task_template, new.task_template)
     )

@@ -13,34 +13,44 @@ import structlog
 from aiohttp import WSCloseCode, WSMsgType, web
 
 from common import wire
-from common.errors import Conflict, Forbidden, InvalidArgument, NotFound, ShoalError, Unavailable, leaves
-from common.identity.tls import LOCKED, Peer
+from common.errors import Conflict, Forbidden, InvalidArgument, NotFound, ShoalError, Unavailable, leaf_exceptions
+from common.identity.tls import LOCKED_ROLE, Peer
 from common.model import Node, Secret, Service, Task
-from manager.ca.guard import PEER
+from manager.ca.guard import PEER_KEY
 from manager.dispatcher import peer_endpoints
-from manager.dispatcher.bounds import check_description
-from manager.dispatcher.debounce import Debounce
-from manager.dispatcher.directory import Directory
-from manager.dispatcher.draining import Drain, Telling
-from manager.dispatcher.liveness import LOOKS, Liveness, grace, rhythm
-from manager.dispatcher.membership import Memberships, UnlockKey, concerns_all, concerns_itself
-from manager.dispatcher.questions import unreachable
-from manager.dispatcher.readiness import Readiness
-from manager.dispatcher.session import Parts, WorkerSession
+from manager.dispatcher.bounds import check_description_size
+from manager.dispatcher.debounce import AssignmentDebouncer
+from manager.dispatcher.directory import SubscriptionIndex
+from manager.dispatcher.draining import DrainBarrier, EndpointAcks
+from manager.dispatcher.liveness import (
+    CHECKS_PER_GRACE_PERIOD,
+    NodeLiveness,
+    current_heartbeat_timing,
+    heartbeat_grace_period,
+)
+from manager.dispatcher.membership import (
+    MembershipUpdates,
+    UnlockKeyGetter,
+    affects_all_members,
+    affects_own_membership,
+)
+from manager.dispatcher.questions import node_unreachable_error
+from manager.dispatcher.readiness import ManagerReadiness
+from manager.dispatcher.session import SessionContext, WorkerSession
 from manager.dispatcher.status import StatusWriter
-from manager.dispatcher.volume_states import VolumeStates
-from manager.remote.managers import Hearing, Loads, NoManagers, RemoteManagers
-from manager.sharing.sharing import Sharing
-from manager.store.base import Changed, Store
-from manager.usage.points import Point, added
-from manager.usage.recorder import Recorder
+from manager.dispatcher.volume_states import VolumeStateWriter
+from manager.remote.managers import LeaderHeartbeatAck, LoadRequests, NoManagers, RemoteManagers
+from manager.sharing.sharing import BlobTracker
+from manager.store.base import ObjectChange, Store
+from manager.usage.points import UsagePoint, resample_points
+from manager.usage.recorder import UsageRecorder
 
-PATH = "/shoal/v1/session"
-HELLO = 10.0  # seconds in which a worker must have said who it is
-FAREWELL = 1.0  # seconds that a worker may take to answer the end of its session
-LARGEST = 64 << 20  # bytes in one message of a worker
-CARE = 0.25  # seconds between two looks at this manager itself
-STOPS = "this manager stops"
+SESSION_PATH = "/shoal/v1/session"
+HELLO_TIMEOUT = 10.0  # seconds in which a worker must have said who it is
+CLOSE_TIMEOUT = 1.0  # seconds that a worker may take to answer the end of its session
+MAX_MESSAGE_SIZE = 64 << 20  # bytes in one message of a worker
+SESSION_CHECK_INTERVAL = 0.25  # seconds between two looks at this manager itself
+SHUTDOWN_REASON = "this manager stops"
 
 log = structlog.get_logger()
 
@@ -55,41 +65,41 @@ class Dispatcher:
         self,
         store: Store,
         reveal: Callable[[Secret], Secret] = lambda secret: secret,
-        unlock_key: UnlockKey = lambda cluster: None,
+        unlock_key: UnlockKeyGetter = lambda cluster: None,
         others: RemoteManagers | None = None,
         cluster_key: Callable[[], bytes] = bytes,
         clock: Callable[[], float] = time.monotonic,
-        usage: Recorder | None = None,
+        usage: UsageRecorder | None = None,
         unseal: Callable[[str, bytes], bytes] = lambda id, sealed: sealed,
     ) -> None:
         self._store = store
         self._clock = clock
         self._events = store.watch()
-        self._others = others or NoManagers(store)
-        self.readiness = Readiness(store, clock)
+        self._other_managers = others or NoManagers(store)
+        self.readiness = ManagerReadiness(store, clock)
         self._sessions: dict[str, WorkerSession] = {}
-        self._rhythm = rhythm(store.view(), 0)
-        self._usage = usage or Recorder()
-        self._stopping = ""
-        self.sharing = Sharing(store, self._others, cluster_key, self._recount, clock)
+        self._heartbeat_timing = current_heartbeat_timing(store.view(), 0)
+        self._usage = usage or UsageRecorder()
+        self._stop_reason = ""
+        self.sharing = BlobTracker(store, self._other_managers, cluster_key, self._request_blob_inventories, clock)
         statuses = StatusWriter(store, self.readiness)
-        self._parts = Parts(
+        self._context = SessionContext(
             store=store,
-            directory=Directory(reveal, unseal),
+            directory=SubscriptionIndex(reveal, unseal),
             statuses=statuses,
-            liveness=Liveness(store, clock, self._others, self.readiness),
-            memberships=Memberships(store, unlock_key, self.sharing.grant_key),
+            liveness=NodeLiveness(store, clock, self._other_managers, self.readiness),
+            memberships=MembershipUpdates(store, unlock_key, self.sharing.grant_key),
             sharing=self.sharing,
-            debounce=Debounce(),
-            drain=Drain(store, self._tellings, self._others.told, statuses.written),
+            debounce=AssignmentDebouncer(),
+            drain=DrainBarrier(store, self._endpoint_acks, self._other_managers.nodes_at_revision, statuses.flush),
             usage=self._usage,
-            volumes=VolumeStates(store),
+            volumes=VolumeStateWriter(store),
             clock=clock,
-            rhythm=lambda: self._rhythm,
+            rhythm=lambda: self._heartbeat_timing,
         )
 
     def routes(self) -> list[web.RouteDef]:
-        return [web.get(PATH, self._serve), *peer_endpoints.routes(self), *self.sharing.routes()]
+        return [web.get(SESSION_PATH, self._serve), *peer_endpoints.routes(self), *self.sharing.routes()]
 
     @property
     def sessions(self) -> frozenset[str]:
@@ -97,164 +107,166 @@ class Dispatcher:
         return frozenset(self._sessions)
 
     @property
-    def failed(self) -> Mapping[str, int]:
+    def failed_task_counts(self) -> Mapping[str, int]:
         """Failed tasks by service id, as far as nodes told this manager."""
-        return self._parts.statuses.failed
+        return self._context.statuses.failed_task_counts
 
-    def silence(self, node_id: str) -> float:
+    def heartbeat_age(self, node_id: str) -> float:
         """See Liveness.silence."""
-        return self._parts.liveness.silence(node_id)
+        return self._context.liveness.heartbeat_age(node_id)
 
-    async def caught_up(self) -> None:
+    async def wait_for_endpoints_applied(self) -> None:
         """See Drain.everywhere."""
-        await self._parts.drain.everywhere()
+        await self._context.drain.wait_for_cluster()
 
     async def run(self) -> None:
         """Follow the store, write statuses, watch over the nodes. Ends all sessions when cancelled."""
         try:
             async with asyncio.TaskGroup() as group:
-                group.create_task(self._follow(), name="dispatcher")
-                group.create_task(self._parts.statuses.run(), name="task statuses")
-                group.create_task(self._parts.volumes.run(), name="volume states")
-                group.create_task(self._parts.liveness.run(), name="liveness")
+                group.create_task(self._watch_store(), name="dispatcher")
+                group.create_task(self._context.statuses.run(), name="task statuses")
+                group.create_task(self._context.volumes.run(), name="volume states")
+                group.create_task(self._context.liveness.run(), name="liveness")
                 group.create_task(self.readiness.run(), name="standing")
-                group.create_task(self._care(), name="sessions")
+                group.create_task(self._monitor_sessions(), name="sessions")
                 group.create_task(self.sharing.run(), name="shared cache")
-                group.create_task(self._parts.debounce.run(), name="debounce")
+                group.create_task(self._context.debounce.run(), name="debounce")
                 group.create_task(self._usage.run(), name="usage")
         finally:
             await self.stop()
 
     async def stop(self, _: web.Application | None = None) -> None:
         """Tell all workers that this manager stops, and take no more in; fit for an application's `on_shutdown`."""
-        self._stopping = STOPS
-        self._close_all(STOPS)
+        self._stop_reason = SHUTDOWN_REASON
+        self._close_all(SHUTDOWN_REASON)
 
     async def logs(self, task: Task, options: wire.LogRequest) -> AsyncGenerator[wire.LogChunk, None]:
         """The task's log, the last chunk with `end`; the request's id is made here. Raises Unavailable where the task's
         node has no session with any manager."""
         wanted = msgspec.structs.replace(options, task_id=task.id)
-        found = self.own_log(task.node_id, wanted)
+        found = self.open_local_log(task.node_id, wanted)
         try:
-            async with aclosing(found or self._others.log(task.node_id, wanted)) as chunks:
+            async with aclosing(found or self._other_managers.log(task.node_id, wanted)) as chunks:
                 async for chunk in chunks:
                     yield chunk
         except NotFound:
-            raise unreachable(task.node_id) from None
+            raise node_unreachable_error(task.node_id) from None
 
-    async def examine(self, node_id: str, request: wire.NetworkRequest) -> wire.NetworkReport:
+    async def check_node_network(self, node_id: str, request: wire.NetworkRequest) -> wire.NetworkReport:
         """How the node's network differs from what it should be. Raises Unavailable with the reason where the node does not tell."""
-        if (report := await self.own_examination(node_id, request)) is not None:
+        if (report := await self.check_local_node_network(node_id, request)) is not None:
             return report
         try:
-            return await self._others.examine(node_id, request)
+            return await self._other_managers.request_network_report(node_id, request)
         except NotFound as error:
             raise Unavailable(error.message, ("node", node_id)) from None
 
-    async def usage(self, since: int, step: int, services: frozenset[str] | None) -> tuple[list[Point], list[str]]:
+    async def query_usage(
+        self, since: int, step: int, services: frozenset[str] | None
+    ) -> tuple[list[UsagePoint], list[str]]:
         """What was used since then, as all managers were told; and the addresses of those that do not answer."""
         own, others = await asyncio.gather(
-            self.own_usage(since, step, services), self._others.usage(since, step, services)
+            self.query_local_usage(since, step, services), self._other_managers.usage(since, step, services)
         )
         found = [point for points in (own, *others.values()) for point in points or ()]
-        return added(found, step), [address for address, points in others.items() if points is None]
+        return resample_points(found, step), [address for address, points in others.items() if points is None]
 
-    async def loads(self, wanted: Loads) -> dict[str, wire.LoadReport]:
+    async def query_loads(self, wanted: LoadRequests) -> dict[str, wire.LoadReport]:
         """What tasks use, by the ids of the nodes that are asked. Those that do not answer are not among them."""
-        own, others = await asyncio.gather(self.own_loads(wanted), self._others.loads(wanted))
+        own, others = await asyncio.gather(self.query_local_loads(wanted), self._other_managers.loads(wanted))
         return {**others, **own}
 
     # -- for other managers
 
-    async def own_loads(self, wanted: Loads) -> dict[str, wire.LoadReport]:
-        async def ask(node_id: str, request: wire.LoadRequest) -> None:
+    async def query_local_loads(self, wanted: LoadRequests) -> dict[str, wire.LoadReport]:
+        async def query_node(node_id: str, request: wire.LoadRequest) -> None:
             with suppress(Unavailable):
-                found[node_id] = await self._sessions[node_id].loads.ask(request)
+                found[node_id] = await self._sessions[node_id].load_queries.call(request)
 
         found: dict[str, wire.LoadReport] = {}
         await asyncio.gather(
-            *(ask(node_id, request) for node_id, request in wanted.items() if node_id in self._sessions)
+            *(query_node(node_id, request) for node_id, request in wanted.items() if node_id in self._sessions)
         )
         return found
 
-    async def own_usage(self, since: int, step: int, services: frozenset[str] | None) -> list[Point]:
+    async def query_local_usage(self, since: int, step: int, services: frozenset[str] | None) -> list[UsagePoint]:
         return await self._usage.read(since, step, services)
 
-    def hear(self, nodes: Sequence[str]) -> Hearing | None:
-        return self._parts.liveness.hear(nodes) if self._others.leader() == "" else None
+    def record_heartbeats(self, nodes: Sequence[str]) -> LeaderHeartbeatAck | None:
+        return self._context.liveness.record_heartbeats(nodes) if self._other_managers.leader() == "" else None
 
-    async def speaks(self, node_id: str, instance: str) -> bool:
+    async def has_other_live_instance(self, node_id: str, instance: str) -> bool:
         session = self._sessions.get(node_id)
         if session is None or session.instance in ("", instance):
             return False
-        return await session.speaks(1.5)
+        return await session.is_alive(1.5)
 
-    async def told(self, revision: int) -> list[str]:
-        return await self._parts.drain.here(revision)
+    async def wait_for_local_nodes(self, revision: int) -> list[str]:
+        return await self._context.drain.wait_for_local_nodes(revision)
 
-    def own_log(self, node_id: str, options: wire.LogRequest) -> AsyncGenerator[wire.LogChunk, None] | None:
+    def open_local_log(self, node_id: str, options: wire.LogRequest) -> AsyncGenerator[wire.LogChunk, None] | None:
         session = self._sessions.get(node_id)
         return session.logs.read(options) if session is not None else None
 
-    async def own_examination(self, node_id: str, request: wire.NetworkRequest) -> wire.NetworkReport | None:
+    async def check_local_node_network(self, node_id: str, request: wire.NetworkRequest) -> wire.NetworkReport | None:
         session = self._sessions.get(node_id)
-        return await session.doctors.ask(request) if session is not None else None
+        return await session.network_checks.call(request) if session is not None else None
 
     # -- all sessions
 
-    async def _follow(self) -> None:
+    async def _watch_store(self) -> None:
         async for event in self._events:
             view = self._store.view()
             for changed in event.changes:
-                self._parts.directory.mark(view, changed)
+                self._context.directory.apply_change(view, changed)
                 self._mark_membership(changed)
                 if changed.after is None and isinstance(changed.before, Service):
-                    self._parts.debounce.more_may_follow()
-            self._parts.drain.followed(event.revision)
+                    self._context.debounce.expect_series()
+            self._context.drain.record_dispatched(event.revision)
 
-    def _tellings(self) -> dict[str, Telling]:
-        return {node_id: session.telling for node_id, session in self._sessions.items()}
+    def _endpoint_acks(self) -> dict[str, EndpointAcks]:
+        return {node_id: session.endpoint_acks for node_id, session in self._sessions.items()}
 
-    def _mark_membership(self, changed: Changed) -> None:
-        if concerns_all(changed):
-            self._parts.memberships.forget()
+    def _mark_membership(self, changed: ObjectChange) -> None:
+        if affects_all_members(changed):
+            self._context.memberships.invalidate()
             for session in self._sessions.values():
-                session.look_at_membership()
-        elif concerns_itself(changed) and changed.object.id in self._sessions:
-            self._sessions[changed.object.id].look_at_membership()
+                session.mark_membership_dirty()
+        elif affects_own_membership(changed) and changed.object.id in self._sessions:
+            self._sessions[changed.object.id].mark_membership_dirty()
 
-    async def _care(self) -> None:
+    async def _monitor_sessions(self) -> None:
         """End the sessions of workers that fell silent, and all of them where this manager may not serve them."""
         before = floor = looked = self._clock()
-        told = grace(self._store.view())
+        told = heartbeat_grace_period(self._store.view())
         while True:
-            await asyncio.sleep(CARE)
-            self._set_rhythm()
-            limit, now = grace(self._store.view()), self._clock()
+            await asyncio.sleep(SESSION_CHECK_INTERVAL)
+            self._update_heartbeat_timing()
+            limit, now = heartbeat_grace_period(self._store.view()), self._clock()
             if limit < told:
                 floor = now  # workers do not know it yet
-                self._hurry()
-            if now - before > CARE + limit / 5:
+                self._push_heartbeat_timing()
+            if now - before > SESSION_CHECK_INTERVAL + limit / 5:
                 floor = now  # this manager was frozen: it did not listen
             before, told = now, limit
-            if reason := self.readiness.reason:
+            if reason := self.readiness.unready_reason:
                 self._close_all(f"{reason}: find another one")
             edge = now - limit
-            if floor < edge and now - looked >= limit / LOOKS:
+            if floor < edge and now - looked >= limit / CHECKS_PER_GRACE_PERIOD:
                 looked = now
-                for session in [session for session in self._sessions.values() if session.heard < edge]:
+                for session in [session for session in self._sessions.values() if session.last_message_at < edge]:
                     session.close("nothing was heard of the node")
 
-    def _set_rhythm(self) -> None:
-        self._rhythm = rhythm(self._store.view(), len(self._sessions))
+    def _update_heartbeat_timing(self) -> None:
+        self._heartbeat_timing = current_heartbeat_timing(self._store.view(), len(self._sessions))
 
-    def _hurry(self) -> None:
+    def _push_heartbeat_timing(self) -> None:
         for session in self._sessions.values():
-            session.hurry()
+            session.push_heartbeat_timing()
 
-    def _recount(self) -> None:
+    def _request_blob_inventories(self) -> None:
         for session in self._sessions.values():
-            session.recount()
+            session.request_blob_inventory()
 
     def _close_all(self, reason: str) -> None:
         for session in self._sessions.values():
@@ -263,22 +275,22 @@ class Dispatcher:
     # -- one session
 
     async def _serve(self, request: web.Request) -> web.WebSocketResponse:
-        socket = web.WebSocketResponse(max_msg_size=LARGEST, timeout=FAREWELL)
-        peer = request.get(PEER)  # None: the own node's, on the UNIX socket
+        socket = web.WebSocketResponse(max_msg_size=MAX_MESSAGE_SIZE, timeout=CLOSE_TIMEOUT)
+        peer = request.get(PEER_KEY)  # None: the own node's, on the UNIX socket
         address = (request.remote or "").removeprefix("::ffff:")  # of IPv4, on a socket for both versions
         await socket.prepare(request)
         try:
-            await self._converse(socket, address, peer)
+            await self._run_session(socket, address, peer)
         except* (ShoalError, msgspec.MsgspecError) as failures:
             await self._refuse(socket, failures.exceptions[0], peer)
         except* (OSError, aiohttp.ClientError):
             pass  # the connection is gone: the worker comes back
         return socket
 
-    async def _converse(self, socket: web.WebSocketResponse, address: str, peer: Peer | None) -> None:
-        hello = await self._hello(socket, peer)
-        self._set_rhythm()
-        session = WorkerSession(socket, hello, self._parts, locked=peer is not None and peer.role == LOCKED)
+    async def _run_session(self, socket: web.WebSocketResponse, address: str, peer: Peer | None) -> None:
+        hello = await self._receive_hello(socket, peer)
+        self._update_heartbeat_timing()
+        session = WorkerSession(socket, hello, self._context, locked=peer is not None and peer.role == LOCKED_ROLE)
         try:
             await session.run(address, self._admit)
         finally:
@@ -298,8 +310,8 @@ class Dispatcher:
             return
         if any(
             await asyncio.gather(
-                self.speaks(session.node_id, session.instance),
-                self._others.has_session(session.node_id, session.instance),
+                self.has_other_live_instance(session.node_id, session.instance),
+                self._other_managers.has_session(session.node_id, session.instance),
             )
         ):
             raise Conflict(
@@ -307,11 +319,11 @@ class Dispatcher:
                 ("node", session.node_id),
             )
 
-    async def _hello(self, socket: web.WebSocketResponse, peer: Peer | None) -> wire.Hello:
+    async def _receive_hello(self, socket: web.WebSocketResponse, peer: Peer | None) -> wire.Hello:
         try:
-            frame = await socket.receive(HELLO)
+            frame = await socket.receive(HELLO_TIMEOUT)
         except TimeoutError:
-            raise InvalidArgument(f"no Hello within {HELLO:.0f} seconds") from None
+            raise InvalidArgument(f"no Hello within {HELLO_TIMEOUT:.0f} seconds") from None
         if frame.type is not WSMsgType.BINARY:
             raise InvalidArgument("a session begins with a Hello in one binary message")
         hello = wire.decode_from_worker(frame.data)
@@ -321,12 +333,12 @@ class Dispatcher:
             raise InvalidArgument(f"the worker speaks protocol {hello.protocol}, this manager {wire.PROTOCOL}")
         if peer is not None and peer.node_id != hello.node_id:
             raise Forbidden(f"the certificate is that of node {peer.node_id}, not of {hello.node_id}")
-        check_description(hello.description)
-        await self._check(hello.node_id)
+        check_description_size(hello.description)
+        await self._check_can_serve(hello.node_id)
         return hello
 
-    async def _check(self, node_id: str) -> None:
-        if reason := self._stopping or self.readiness.reason:
+    async def _check_can_serve(self, node_id: str) -> None:
+        if reason := self._stop_reason or self.readiness.unready_reason:
             raise Unavailable(f"{reason}: find another one")
         if self._store.view().get(Node, node_id) is None:
             await self._store.barrier()
@@ -334,7 +346,7 @@ class Dispatcher:
             raise NotFound(f"node {node_id} is not part of this cluster", ("node", node_id))
 
     async def _refuse(self, socket: web.WebSocketResponse, error: BaseException, peer: Peer | None) -> None:
-        error = next(leaves(error))
+        error = next(leaf_exceptions(error))
         reason = error.message if isinstance(error, ShoalError) else f"invalid message: {error}"
         about = {"node": peer.node_id} if peer else {}  # else it is this manager's own
         log.info("session refused", reason=reason, **about)

@@ -6,35 +6,35 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from common.compose.names import AS_PROJECT, NAMESPACE
-from common.compose.unhealthy import goes_on
+from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
+from common.compose.unhealthy import keeps_running_unhealthy
 from common.model import Network, Node, Service, Task, TaskState
-from common.webaddresses import addresses
+from common.webaddresses import all_routes
 from common.wire import Backend, ServiceEndpoint
-from manager.state.scale import wakes
-from manager.state.slots import lost
+from manager.state.scale import wakes_on_request
+from manager.state.slots import is_on_lost_node
 from manager.store.base import View
 from manager.store.indices import networks_of_service
 
 
-def key(service_id: str, network_id: str) -> str:
+def endpoint_id(service_id: str, network_id: str) -> str:
     """ServiceEndpoint.id."""
     return f"{service_id}/{network_id}"
 
 
-def keys(task: Task) -> Iterable[str]:
+def task_endpoint_ids(task: Task) -> Iterable[str]:
     """The endpoints that the task is, or will be, behind."""
-    return (key(task.service_id, attachment.network_id) for attachment in task.networks_attachments)
+    return (endpoint_id(task.service_id, attachment.network_id) for attachment in task.networks_attachments)
 
 
-def endpoint(view: View, id: str) -> ServiceEndpoint | None:
+def build_endpoint(view: View, id: str) -> ServiceEndpoint | None:
     """The endpoint by its id; None where the service is gone, is not on the network, or nothing leads to it from ingress."""
     service_id, _, network_id = id.partition("/")
     service, network = view.get(Service, service_id), view.get(Network, network_id)
     if service is None or network is None or network_id not in networks_of_service(service):
         return None
     ports = [port for port in service.endpoint.ports if port.publish_mode == "ingress"] if network.spec.ingress else []
-    web = [*addresses(service.spec)] if network.spec.ingress else []
+    web = [*all_routes(service.spec)] if network.spec.ingress else []
     if network.spec.ingress and not (ports or web):
         return None
     return ServiceEndpoint(
@@ -46,12 +46,12 @@ def endpoint(view: View, id: str) -> ServiceEndpoint | None:
         ports=ports,
         exposed=[] if network.spec.ingress else list(service.endpoint.ports),
         web=web,
-        wakes=bool(web) and wakes(service.spec) and not service.stopped,
+        wakes=bool(web) and wakes_on_request(service.spec) and not service.stopped,
         backends=list(_backends(view, service, network_id)),
     )
 
 
-def backend(task: Task | None, network_id: str) -> Backend | None:
+def build_backend(task: Task | None, network_id: str) -> Backend | None:
     """The task as others on the network see it, from its assignment until its end."""
     if task is None or not TaskState.ASSIGNED.order <= task.status.state.order <= TaskState.RUNNING.order:
         return None
@@ -63,63 +63,65 @@ def backend(task: Task | None, network_id: str) -> Backend | None:
         slot=task.slot,
         node_id=task.node_id,
         container_name=task.name,
-        address=_bare(attachment.addresses[0]),
-        address6=_bare(attachment.addresses[1]) if len(attachment.addresses) > 1 else "",
-        ready=_ready(task),
-        started=_started(task),
+        address=_strip_prefix_length(attachment.addresses[0]),
+        address6=_strip_prefix_length(attachment.addresses[1]) if len(attachment.addresses) > 1 else "",
+        ready=_is_ready(task),
+        started=_is_started(task),
         web_port=task.status.web_port,
     )
 
 
-def touched(before: Task | None, after: Task | None) -> Iterable[str]:
+def endpoints_affected_by_task(before: Task | None, after: Task | None) -> Iterable[str]:
     """The endpoints that look different since `before` became `after`."""
     task = after or before
     attachments = [a for t in (before, after) if t is not None for a in t.networks_attachments]
     for network_id in dict.fromkeys(a.network_id for a in attachments):
-        if task is not None and backend(before, network_id) != backend(after, network_id):
-            yield key(task.service_id, network_id)
+        if task is not None and build_backend(before, network_id) != build_backend(after, network_id):
+            yield endpoint_id(task.service_id, network_id)
 
 
-def touched_by_node(view: View, before: Node | None, after: Node | None) -> Iterable[str]:
+def endpoints_affected_by_node(view: View, before: Node | None, after: Node | None) -> Iterable[str]:
     """The same for a node that went down or came back: nobody is led to the tasks on one that is down."""
     if before is None or after is None or (before.status.state == "down") == (after.status.state == "down"):
         return ()
-    return dict.fromkeys(key for task in view.find(Task, "node", after.id) for key in keys(task))
+    return dict.fromkeys(key for task in view.find(Task, "node", after.id) for key in task_endpoint_ids(task))
 
 
 def _backends(view: View, service: Service, network_id: str) -> Iterable[Backend]:
     """Where none is healthy, connections go to those that have started, if the service's tasks go on while they are unhealthy."""
     tasks = view.find(Task, "service", service.id)
-    started = {task.id: task for task in tasks if _started(task) and not lost(view, task)}
-    ready = {id for id, task in started.items() if _ready(task)}
-    if not ready and goes_on(service.spec.labels, service.spec.task_template):
+    started = {task.id: task for task in tasks if _is_started(task) and not is_on_lost_node(view, task)}
+    ready = {id for id, task in started.items() if _is_ready(task)}
+    if not ready and keeps_running_unhealthy(service.spec.labels, service.spec.task_template):
         ready = {*started}
     for task in tasks:
-        if (found := backend(task, network_id)) is not None:
-            aliases = _names_of_container(service, task.slot)
+        if (found := build_backend(task, network_id)) is not None:
+            aliases = _compose_container_names(service, task.slot)
             yield replace(found, ready=task.id in ready, started=task.id in started, aliases=aliases)
 
 
-def _ready(task: Task) -> bool:
+def _is_ready(task: Task) -> bool:
     return task.status.state is TaskState.RUNNING and task.status.healthy and task.desired_state is TaskState.RUNNING
 
 
-def _started(task: Task) -> bool:
+def _is_started(task: Task) -> bool:
     """Whether its container runs, whatever its health check says."""
     status = task.status
     runs = status.state is TaskState.RUNNING or (status.state is TaskState.STARTING and not status.healthy)
     return runs and task.desired_state is TaskState.RUNNING
 
 
-def _names_of_container(service: Service, slot: int) -> list[str]:
+def _compose_container_names(service: Service, slot: int) -> list[str]:
     """By which docker compose's containers of the project know this one."""
     labels, name = service.spec.labels, service.spec.name
-    stack = labels.get(NAMESPACE, "")
-    return [f"{stack}-{name.removeprefix(f'{stack}_')}-{slot}"] if slot and AS_PROJECT in labels else []
+    stack = labels.get(STACK_LABEL, "")
+    return [f"{stack}-{name.removeprefix(f'{stack}_')}-{slot}"] if slot and COMPOSE_MODE_LABEL in labels else []
 
 
 def _vip(service: Service, network_id: str) -> str:
-    return next((_bare(vip.addr) for vip in service.endpoint.virtual_ips if vip.network_id == network_id), "")
+    return next(
+        (_strip_prefix_length(vip.addr) for vip in service.endpoint.virtual_ips if vip.network_id == network_id), ""
+    )
 
 
 def _aliases(service: Service, network_id: str) -> list[str]:
@@ -130,5 +132,5 @@ def _aliases(service: Service, network_id: str) -> list[str]:
     return [*dict.fromkeys(alias for n in wanted for alias in (*n.aliases, chosen) if alias)]
 
 
-def _bare(address: str) -> str:
+def _strip_prefix_length(address: str) -> str:
     return address.partition("/")[0]

@@ -9,39 +9,39 @@ from common.errors import VersionConflict
 from common.model import Node
 from manager.store.base import Put, Store
 
-BATCH = 200  # nodes in one commit
+BATCH_SIZE = 200  # nodes in one commit
 
-Edit = Callable[[Node], Node]
+NodeEdit = Callable[[Node], Node]
 
 
-class _Wish:
-    def __init__(self, node_id: str, edit: Edit) -> None:
+class _PendingEdit:
+    def __init__(self, node_id: str, edit: NodeEdit) -> None:
         self.node_id = node_id
         self.edit = edit
         self.done = False
 
 
-class GroupCommit:
+class NodeUpdateBatcher:
     """Whoever comes while another one's commit is on its way waits for it, and then writes for all that wait."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        self._waiting: list[_Wish] = []
-        self._writing = asyncio.Lock()
+        self._pending: list[_PendingEdit] = []
+        self._commit_lock = asyncio.Lock()
 
-    async def change(self, node_id: str, edit: Edit) -> None:
+    async def update(self, node_id: str, edit: NodeEdit) -> None:
         """Return once the node is as `edit` makes it; nothing where it is so already, or gone. Raises Unavailable, NoSpace."""
-        wish = _Wish(node_id, edit)
-        self._waiting.append(wish)
+        wish = _PendingEdit(node_id, edit)
+        self._pending.append(wish)
         try:
-            async with self._writing:
+            async with self._commit_lock:
                 if not wish.done:
-                    await self._write(wish)
+                    await self._commit_batch(wish)
         finally:
             if not wish.done:
-                self._waiting.remove(wish)
+                self._pending.remove(wish)
 
-    async def alone(self, node_id: str, edit: Edit, *, leading: bool = False) -> None:
+    async def update_unbatched(self, node_id: str, edit: NodeEdit, *, leading: bool = False) -> None:
         """The same in a commit of its own, tried until no loop's change comes in between."""
         while (node := self._store.view().get(Node, node_id)) is not None:
             wanted = edit(node)
@@ -53,21 +53,21 @@ class GroupCommit:
                 continue
             return
 
-    async def _write(self, own: _Wish) -> None:
+    async def _commit_batch(self, own: _PendingEdit) -> None:
         """A batch with `own` in it: those that wait longest first."""
-        batch = self._waiting[:BATCH]
+        batch = self._pending[:BATCH_SIZE]
         if own not in batch:
             batch.append(own)
         try:
-            await self._store.commit(self._changes(batch))
+            await self._store.commit(self._apply_edits(batch))
         except VersionConflict:
-            await self.alone(own.node_id, own.edit)
+            await self.update_unbatched(own.node_id, own.edit)
             batch = [own]
         for wish in batch:
             wish.done = True
-        self._waiting = [wish for wish in self._waiting if not wish.done]
+        self._pending = [wish for wish in self._pending if not wish.done]
 
-    def _changes(self, batch: Sequence[_Wish]) -> list[Put]:
+    def _apply_edits(self, batch: Sequence[_PendingEdit]) -> list[Put]:
         view, wanted = self._store.view(), dict[str, Node]()
         for wish in batch:
             node = wanted.get(wish.node_id) or view.get(Node, wish.node_id)

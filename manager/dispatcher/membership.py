@@ -8,43 +8,43 @@ from datetime import timedelta
 from common import grants, wire
 from common.model import Cluster, Node, Task
 from manager.ca import removal
-from manager.ca.rotation import must_renew, wanted_key
+from manager.ca.rotation import desired_key_digest, must_renew
 from manager.state.lookup import manager_addresses
-from manager.store.base import Changed, Store, View
+from manager.store.base import ObjectChange, Store, View
 
-UnlockKey = Callable[[Cluster], str | None]
-GrantKey = Callable[[str], bytes]
-RECENT = timedelta(seconds=2 * grants.LIFE)  # longer than any grant is good for
-MANY = 100  # removed nodes of which nodes are told
+UnlockKeyGetter = Callable[[Cluster], str | None]
+GrantKeyGetter = Callable[[str], bytes]
+REMOVED_NODE_WINDOW = timedelta(seconds=2 * grants.GRANT_LIFETIME)  # longer than any grant is good for
+MAX_REMOVED_NODES = 100  # removed nodes of which nodes are told
 
 
-class Memberships:
+class MembershipUpdates:
     """What all nodes share is found once per change, however many ask; `concerns_all` tells which changes those are."""
 
-    def __init__(self, store: Store, unlock_key: UnlockKey, grant_key: GrantKey) -> None:
+    def __init__(self, store: Store, unlock_key: UnlockKeyGetter, grant_key: GrantKeyGetter) -> None:
         self._store = store
         self._unlock_key = unlock_key
         self._grant_key = grant_key
         self._managers: list[str] | None = None
         self._removed: list[str] = []  # found with the managers
 
-    def forget(self) -> None:
+    def invalidate(self) -> None:
         """What all nodes share has changed."""
         self._managers = None
 
-    def of(self, node_id: str, *, locked: bool = False) -> wire.MembershipUpdate | None:
+    def for_node(self, node_id: str, *, locked: bool = False) -> wire.MembershipUpdate | None:
         """None for a node that is gone, and in a cluster of one that nobody has made. A locked one does not hear by what it opens."""
         view = self._store.view()
         node, cluster = view.get(Node, node_id), next(iter(view.all(Cluster)), None)
         if node is None or cluster is None or cluster.root_ca is None:
             return None
-        role = removal.role(node)
+        role = removal.effective_role(node)
         return wire.MembershipUpdate(
             role=role,
-            managers=self._addresses(view),
+            managers=self._manager_addresses(view),
             roots=cluster.tls_info.trust_root,
             renew=must_renew(cluster, node),
-            cluster_key=wanted_key(cluster) if role == "manager" and not locked else "",
+            cluster_key=desired_key_digest(cluster) if role == "manager" and not locked else "",
             leaving=role != node.spec.role,
             unlock_key=self._unlock_key(cluster) if role == "manager" and not locked else None,
             grant_key=self._grant_key(node_id),
@@ -52,15 +52,19 @@ class Memberships:
             network_keys=cluster.network_keys,
         )
 
-    def _addresses(self, view: View) -> list[str]:
+    def _manager_addresses(self, view: View) -> list[str]:
         if self._managers is None:
             self._managers = manager_addresses(view)
-            self._removed = [id for cluster in view.all(Cluster) for id in removal.recent(cluster, view.now - RECENT)]
-            self._removed = self._removed[-MANY:]
+            self._removed = [
+                id
+                for cluster in view.all(Cluster)
+                for id in removal.recently_removed_ids(cluster, view.now - REMOVED_NODE_WINDOW)
+            ]
+            self._removed = self._removed[-MAX_REMOVED_NODES:]
         return self._managers
 
 
-def concerns_all(changed: Changed) -> bool:
+def affects_all_members(changed: ObjectChange) -> bool:
     """Whether every node has to hear of it: the cluster's own change, and managers that come and go, or have got the cluster's key."""
     if isinstance(changed.object, Task):  # by far the most
         return False
@@ -72,7 +76,7 @@ def concerns_all(changed: Changed) -> bool:
     return isinstance(changed.object, Cluster) or known[0] != known[1]
 
 
-def concerns_itself(changed: Changed) -> bool:
+def affects_own_membership(changed: ObjectChange) -> bool:
     """Whether the node that changed has to hear of it: its role, and what it tells of its trust."""
     before, after = changed.before, changed.after
     if not isinstance(before, Node) or not isinstance(after, Node):

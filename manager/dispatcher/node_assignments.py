@@ -29,17 +29,17 @@ from common.model import (
     VolumeHome,
     WebCertificate,
 )
-from common.wire import Assignments, Hold, Peer, digest
+from common.wire import Assignments, BlobAssignment, Peer, assignments_digest
 from manager.dispatcher import accounts, endpoints, homes, peers, targets, web
-from manager.dispatcher.directory import Directory
-from manager.state.specs import resolve
+from manager.dispatcher.directory import SubscriptionIndex
+from manager.state.specs import resolve_task
 from manager.store.base import View
-from manager.store.indices import configs_of, secrets_of
+from manager.store.indices import referenced_config_ids, referenced_secret_ids
 
 replace = msgspec.structs.replace
 
 # Tasks decide about networks, secrets and configs, networks about endpoints and peers, homes about targets: what decides comes first.
-KINDS = (
+ASSIGNMENT_KINDS = (
     "tasks",
     "networks",
     "secrets",
@@ -54,208 +54,210 @@ KINDS = (
     "homes",
     "targets",
 )
-HELD = ("networks", "secrets", "configs")
-Need = tuple[str, str]  # (kind, id)
+SUBSCRIBED_KINDS = ("networks", "secrets", "configs")
+ObjectRef = tuple[str, str]  # (kind, id)
 
 
 class NodeAssignments:
     """`marked` is called when something is marked; `closed` with the reason when the session has to end."""
 
     def __init__(
-        self, node_id: str, directory: Directory, marked: Callable[[], None], closed: Callable[[str], None]
+        self, node_id: str, directory: SubscriptionIndex, marked: Callable[[], None], closed: Callable[[str], None]
     ) -> None:
         self.node_id = node_id
         self.close = closed
-        self._directory = directory
-        self._marked = marked
-        self._told: dict[str, dict[str, Any]] = {kind: {} for kind in KINDS}
-        self._marks: dict[str, dict[str, None]] = {kind: {} for kind in KINDS}
-        self._needed_by: dict[str, frozenset[Need]] = {}  # by task
-        self._needs: Counter[Need] = Counter()  # how many tasks of this node need it
+        self._subscriptions = directory
+        self._on_dirty = marked
+        self._sent: dict[str, dict[str, Any]] = {kind: {} for kind in ASSIGNMENT_KINDS}
+        self._dirty: dict[str, dict[str, None]] = {kind: {} for kind in ASSIGNMENT_KINDS}
+        self._task_dependencies: dict[str, frozenset[ObjectRef]] = {}  # by task
+        self._ref_counts: Counter[ObjectRef] = Counter()  # how many tasks of this node need it
 
-    def mark(self, kind: str, id: str) -> None:
-        self._marks[kind][id] = None
-        self._marked()
+    def mark_dirty(self, kind: str, id: str) -> None:
+        self._dirty[kind][id] = None
+        self._on_dirty()
 
     @property
-    def owes_endpoints(self) -> bool:
+    def has_dirty_endpoints(self) -> bool:
         """Whether services' endpoints may have changed that were not told yet."""
-        return bool(self._marks["endpoints"])
+        return bool(self._dirty["endpoints"])
 
-    def complete(self, view: View) -> Assignments:
+    def take_snapshot(self, view: View) -> Assignments:
         """Everything, for a session that begins."""
         for task in view.find(Task, "node", self.node_id):
-            self._marks["tasks"][task.id] = None
+            self._dirty["tasks"][task.id] = None
         for network in view.all(Network):
             if network.spec.ingress:
-                self._marks["networks"][network.id] = None
-        for id in _visited(view, self.node_id):
-            self._marks["networks"][id] = None
+                self._dirty["networks"][network.id] = None
+        for id in _attached_network_ids(view, self.node_id):
+            self._dirty["networks"][id] = None
         for content in view.find(RegistryContent, "node", self.node_id):
-            self._marks["holds"][content.id] = None
+            self._dirty["holds"][content.id] = None
         for volume in view.all(Volume):
-            self._marks["volumes"][volume.id] = None
+            self._dirty["volumes"][volume.id] = None
         for home in view.all(VolumeHome):
-            self._marks["homes"][home.id] = None
-        for id in (*(known.id for known in view.all(WebCertificate)), *web.named(view)):
-            self._marks["certificates"][id] = None
-        self._marks["web"][web.SETTINGS] = None
-        self._marks["targets"].update(dict.fromkeys(target.spec.name for target in view.all(BackupTarget)))
-        changed, _ = self.take(view)
+            self._dirty["homes"][home.id] = None
+        for id in (*(known.id for known in view.all(WebCertificate)), *web.certificate_secret_ids(view)):
+            self._dirty["certificates"][id] = None
+        self._dirty["web"][web.SETTINGS_ID] = None
+        self._dirty["targets"].update(dict.fromkeys(target.spec.name for target in view.all(BackupTarget)))
+        changed, _ = self.take_changes(view)
         return changed
 
-    def take(self, view: View) -> tuple[Assignments, dict[str, list[str]]]:
+    def take_changes(self, view: View) -> tuple[Assignments, dict[str, list[str]]]:
         """What changed and what went since the last take; both count as told now."""
         changed: dict[str, dict[str, Any]] = {}
         removed: dict[str, list[str]] = {}
-        for kind in KINDS:
-            marks, self._marks[kind] = self._marks[kind], {}
+        for kind in ASSIGNMENT_KINDS:
+            marks, self._dirty[kind] = self._dirty[kind], {}
             for id in marks:
-                self._compare(view, kind, id, changed.setdefault(kind, {}), removed.setdefault(kind, []))
+                self._diff_object(view, kind, id, changed.setdefault(kind, {}), removed.setdefault(kind, []))
         return Assignments(**changed), {kind: ids for kind, ids in removed.items() if ids}
 
-    def knows_homes(self, view: View) -> bool:
+    def has_current_placements(self, view: View) -> bool:
         """Whether what the node was told of volumes' homes is as it is now."""
-        return all(homes.told(view, id, self.node_id) == home for id, home in self._told["homes"].items())
+        return all(homes.placement_for_node(view, id, self.node_id) == home for id, home in self._sent["homes"].items())
 
     def digest(self) -> str:
         """Of all that was told."""
-        return digest(Assignments(**self._told))
+        return assignments_digest(Assignments(**self._sent))
 
-    def leave(self) -> None:
+    def unsubscribe_all(self) -> None:
         """The session is over."""
-        for kind in HELD:
-            for id in self._told[kind]:
-                self._directory.release(kind, id, self)
+        for kind in SUBSCRIBED_KINDS:
+            for id in self._sent[kind]:
+                self._subscriptions.unsubscribe(kind, id, self)
 
-    def _compare(self, view: View, kind: str, id: str, changed: dict[str, Any], removed: list[str]) -> None:
-        wanted = self._wanted(view, kind, id)
+    def _diff_object(self, view: View, kind: str, id: str, changed: dict[str, Any], removed: list[str]) -> None:
+        wanted = self._desired_object(view, kind, id)
         if kind == "tasks":
-            self._count_needs(id, wanted)
-            self._drain(id, wanted)
+            self._update_ref_counts(id, wanted)
+            self._mark_draining_endpoints(id, wanted)
         elif kind == "homes":
-            self._marks["targets"].update(dict.fromkeys(targets.named(self._told[kind].get(id), wanted)))
-        known = _stable(wanted) if isinstance(wanted, Task) else wanted
-        if known == self._told[kind].get(id):
+            self._dirty["targets"].update(dict.fromkeys(targets.target_names(self._sent[kind].get(id), wanted)))
+        known = _without_status(wanted) if isinstance(wanted, Task) else wanted
+        if known == self._sent[kind].get(id):
             return
         if wanted is None:
-            del self._told[kind][id]
+            del self._sent[kind][id]
             removed.append(id)
         else:
-            self._told[kind][id] = known
+            self._sent[kind][id] = known
             changed[id] = wanted
-        if kind in HELD:
-            self._hold(view, kind, id, held=wanted is not None)
+        if kind in SUBSCRIBED_KINDS:
+            self._update_subscription(view, kind, id, held=wanted is not None)
 
-    def _wanted(self, view: View, kind: str, id: str) -> Any:
+    def _desired_object(self, view: View, kind: str, id: str) -> Any:
         match kind:
             case "tasks":
-                return self._task(view, id)
+                return self._desired_task(view, id)
             case "networks":
                 network = view.get(Network, id)
                 return network if network and self._needs_network(view, network) else None
             case "secrets":
-                secret = view.get(Secret, id) if self._needs[kind, id] else None
-                return self._directory.reveal(secret) if secret else None
+                secret = view.get(Secret, id) if self._ref_counts[kind, id] else None
+                return self._subscriptions.reveal(secret) if secret else None
             case "homes":
-                return homes.told(view, id, self.node_id)
+                return homes.placement_for_node(view, id, self.node_id)
             case "targets":
-                return targets.told(view, id, self._told["homes"].values(), self.node_id, self._directory.unseal)
+                return targets.target_for_node(
+                    view, id, self._sent["homes"].values(), self.node_id, self._subscriptions.unseal
+                )
             case "configs":
-                return view.get(Config, id) if self._needs[kind, id] else None
+                return view.get(Config, id) if self._ref_counts[kind, id] else None
             case "peers":
-                return self._peer(view, id)
+                return self._desired_peer(view, id)
             case "accounts":
-                service = view.get(Service, id) if self._needs[kind, id] else None
-                return accounts.told(view, service, self._directory.unseal) if service else None
+                service = view.get(Service, id) if self._ref_counts[kind, id] else None
+                return accounts.credentials_for_service(view, service, self._subscriptions.unseal) if service else None
             case "volumes":
                 return view.get(Volume, id)
             case "certificates":
-                return web.certificate(view, id, self._directory.reveal, self._directory.unseal)
+                return web.load_certificate(view, id, self._subscriptions.reveal, self._subscriptions.unseal)
             case "web":
-                return self._directory.web(view)
+                return self._subscriptions.proxy_settings(view)
             case "holds":
-                return _hold(view.get(RegistryContent, id), self.node_id)
-        on_network = id.partition("/")[2] in self._told["networks"]
-        return self._directory.endpoint(view, id) if on_network else None
+                return _blob_assignment(view.get(RegistryContent, id), self.node_id)
+        on_network = id.partition("/")[2] in self._sent["networks"]
+        return self._subscriptions.endpoint(view, id) if on_network else None
 
-    def _peer(self, view: View, id: str) -> Peer | None:
+    def _desired_peer(self, view: View, id: str) -> Peer | None:
         """Others' containers, and the node's own address; of its own containers it knows."""
-        if peers.network_of(id) not in self._told["networks"]:
+        if peers.peer_network_id(id) not in self._sent["networks"]:
             return None
-        peer = self._directory.peer(view, id)
+        peer = self._subscriptions.peer(view, id)
         is_own_container = peer is not None and peer.node_id == self.node_id and not id.endswith(f"/{self.node_id}")
         return None if is_own_container else peer
 
     def _needs_network(self, view: View, network: Network) -> bool:
         return (
             network.spec.ingress
-            or bool(self._needs["networks", network.id])
-            or network.id in _visited(view, self.node_id)
+            or bool(self._ref_counts["networks", network.id])
+            or network.id in _attached_network_ids(view, self.node_id)
         )
 
-    def _task(self, view: View, id: str) -> Task | None:
+    def _desired_task(self, view: View, id: str) -> Task | None:
         task = view.get(Task, id)
         if task is None or task.node_id != self.node_id or task.status.state.order < TaskState.ASSIGNED.order:
             return None
         service = view.get(Service, task.service_id)
         labels = service.spec.labels if service else {}
-        resolved = resolve(
+        resolved = resolve_task(
             view, task, restarts=(), tries=0, settled_at=None, replaces="", service_annotations=labels or None
         )
         if service is not None:
             own = {"confined": service.spec.confined, "fresh": service.spec.schedule is not None}
-            resolved = replace(resolved, has_account=accounts.has_one(view, service), **own)
-        told = self._told["tasks"].get(id)
+            resolved = replace(resolved, has_account=accounts.has_credentials(view, service), **own)
+        told = self._sent["tasks"].get(id)
         if resolved.spec is None and told is not None:
             # Its service is gone; what the task runs stays what it was.
             resolved = replace(resolved, spec=told.spec)
         return resolved
 
-    def _count_needs(self, id: str, task: Task | None) -> None:
-        old, new = self._needed_by.pop(id, frozenset()), _needs(task)
+    def _update_ref_counts(self, id: str, task: Task | None) -> None:
+        old, new = self._task_dependencies.pop(id, frozenset()), _dependencies_of(task)
         if not (old or new):
             return
         if new:
-            self._needed_by[id] = new
-        self._needs.update(new - old)
-        self._needs.subtract(old - new)
+            self._task_dependencies[id] = new
+        self._ref_counts.update(new - old)
+        self._ref_counts.subtract(old - new)
         for need in old ^ new:
-            self._marks[need[0]][need[1]] = None
+            self._dirty[need[0]][need[1]] = None
 
-    def _drain(self, id: str, task: Task | None) -> None:
+    def _mark_draining_endpoints(self, id: str, task: Task | None) -> None:
         """A task that is told to stop loses its connections in the same message: its node waits for that before it stops it.
 
         The view may be ahead of what the directory has followed, so this cannot be left to the directory alone.
         """
-        told = self._told["tasks"].get(id)
-        if told is not None and _serves(told) and not _serves(task):
-            self._directory.mark_endpoints(endpoints.keys(told))
+        told = self._sent["tasks"].get(id)
+        if told is not None and _should_serve(told) and not _should_serve(task):
+            self._subscriptions.mark_endpoints(endpoints.task_endpoint_ids(told))
 
-    def _hold(self, view: View, kind: str, id: str, *, held: bool) -> None:
+    def _update_subscription(self, view: View, kind: str, id: str, *, held: bool) -> None:
         if held:
-            self._directory.hold(kind, id, self)
+            self._subscriptions.subscribe(kind, id, self)
         else:
-            self._directory.release(kind, id, self)
+            self._subscriptions.unsubscribe(kind, id, self)
         if kind == "networks":
             self._mark_endpoints(view, id)
             self._mark_peers(view, id)
 
     def _mark_endpoints(self, view: View, network_id: str) -> None:
         for service in view.find(Service, "network", network_id):
-            self._marks["endpoints"][endpoints.key(service.id, network_id)] = None
-        for id in self._told["endpoints"]:
+            self._dirty["endpoints"][endpoints.endpoint_id(service.id, network_id)] = None
+        for id in self._sent["endpoints"]:
             if id.endswith(f"/{network_id}"):
-                self._marks["endpoints"][id] = None
+                self._dirty["endpoints"][id] = None
 
     def _mark_peers(self, view: View, network_id: str) -> None:
-        self._marks["peers"].update(dict.fromkeys(peers.on_network(view, network_id)))
-        for id in self._told["peers"]:
-            if peers.network_of(id) == network_id:
-                self._marks["peers"][id] = None
+        self._dirty["peers"].update(dict.fromkeys(peers.peer_ids_on_network(view, network_id)))
+        for id in self._sent["peers"]:
+            if peers.peer_network_id(id) == network_id:
+                self._dirty["peers"][id] = None
 
 
-def _needs(task: Task | None) -> frozenset[Need]:
+def _dependencies_of(task: Task | None) -> frozenset[ObjectRef]:
     """What the worker must have to run the task; nothing once it ended."""
     if task is None or task.status.state.terminal:
         return frozenset()
@@ -264,29 +266,29 @@ def _needs(task: Task | None) -> frozenset[Need]:
         for attachment in task.networks_attachments
         if attachment.network and attachment.network.spec.driver == "overlay"
     ]
-    needs += [("secrets", id) for id in secrets_of(task.spec)]
-    needs += [("configs", id) for id in configs_of(task.spec)]
+    needs += [("secrets", id) for id in referenced_secret_ids(task.spec)]
+    needs += [("configs", id) for id in referenced_config_ids(task.spec)]
     if task.has_account:
         needs.append(("accounts", task.service_id))
     return frozenset(needs)
 
 
-def _hold(content: RegistryContent | None, node_id: str) -> Hold | None:
+def _blob_assignment(content: RegistryContent | None, node_id: str) -> BlobAssignment | None:
     if content is None or node_id not in content.wanted:
         return None
-    return Hold(digest=content.id, size=content.size, held=node_id in content.holders)
+    return BlobAssignment(digest=content.id, size=content.size, held=node_id in content.holders)
 
 
-def _visited(view: View, node_id: str) -> frozenset[str]:
+def _attached_network_ids(view: View, node_id: str) -> frozenset[str]:
     """Networks that the node's guests are on."""
     node = view.get(Node, node_id)
     return frozenset(guest.network_id for guest in node.guests) if node else frozenset()
 
 
-def _serves(task: Task | None) -> bool:
+def _should_serve(task: Task | None) -> bool:
     return task is not None and task.desired_state.order <= TaskState.RUNNING.order
 
 
-def _stable(task: Task) -> Task:
+def _without_status(task: Task) -> Task:
     """Without what the worker itself reports, as wire.digest leaves it out."""
     return replace(task, status=TaskStatus(), version=Version(), updated_at=EPOCH)

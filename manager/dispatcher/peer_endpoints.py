@@ -15,118 +15,120 @@ from aiohttp import web
 from common import http, wire
 from common.errors import InvalidArgument, NotFound
 from manager.remote.managers import (
-    ALIVE,
-    EXAMINED,
-    HEARD,
-    LOADS,
-    LOG,
-    TOLD,
-    USED,
-    Heard,
-    Hearing,
-    Loads,
+    APPLIED_NODES_PATH,
+    HEARTBEATS_PATH,
+    LOAD_REPORTS_PATH,
+    NETWORK_REPORT_PATH,
+    PEER_USAGE_PATH,
+    SESSION_ALIVE_PATH,
+    TASK_LOG_PATH,
+    LeaderHeartbeatAck,
+    LoadRequests,
+    NodeIdList,
     UsageRequest,
-    framed,
+    encode_log_frame,
 )
-from manager.usage.points import Point
+from manager.usage.points import UsagePoint
 
-MISDIRECTED = 421  # the status of a manager that does not lead
+MISDIRECTED_REQUEST = 421  # the status of a manager that does not lead
 
 
-class Hearer(Protocol):
-    def hear(self, nodes: Sequence[str]) -> Hearing | None:
+class LocalDispatcher(Protocol):
+    def record_heartbeats(self, nodes: Sequence[str]) -> LeaderHeartbeatAck | None:
         """Other managers heard these nodes. None where this one does not lead."""
 
-    async def speaks(self, node_id: str, instance: str) -> bool:
+    async def has_other_live_instance(self, node_id: str, instance: str) -> bool:
         """Whether a session here, of another instance than this of the node, is alive."""
 
-    async def told(self, revision: int) -> list[str]:
+    async def wait_for_local_nodes(self, revision: int) -> list[str]:
         """See draining.Drain.here."""
 
-    def own_log(self, node_id: str, options: wire.LogRequest) -> AsyncGenerator[wire.LogChunk, None] | None:
+    def open_local_log(self, node_id: str, options: wire.LogRequest) -> AsyncGenerator[wire.LogChunk, None] | None:
         """The log of a task of the node; None where that has no session here."""
 
-    async def own_examination(self, node_id: str, request: wire.NetworkRequest) -> wire.NetworkReport | None:
+    async def check_local_node_network(self, node_id: str, request: wire.NetworkRequest) -> wire.NetworkReport | None:
         """What the node says of its network; None where it has no session here. Raises Unavailable."""
 
-    async def own_usage(self, since: int, step: int, services: frozenset[str] | None) -> list[Point]:
+    async def query_local_usage(self, since: int, step: int, services: frozenset[str] | None) -> list[UsagePoint]:
         """What the nodes with sessions here have used."""
 
-    async def own_loads(self, wanted: Loads) -> dict[str, wire.LoadReport]:
+    async def query_local_loads(self, wanted: LoadRequests) -> dict[str, wire.LoadReport]:
         """What tasks on the nodes with sessions here use."""
 
 
-def routes(dispatcher: Hearer) -> list[web.RouteDef]:
-    async def heard(request: web.Request) -> web.Response:
+def routes(dispatcher: LocalDispatcher) -> list[web.RouteDef]:
+    async def handle_heartbeats(request: web.Request) -> web.Response:
         try:
-            told = msgspec.msgpack.decode(await request.read(), type=Heard)
+            told = msgspec.msgpack.decode(await request.read(), type=NodeIdList)
         except msgspec.MsgspecError as error:
             raise InvalidArgument(f"invalid message: {error}") from None
-        if (hearing := dispatcher.hear(told.nodes)) is None:
-            return http.empty(MISDIRECTED)
+        if (hearing := dispatcher.record_heartbeats(told.nodes)) is None:
+            return http.empty_response(MISDIRECTED_REQUEST)
         return web.Response(body=msgspec.msgpack.encode(hearing), content_type="application/octet-stream")
 
-    async def alive(request: web.Request) -> web.Response:
-        if not await dispatcher.speaks(request.query.get("node", ""), request.query.get("instance", "")):
+    async def handle_session_probe(request: web.Request) -> web.Response:
+        if not await dispatcher.has_other_live_instance(
+            request.query.get("node", ""), request.query.get("instance", "")
+        ):
             raise NotFound("no other session of the node is alive here")
-        return http.empty()
+        return http.empty_response()
 
-    async def told(request: web.Request) -> web.Response:
+    async def handle_drain(request: web.Request) -> web.Response:
         revision = request.query.get("revision", "")
         if not (revision.isascii() and revision.isdigit()):
             raise InvalidArgument(f"revision {revision!r} is not a number")
-        nodes = await dispatcher.told(int(revision))
-        return web.Response(body=msgspec.msgpack.encode(Heard(nodes)), content_type="application/octet-stream")
+        nodes = await dispatcher.wait_for_local_nodes(int(revision))
+        return web.Response(body=msgspec.msgpack.encode(NodeIdList(nodes)), content_type="application/octet-stream")
 
-    async def log(request: web.Request) -> web.StreamResponse:
+    async def handle_log(request: web.Request) -> web.StreamResponse:
         try:
             options = msgspec.json.decode(request.query.get("options", ""), type=wire.LogRequest)
         except msgspec.MsgspecError as error:
             raise InvalidArgument(f"invalid options: {error}") from None
         wanted = msgspec.structs.replace(options, task_id=request.match_info["id"])
-        found = dispatcher.own_log(request.query.get("node", ""), wanted)
+        found = dispatcher.open_local_log(request.query.get("node", ""), wanted)
         if found is None:
             raise NotFound("the task's node has no session here")
-        return await http.stream(request, _frames(found), "application/octet-stream", whole=True)
+        return await http.stream_response(request, _frames(found), "application/octet-stream", whole=True)
 
-    async def examined(request: web.Request) -> web.Response:
+    async def handle_network_check(request: web.Request) -> web.Response:
         try:
             wanted = msgspec.msgpack.decode(await request.read(), type=wire.NetworkRequest)
         except msgspec.MsgspecError as error:
             raise InvalidArgument(f"invalid message: {error}") from None
-        report = await dispatcher.own_examination(request.query.get("node", ""), wanted)
+        report = await dispatcher.check_local_node_network(request.query.get("node", ""), wanted)
         if report is None:
             raise NotFound("the node has no session here")
         return web.Response(body=wire.encode(report), content_type="application/octet-stream")
 
-    async def used(request: web.Request) -> web.Response:
+    async def handle_usage(request: web.Request) -> web.Response:
         try:
             wanted = msgspec.msgpack.decode(await request.read(), type=UsageRequest)
         except msgspec.MsgspecError as error:
             raise InvalidArgument(f"invalid message: {error}") from None
-        found = await dispatcher.own_usage(wanted.since, wanted.step, wanted.services)
+        found = await dispatcher.query_local_usage(wanted.since, wanted.step, wanted.services)
         return web.Response(body=msgspec.msgpack.encode(found), content_type="application/octet-stream")
 
-    async def loads(request: web.Request) -> web.Response:
+    async def handle_loads(request: web.Request) -> web.Response:
         try:
             wanted = msgspec.msgpack.decode(await request.read(), type=dict[str, wire.LoadRequest])
         except msgspec.MsgspecError as error:
             raise InvalidArgument(f"invalid message: {error}") from None
-        found = await dispatcher.own_loads(wanted)
+        found = await dispatcher.query_local_loads(wanted)
         return web.Response(body=msgspec.msgpack.encode(found), content_type="application/octet-stream")
 
     return [
-        web.post(LOADS, loads),
-        web.post(USED, used),
-        web.post(HEARD, heard),
-        web.get(ALIVE, alive),
-        web.get(TOLD, told),
-        web.get(LOG, log),
-        web.post(EXAMINED, examined),
+        web.post(LOAD_REPORTS_PATH, handle_loads),
+        web.post(PEER_USAGE_PATH, handle_usage),
+        web.post(HEARTBEATS_PATH, handle_heartbeats),
+        web.get(SESSION_ALIVE_PATH, handle_session_probe),
+        web.get(APPLIED_NODES_PATH, handle_drain),
+        web.get(TASK_LOG_PATH, handle_log),
+        web.post(NETWORK_REPORT_PATH, handle_network_check),
     ]
 
 
 async def _frames(found: AsyncGenerator[wire.LogChunk, None]) -> AsyncGenerator[bytes, None]:
     async with aclosing(found) as chunks:
         async for chunk in chunks:
-            yield framed(chunk)
+            yield encode_log_frame(chunk)

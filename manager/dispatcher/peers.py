@@ -7,27 +7,27 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from common.model import Cluster, Guest, Network, Node, Task, TaskState, WireGuard
+from common.model import AttachedContainer, Cluster, Network, Node, Task, TaskState, WireGuard
 from common.wire import Peer
 from manager.store.base import View
 
-_GUEST = "@"  # between node and container
+_CONTAINER_SEPARATOR = "@"  # between node and container
 
 
-def network_of(id: str) -> str:
+def peer_network_id(id: str) -> str:
     return id.partition("/")[0]
 
 
-def peer(view: View, id: str) -> Peer | None:
+def build_peer(view: View, id: str) -> Peer | None:
     """The peer by its id; None where there is none (any more), or where its node has no data path."""
     network_id, _, owner = id.partition("/")
-    node_id = owner.partition(_GUEST)[0]
+    node_id = owner.partition(_CONTAINER_SEPARATOR)[0]
     if (task := view.get(Task, owner)) is not None:
         node_id = task.node_id
     node = view.get(Node, node_id)
-    found = _of_task(task) if task is not None else _of_node(node)
+    found = _task_addresses(task) if task is not None else _node_addresses(node)
     addresses = found.get(id)
-    host = data_path(node)
+    host = data_path_address(node)
     if not addresses or not host:
         return None
     cluster = next(iter(view.all(Cluster)), None)
@@ -38,62 +38,68 @@ def peer(view: View, id: str) -> Peer | None:
         host=host,
         port=port,
         addresses=[address.partition("/")[0] for address in addresses],
-        names=_names_on(node).get(id, []),
+        names=_container_names(node).get(id, []),
         shows_clients=owner == node_id and node is not None and node.description.shows_clients,
-        wireguard=_keys(node) if _encrypted(view, network_id) else None,
+        wireguard=_wireguard_keys(node) if _is_encrypted(view, network_id) else None,
     )
 
 
-def data_path(node: Node | None) -> str:
+def data_path_address(node: Node | None) -> str:
     """What the node says, or where its session came from."""
     return node.description.data_path or node.status.addr if node is not None else ""
 
 
-def on_network(view: View, network_id: str) -> Iterator[str]:
+def peer_ids_on_network(view: View, network_id: str) -> Iterator[str]:
     """Ids of all peers on the network."""
     for task in view.find(Task, "network", network_id):
-        yield from (id for id in _of_task(task) if network_of(id) == network_id)
+        yield from (id for id in _task_addresses(task) if peer_network_id(id) == network_id)
     for node in view.find(Node, "network", network_id):
-        yield from (id for id in _of_node(node) if network_of(id) == network_id)
+        yield from (id for id in _node_addresses(node) if peer_network_id(id) == network_id)
 
 
-def touched_by_task(before: Task | None, after: Task | None) -> Iterable[str]:
+def peers_affected_by_task(before: Task | None, after: Task | None) -> Iterable[str]:
     """Ids of the peers that look different since `before` became `after`."""
     nodes = {task.node_id for task in (before, after) if task is not None}
-    return _different(_of_task(before), _of_task(after), everything=len(nodes) > 1)
+    return _changed_ids(_task_addresses(before), _task_addresses(after), everything=len(nodes) > 1)
 
 
-def touched_by_node(view: View, before: Node | None, after: Node | None) -> Iterable[str]:
+def peers_affected_by_node(view: View, before: Node | None, after: Node | None) -> Iterable[str]:
     """The same for a node: with another data path, all that is on it, with other keys, all on encrypted networks."""
-    moved = data_path(before) != data_path(after)
-    rekeyed = _keys(before) != _keys(after)
+    moved = data_path_address(before) != data_path_address(after)
+    rekeyed = _wireguard_keys(before) != _wireguard_keys(after)
     if moved or rekeyed:
-        yield from (id for id in _on_node(view, after or before) if moved or _encrypted(view, network_of(id)))
-    yield from _different(_of_node(before), _of_node(after), everything=moved or _shows(before) != _shows(after))
-    yield from _different(_names_on(before), _names_on(after), everything=False)
+        yield from (
+            id for id in _peer_ids_on_node(view, after or before) if moved or _is_encrypted(view, peer_network_id(id))
+        )
+    yield from _changed_ids(
+        _node_addresses(before),
+        _node_addresses(after),
+        everything=moved or _preserves_client_addresses(before) != _preserves_client_addresses(after),
+    )
+    yield from _changed_ids(_container_names(before), _container_names(after), everything=False)
 
 
-def _on_node(view: View, node: Node | None) -> Iterator[str]:
+def _peer_ids_on_node(view: View, node: Node | None) -> Iterator[str]:
     if node is not None:
         for task in view.find(Task, "node", node.id):
-            yield from _of_task(task)
-        yield from _of_node(node)
+            yield from _task_addresses(task)
+        yield from _node_addresses(node)
 
 
-def _shows(node: Node | None) -> bool:
+def _preserves_client_addresses(node: Node | None) -> bool:
     return node is not None and node.description.shows_clients
 
 
-def _keys(node: Node | None) -> WireGuard | None:
+def _wireguard_keys(node: Node | None) -> WireGuard | None:
     return node.description.wireguard if node is not None else None
 
 
-def _encrypted(view: View, network_id: str) -> bool:
+def _is_encrypted(view: View, network_id: str) -> bool:
     network = view.get(Network, network_id)
     return network is not None and network.encrypted
 
 
-def _different(
+def _changed_ids(
     before: Mapping[str, Sequence[str]], after: Mapping[str, Sequence[str]], *, everything: bool
 ) -> Iterator[str]:
     for id in dict.fromkeys((*before, *after)):
@@ -101,24 +107,24 @@ def _different(
             yield id
 
 
-def _of_task(task: Task | None) -> dict[str, Sequence[str]]:
+def _task_addresses(task: Task | None) -> dict[str, Sequence[str]]:
     """Its addresses by peer id, from its assignment until its end."""
     if task is None or not TaskState.ASSIGNED.order <= task.status.state.order <= TaskState.RUNNING.order:
         return {}
     return {f"{a.network_id}/{task.id}": a.addresses for a in task.networks_attachments if a.addresses}
 
 
-def _names_on(node: Node | None) -> dict[str, list[str]]:
+def _container_names(node: Node | None) -> dict[str, list[str]]:
     """Names of the node's guests by peer id."""
-    return {_guest(node, guest): guest.names for guest in node.guests} if node is not None else {}
+    return {_container_peer_id(node, guest): guest.names for guest in node.guests} if node is not None else {}
 
 
-def _guest(node: Node, guest: Guest) -> str:
-    return f"{guest.network_id}/{node.id}{_GUEST}{guest.container_id}"
+def _container_peer_id(node: Node, guest: AttachedContainer) -> str:
+    return f"{guest.network_id}/{node.id}{_CONTAINER_SEPARATOR}{guest.container_id}"
 
 
-def _of_node(node: Node | None) -> dict[str, Sequence[str]]:
+def _node_addresses(node: Node | None) -> dict[str, Sequence[str]]:
     if node is None:
         return {}
     own: dict[str, Sequence[str]] = {f"{a.network_id}/{node.id}": a.addresses for a in node.attachments}
-    return own | {_guest(node, guest): guest.addresses for guest in node.guests}
+    return own | {_container_peer_id(node, guest): guest.addresses for guest in node.guests}

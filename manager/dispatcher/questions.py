@@ -23,17 +23,17 @@ from common.wire import (
     NetworkRequest,
 )
 
-Control = LogRequest | LogMore | LogCancel
-EXAMINATION = 60.0  # seconds that a node may take to examine its network
-LOAD = 5.0  # the same to say what its tasks use
-Q = TypeVar("Q", bound=NetworkRequest | LoadRequest)
-A = TypeVar("A", bound=NetworkReport | LoadReport)
+LogControlMessage = LogRequest | LogMore | LogCancel
+NETWORK_CHECK_TIMEOUT = 60.0  # seconds that a node may take to examine its network
+LOAD_QUERY_TIMEOUT = 5.0  # the same to say what its tasks use
+RequestT = TypeVar("RequestT", bound=NetworkRequest | LoadRequest)
+ResponseT = TypeVar("ResponseT", bound=NetworkReport | LoadReport)
 
 
 class LogStreams:
     """Logs of tasks: the requests that are open on one session."""
 
-    def __init__(self, send: Callable[[Control], None]) -> None:
+    def __init__(self, send: Callable[[LogControlMessage], None]) -> None:
         self._send = send
         self._open: dict[str, asyncio.Queue[LogChunk]] = {}
 
@@ -72,41 +72,41 @@ class LogStreams:
             self._send(LogCancel(id=request.id))
 
 
-def unreachable(node_id: str) -> Unavailable:
+def node_unreachable_error(node_id: str) -> Unavailable:
     return Unavailable(
         f"node {node_id} is not connected to this manager: its logs cannot be read at the moment", ("node", node_id)
     )
 
 
-class Questions(Generic[Q, A]):
+class WorkerRpc(Generic[RequestT, ResponseT]):
     """Those of one kind that are open on one session. `send` brings one to the worker, who may take `patience` seconds."""
 
-    def __init__(self, send: Callable[[Q], None], patience: float) -> None:
+    def __init__(self, send: Callable[[RequestT], None], patience: float) -> None:
         self._send = send
-        self._patience = patience
-        self._open: dict[str, asyncio.Future[A]] = {}
+        self._timeout = patience
+        self._pending: dict[str, asyncio.Future[ResponseT]] = {}
 
-    async def ask(self, request: Q) -> A:
+    async def call(self, request: RequestT) -> ResponseT:
         """Raises Unavailable where no answer comes."""
         asked = msgspec.structs.replace(request, id=object_id())
-        answer: asyncio.Future[A] = asyncio.get_running_loop().create_future()
-        self._open[asked.id] = answer
+        answer: asyncio.Future[ResponseT] = asyncio.get_running_loop().create_future()
+        self._pending[asked.id] = answer
         self._send(asked)
         try:
-            async with asyncio.timeout(self._patience):
+            async with asyncio.timeout(self._timeout):
                 return await answer
         except TimeoutError:
-            raise Unavailable(f"it did not answer within {self._patience:.0f} seconds") from None
+            raise Unavailable(f"it did not answer within {self._timeout:.0f} seconds") from None
         finally:
-            del self._open[asked.id]
+            del self._pending[asked.id]
 
-    def receive(self, report: A) -> None:
-        answer = self._open.get(report.id)
+    def receive(self, report: ResponseT) -> None:
+        answer = self._pending.get(report.id)
         if answer is not None and not answer.done():
             answer.set_result(report)
 
     def close(self) -> None:
         """The session is over."""
-        for answer in self._open.values():
+        for answer in self._pending.values():
             if not answer.done():
                 answer.set_exception(Unavailable("the connection to it was lost"))

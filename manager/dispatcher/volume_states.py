@@ -11,68 +11,73 @@ from msgspec.structs import replace
 
 from common.errors import NoSpace, Unavailable, VersionConflict
 from common.model import Node, VolumeHome, VolumeState
-from common.within import within
-from manager.dispatcher.status import RETRY
+from common.within import wait_event
+from manager.dispatcher.status import COMMIT_RETRY_DELAY
 from manager.state.lookup import node_name
 from manager.store.base import Put, Store, View
 
-GATHER = 0.5  # seconds that a state waits for company
-BATCH = 500  # states in one commit
-ASIDE, TEXT = 50, 500  # names of volumes, and letters of a reason, that one node may tell of a volume
+BATCH_DELAY = 0.5  # seconds that a state waits for company
+BATCH_SIZE = 500  # states in one commit
+MAX_SET_ASIDE_NAMES, MAX_ERROR_LENGTH = (
+    50,
+    500,
+)  # names of volumes, and letters of a reason, that one node may tell of a volume
 
-_ID = re.compile(r"\b[a-z0-9]{25}\b")
+_OBJECT_ID_PATTERN = re.compile(r"\b[a-z0-9]{25}\b")
 
-Said = tuple[str, str]  # node id and volume name
+StateKey = tuple[str, str]  # node id and volume name
 
 
-class VolumeStates:
+class VolumeStateWriter:
     """Bounded by the number of homes: a later state replaces an earlier one that is not committed, and what has no home is left out."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        self._waiting: dict[Said, VolumeState] = {}
-        self._filled = asyncio.Event()
-        self._awaited = asyncio.Event()  # services are down until a volume that moves is known to be handed over
+        self._pending: dict[StateKey, VolumeState] = {}
+        self._has_pending = asyncio.Event()
+        self._urgent = asyncio.Event()  # services are down until a volume that moves is known to be handed over
 
     def put(self, node_id: str, states: Mapping[str, VolumeState], *, whole: bool) -> None:
         """`whole`: the node has nothing of any other volume."""
         view = self._store.view()
         gone = [home for home in view.find(VolumeHome, "node", node_id) if node_id in home.states] if whole else []
-        told = {name: _told(view, state) for name, state in states.items() if view.find(VolumeHome, "name", name)}
+        told = {
+            name: _normalize_state(view, state) for name, state in states.items() if view.find(VolumeHome, "name", name)
+        }
         for name, state in ({home.spec.name: VolumeState() for home in gone} | told).items():
-            self._waiting[node_id, name] = state
+            self._pending[node_id, name] = state
             if any(home.closed and state.handed == home.closing for home in view.find(VolumeHome, "name", name)):
-                self._awaited.set()
-        if self._waiting:
-            self._filled.set()
+                self._urgent.set()
+        if self._pending:
+            self._has_pending.set()
 
     async def run(self) -> None:
         while True:
-            await self._filled.wait()
-            await within(GATHER, self._awaited)
-            self._awaited.clear()
-            batch = {said: self._waiting.pop(said) for said in [*islice(self._waiting, BATCH)]}
-            if not self._waiting:
-                self._filled.clear()
+            await self._has_pending.wait()
+            await wait_event(BATCH_DELAY, self._urgent)
+            self._urgent.clear()
+            batch = {said: self._pending.pop(said) for said in [*islice(self._pending, BATCH_SIZE)]}
+            if not self._pending:
+                self._has_pending.clear()
             await self._commit(batch)
 
-    async def _commit(self, batch: Mapping[Said, VolumeState]) -> None:
+    async def _commit(self, batch: Mapping[StateKey, VolumeState]) -> None:
         """Loops change the same homes: a conflict means smaller batches on a fresh view, down to single states."""
         pieces = [dict(batch)]
         while pieces:
             piece = pieces.pop()
             try:
-                if wanted := changes(self._store.view(), piece):
+                if wanted := placement_changes(self._store.view(), piece):
                     await self._store.commit(wanted)
             except VersionConflict:
                 items, middle = [*piece.items()], (len(piece) + 1) // 2
                 pieces += [dict(half) for half in (items[:middle], items[middle:]) if half]
             except (Unavailable, NoSpace):
                 pieces.append(piece)
-                await asyncio.sleep(RETRY)
+                await asyncio.sleep(COMMIT_RETRY_DELAY)
 
 
-def changes(view: View, batch: Mapping[Said, VolumeState]) -> list[Put]:
+def placement_changes(view: View, batch: Mapping[StateKey, VolumeState]) -> list[Put]:
     """The homes that these states change. Who has nothing and is not the home is not mentioned there."""
     found: dict[str, dict[str, VolumeState]] = {}
     homes = {name: home for _, name in batch for home in view.find(VolumeHome, "name", name)}
@@ -85,11 +90,15 @@ def changes(view: View, batch: Mapping[Said, VolumeState]) -> list[Put]:
     return [Put(replace(homes[name], states=states)) for name, states in found.items() if states != homes[name].states]
 
 
-def _told(view: View, state: VolumeState) -> VolumeState:
+def _normalize_state(view: View, state: VolumeState) -> VolumeState:
     """Within bounds, and with names of nodes: they themselves know only ids of others."""
 
     def name(found: re.Match[str]) -> str:
         node = view.get(Node, found[0])
         return node_name(node) if node else found[0]
 
-    return replace(state, aside=state.aside[:ASIDE], trouble=_ID.sub(name, state.trouble[:TEXT]))
+    return replace(
+        state,
+        aside=state.aside[:MAX_SET_ASIDE_NAMES],
+        trouble=_OBJECT_ID_PATTERN.sub(name, state.trouble[:MAX_ERROR_LENGTH]),
+    )

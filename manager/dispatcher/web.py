@@ -7,23 +7,23 @@ from collections.abc import Callable, Iterable, Iterator
 
 from common.errors import InvalidArgument
 from common.model import Certificate, Cluster, Config, Secret, Service, WebCertificate, WebConfig
-from common.webaddresses import addresses, files_of
+from common.webaddresses import all_routes, route_file_ids
 from common.wire import WebSettings
-from manager.store.base import Changed, View
+from manager.store.base import ObjectChange, View
 
-SETTINGS = "cluster"  # the one id in Assignments.web
+SETTINGS_ID = "cluster"  # the one id in Assignments.web
 
 
-def settings(view: View, reveal: Callable[[Secret], Secret]) -> WebSettings | None:
+def build_proxy_settings(view: View, reveal: Callable[[Secret], Secret]) -> WebSettings | None:
     """None where nobody has chosen an address."""
     if not any(view.sizes(Service, "web")):
         return None
     config = next((cluster.web for cluster in view.all(Cluster)), WebConfig())
-    given = [address for service in served(view) for address in service.spec.web]
+    given = [address for service in services_with_routes(view) for address in service.spec.web]
     secrets = [view.get(Secret, id) for id in dict.fromkeys(address.accounts for address in given if address.accounts)]
     configs = [view.get(Config, id) for id in dict.fromkeys(id for address in given for id in address.errors.values())]
     return WebSettings(
-        mark=mark(view),
+        mark=cluster_marker(view),
         thumbprint=config.thumbprint,
         trusted=config.trusted,
         proxy_protocol=config.proxy_protocol,
@@ -32,13 +32,13 @@ def settings(view: View, reveal: Callable[[Secret], Secret]) -> WebSettings | No
     )
 
 
-def mark(view: View) -> str:
+def cluster_marker(view: View) -> str:
     """By which people see that they have come to this cluster, and not which one it is."""
     id = next((cluster.id for cluster in view.all(Cluster)), "")
     return hashlib.sha256(f"web addresses of {id}".encode()).hexdigest()[:32]
 
 
-def certificate(
+def load_certificate(
     view: View, id: str, reveal: Callable[[Secret], Secret], unseal: Callable[[str, bytes], bytes]
 ) -> Certificate | None:
     """The cluster's own by its id, or that of a secret which an address names."""
@@ -47,22 +47,22 @@ def certificate(
         key = unseal(id, known.sealed_key).decode() if known.chain else ""
         return Certificate(names=known.spec.names, chain=known.chain, key=key) if key else None
     secret = view.get(Secret, id)
-    return _own(reveal(secret).spec.data) if secret and id in named(view) else None
+    return _parse_user_certificate(reveal(secret).spec.data) if secret and id in certificate_secret_ids(view) else None
 
 
-def named(view: View) -> Iterator[str]:
+def certificate_secret_ids(view: View) -> Iterator[str]:
     """Ids of secrets with certificates of users' own."""
-    for service in served(view):
+    for service in services_with_routes(view):
         yield from (address.certificate for address in service.spec.web if address.certificate)
 
 
-def served(view: View) -> Iterable[Service]:
+def services_with_routes(view: View) -> Iterable[Service]:
     """Those with an address."""
     found = (service for address in view.sizes(Service, "web") for service in view.find(Service, "web", address))
     return {service.id: service for service in found}.values()
 
 
-def touched(changed: Changed) -> Iterable[str]:
+def affected_ids(changed: ObjectChange) -> Iterable[str]:
     """Ids of certificates that may be others now; `SETTINGS` where the settings may be."""
     before, after = changed.before, changed.after
     match changed.object:
@@ -70,26 +70,26 @@ def touched(changed: Changed) -> Iterable[str]:
             return (id,)
         case Cluster():
             webs = [object.web for object in (before, after) if isinstance(object, Cluster)]
-            return (SETTINGS,) if len(webs) < 2 or webs[0] != webs[1] else ()
+            return (SETTINGS_ID,) if len(webs) < 2 or webs[0] != webs[1] else ()
         case Service():
             specs = [object.spec for object in (before, after) if isinstance(object, Service)]
-            if len(specs) == 2 and addresses(specs[0]) == addresses(specs[1]):
+            if len(specs) == 2 and all_routes(specs[0]) == all_routes(specs[1]):
                 return ()
-            files = dict.fromkeys(id for spec in specs for id in files_of(spec))
-            return (*files, SETTINGS) if any(addresses(spec) for spec in specs) else ()
+            files = dict.fromkeys(id for spec in specs for id in route_file_ids(spec))
+            return (*files, SETTINGS_ID) if any(all_routes(spec) for spec in specs) else ()
     return ()
 
 
-def _own(data: bytes) -> Certificate | None:
+def _parse_user_certificate(data: bytes) -> Certificate | None:
     """Of a PEM file with the chain and the key. None where it is something else: the list of addresses says so."""
     from cryptography import x509  # a cluster at rest does without
 
-    from common.identity.building import load_pair, private_text, text_of
+    from common.identity.building import certificate_to_pem, load_chain_and_key, private_key_to_pem
 
     try:
-        chain, key = load_pair(data.decode())
+        chain, key = load_chain_and_key(data.decode())
         names = chain[0].extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except (InvalidArgument, ValueError, x509.ExtensionNotFound):
         return None
     own = names.get_values_for_type(x509.DNSName)
-    return Certificate(names=own, chain="".join(map(text_of, chain)), key=private_text(key))
+    return Certificate(names=own, chain="".join(map(certificate_to_pem, chain)), key=private_key_to_pem(key))

@@ -9,32 +9,32 @@ import asyncio
 import structlog
 
 from common.errors import ShoalError, Unavailable
-from manager.etcd.client import Client
-from manager.etcd.follower import Follower
-from manager.etcd.keys import Keys
+from manager.etcd.client import EtcdClient
+from manager.etcd.follower import LogApplier
+from manager.etcd.keys import KeyLayout
 
 log = structlog.get_logger()
-PROBE = 5.0  # seconds between looks at whether the watch still lives
-LAG = 2.0  # seconds that the watch may be behind before another member is asked
+PROBE_INTERVAL = 5.0  # seconds between looks at whether the watch still lives
+MAX_WATCH_LAG = 2.0  # seconds that the watch may be behind before another member is asked
 
 
-class Barriers:
-    def __init__(self, client: Client, keys: Keys, follower: Follower, patience: float) -> None:
+class ReadBarriers:
+    def __init__(self, client: EtcdClient, keys: KeyLayout, follower: LogApplier, patience: float) -> None:
         self._client = client
         self._keys = keys
         self._follower = follower
-        self._patience = patience
-        self._asking: list[asyncio.Future[int]] = []
+        self._timeout = patience
+        self._readers: list[asyncio.Future[int]] = []
         self._wake = asyncio.Event()
 
     async def barrier(self) -> None:
         """See Log.barrier."""
         future: asyncio.Future[int] = asyncio.get_running_loop().create_future()
-        self._asking.append(future)
+        self._readers.append(future)
         self._wake.set()
         try:
-            async with asyncio.timeout(self._patience):
-                await self._reach(await future)
+            async with asyncio.timeout(self._timeout):
+                await self._wait_for_revision(await future)
         except TimeoutError:
             raise Unavailable("etcd does not answer in time: the committed state is unknown") from None
 
@@ -45,23 +45,23 @@ class Barriers:
             while True:
                 await self._wake.wait()
                 self._wake.clear()
-                asked, self._asking = self._asking, []
-                await self._ask(asked)
+                asked, self._readers = self._readers, []
+                await self._read_head_revision(asked)
         finally:
             closed = Unavailable("the log is closed: it cannot tell what is committed")
-            for future in (f for f in (*asked, *self._asking) if not f.done()):
+            for future in (f for f in (*asked, *self._readers) if not f.done()):
                 future.set_exception(closed)
 
-    async def probe(self) -> None:
+    async def probe_watch(self) -> None:
         """Now and then see that the watch still follows, for as long as this is not cancelled."""
         while True:
-            await asyncio.sleep(PROBE)
+            await asyncio.sleep(PROBE_INTERVAL)
             try:
                 await self.barrier()
             except Unavailable as error:
                 log.warning("changes in etcd cannot be read now", error=error.message)
 
-    async def _ask(self, readers: list[asyncio.Future[int]]) -> None:
+    async def _read_head_revision(self, readers: list[asyncio.Future[int]]) -> None:
         seen = self._follower.revision
         try:
             head = await self._client.range(self._keys.head)
@@ -77,10 +77,10 @@ class Barriers:
         for future in (f for f in readers if not f.done()):
             future.set_result(head.first.mod_revision)
 
-    async def _reach(self, revision: int) -> None:
+    async def _wait_for_revision(self, revision: int) -> None:
         try:
-            async with asyncio.timeout(LAG):
-                await self._follower.reached(revision)
+            async with asyncio.timeout(MAX_WATCH_LAG):
+                await self._follower.wait_for_revision(revision)
         except TimeoutError:
-            self._follower.watch_again()
-            await self._follower.reached(revision)
+            self._follower.restart_watch()
+            await self._follower.wait_for_revision(revision)

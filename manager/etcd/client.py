@@ -16,41 +16,52 @@ import msgspec
 from aiohttp import ClientError, ClientResponse, ClientSession, ClientTimeout, TCPConnector
 
 from common.errors import Forbidden, InvalidArgument, NoSpace, NotFound, ShoalError, Unavailable
-from manager.etcd.wire import Failure, KeptAlive, KeyValue, Lease, Op, Range, Txn, Watched, WatchLine, after
+from manager.etcd.wire import (
+    ErrorResponse,
+    KeepAliveResponse,
+    KeyValue,
+    Lease,
+    Op,
+    RangeResponse,
+    TxnResponse,
+    WatchLine,
+    WatchResponse,
+    prefix_end,
+)
 
 T = TypeVar("T")
-ATTEMPT = ClientTimeout(total=3, sock_connect=1)  # seconds
-STREAM = ClientTimeout(total=None, sock_connect=1)
-PAUSE = 0.2  # seconds, once no member answered
-_AT_ONCE = 1 << 19  # bytes that are handed to the socket in one step
-PAGE = 16  # keys at a time, of up to 1 MiB each
+ATTEMPT_TIMEOUT = ClientTimeout(total=3, sock_connect=1)  # seconds
+WATCH_TIMEOUT = ClientTimeout(total=None, sock_connect=1)
+RETRY_DELAY = 0.2  # seconds, once no member answered
+_MAX_INLINE_BODY = 1 << 19  # bytes that are handed to the socket in one step
+PAGE_SIZE = 16  # keys at a time, of up to 1 MiB each
 # A member that lost its quorum must say so, instead of keeping a watch on which nothing happens.
 _HEADERS = {"Grpc-Metadata-hasleader": "true", "Content-Type": "application/json"}
-_NOT_FOUND, _TOO_MUCH, _OUT_OF_RANGE = 5, 8, 11
-_FINAL: dict[int, type[ShoalError]] = {3: InvalidArgument, _NOT_FOUND: NotFound, 7: Forbidden, 16: Forbidden}
+_NOT_FOUND, _RESOURCE_EXHAUSTED, _OUT_OF_RANGE = 5, 8, 11
+_PERMANENT_ERRORS: dict[int, type[ShoalError]] = {3: InvalidArgument, _NOT_FOUND: NotFound, 7: Forbidden, 16: Forbidden}
 
 
-class Compacted(Exception):
+class RevisionCompacted(Exception):
     """etcd does not know the wanted revision any more."""
 
 
-class _Oversized(Exception):
+class _ResponseTooLarge(Exception):
     """The answer is larger than this gateway carries: ask for less at a time."""
 
 
-class _Again(Exception):
+class _RetryableError(Exception):
     """This member cannot answer now; another one may."""
 
 
-class Client:
+class EtcdClient:
     """`urls` of the members; `patience` in seconds, how long a request is tried."""
 
     def __init__(self, urls: Sequence[str], context: ssl.SSLContext | None = None, patience: float = 10.0) -> None:
         self._urls = list(urls)
         self._context = context
-        self._patience = patience
-        self._at = 0
-        self._cluster = 0
+        self._timeout = patience
+        self._url_index = 0
+        self._cluster_id = 0
 
     async def __aenter__(self) -> Self:
         connector = TCPConnector(ssl=self._context if self._context is not None else True, limit=0)
@@ -60,19 +71,19 @@ class Client:
     async def __aexit__(self, *exc: object) -> None:
         await self._session.close()
 
-    async def range(self, key: bytes, end: bytes = b"", *, revision: int = 0, limit: int = 0) -> Range:
+    async def range(self, key: bytes, end: bytes = b"", *, revision: int = 0, limit: int = 0) -> RangeResponse:
         """Linearizable, or as it was at `revision`. Raises Compacted."""
         body = {"key": key, "range_end": end, "revision": str(revision), "limit": str(limit)}
-        return await self._call("/v3/kv/range", body, Range)
+        return await self._call("/v3/kv/range", body, RangeResponse)
 
-    async def pages(self, prefix: bytes, revision: int) -> list[KeyValue]:
+    async def read_prefix(self, prefix: bytes, revision: int) -> list[KeyValue]:
         """All keys below `prefix` as they were at `revision`, in their order."""
         found: list[KeyValue] = []
-        key, more, limit = prefix, True, PAGE
+        key, more, limit = prefix, True, PAGE_SIZE
         while more:
             try:
-                answer = await self.range(key, after(prefix), revision=revision, limit=limit)
-            except _Oversized:
+                answer = await self.range(key, prefix_end(prefix), revision=revision, limit=limit)
+            except _ResponseTooLarge:
                 if limit == 1:
                     raise ShoalError(
                         "etcd's gateway does not carry a single key of the store: raise its limits"
@@ -84,43 +95,45 @@ class Client:
             key = found[-1].key + b"\0" if found else key
         return found
 
-    async def txn(self, compare: Sequence[Op], success: Sequence[Op], failure: Sequence[Op] = ()) -> Txn:
-        return await self._call("/v3/kv/txn", {"compare": compare, "success": success, "failure": failure}, Txn)
+    async def txn(self, compare: Sequence[Op], success: Sequence[Op], failure: Sequence[Op] = ()) -> TxnResponse:
+        return await self._call("/v3/kv/txn", {"compare": compare, "success": success, "failure": failure}, TxnResponse)
 
     async def grant(self, ttl: int) -> Lease:
         return await self._call("/v3/lease/grant", {"TTL": str(ttl)}, Lease)
 
     async def keep_alive(self, lease: int) -> Lease:
-        return (await self._call("/v3/lease/keepalive", {"ID": str(lease)}, KeptAlive)).result
+        return (await self._call("/v3/lease/keepalive", {"ID": str(lease)}, KeepAliveResponse)).result
 
     async def revoke(self, lease: int) -> None:
-        await self._call("/v3/lease/revoke", {"ID": str(lease)}, Txn)
+        await self._call("/v3/lease/revoke", {"ID": str(lease)}, TxnResponse)
 
-    async def watch(self, prefix: bytes, start: int = 0, *, puts_only: bool = False) -> AsyncGenerator[Watched, None]:
+    async def watch(
+        self, prefix: bytes, start: int = 0, *, puts_only: bool = False
+    ) -> AsyncGenerator[WatchResponse, None]:
         """What happens below `prefix` from revision `start` on (0: from now), as long as the connection lasts; the first
         comes at once, without events. Raises Compacted, and Unavailable where it ended."""
-        request = {"key": prefix, "range_end": after(prefix), "start_revision": str(start), "fragment": True}
+        request = {"key": prefix, "range_end": prefix_end(prefix), "start_revision": str(start), "fragment": True}
         request["filters"] = ["NODELETE"] if puts_only else []
-        url = self._urls[self._at]
+        url = self._urls[self._url_index]
         try:
             async with self._session.post(
-                url + "/v3/watch", data=msgspec.json.encode({"create_request": request}), timeout=STREAM
+                url + "/v3/watch", data=msgspec.json.encode({"create_request": request}), timeout=WATCH_TIMEOUT
             ) as response:
-                async for line in _lines(response):
-                    yield self._watched(line)
-        except (ClientError, OSError, TimeoutError, _Again) as error:
+                async for line in _read_lines(response):
+                    yield self._parse_watch_line(line)
+        except (ClientError, OSError, TimeoutError, _RetryableError) as error:
             raise Unavailable(f"the watch on etcd {url} ended: {error}") from None
         finally:
-            self._leave(url)
+            self._switch_member(url)
 
-    def _watched(self, line: bytes) -> Watched:
+    def _parse_watch_line(self, line: bytes) -> WatchResponse:
         told = msgspec.json.decode(line, type=WatchLine, strict=False)
         if told.result is None:
-            raise _Again(str(told.error))
+            raise _RetryableError(str(told.error))
         if told.result.compact_revision:
-            raise Compacted
+            raise RevisionCompacted
         if told.result.canceled:
-            raise _Again(told.result.cancel_reason)
+            raise _RetryableError(told.result.cancel_reason)
         self._check_cluster(told.result.header.cluster_id)
         return told.result
 
@@ -128,73 +141,73 @@ class Client:
         """Raises Unavailable where no member answered in time: the request may still take effect."""
         data = msgspec.json.encode(body)
         loop = asyncio.get_running_loop()
-        deadline = loop.time() + self._patience
+        deadline = loop.time() + self._timeout
         tries = 0
         while True:
-            url = self._urls[self._at]
+            url = self._urls[self._url_index]
             try:
-                return await self._once(url + path, data, kind)
-            except (ClientError, OSError, TimeoutError, _Again) as error:
-                self._leave(url)
+                return await self._attempt(url + path, data, kind)
+            except (ClientError, OSError, TimeoutError, _RetryableError) as error:
+                self._switch_member(url)
                 tries += 1
                 if loop.time() >= deadline:
-                    raise self._nobody(error) from None
+                    raise self._unavailable_error(error) from None
             if tries % len(self._urls) == 0:
-                await asyncio.sleep(PAUSE)
+                await asyncio.sleep(RETRY_DELAY)
 
-    async def _once(self, url: str, data: bytes, kind: type[T]) -> T:
-        body = data if len(data) < _AT_ONCE else io.BytesIO(data)
-        async with self._session.post(url, data=body, timeout=ATTEMPT) as response:
+    async def _attempt(self, url: str, data: bytes, kind: type[T]) -> T:
+        body = data if len(data) < _MAX_INLINE_BODY else io.BytesIO(data)
+        async with self._session.post(url, data=body, timeout=ATTEMPT_TIMEOUT) as response:
             answer = await response.read()
             if response.status != 200:
-                raise _failure(answer)
+                raise _parse_error(answer)
             told = msgspec.json.decode(answer, type=kind, strict=False)
             header = getattr(told, "header", None)
             self._check_cluster(header.cluster_id if header is not None else 0)
             return told
 
     def _check_cluster(self, cluster: int) -> None:
-        if cluster and self._cluster and cluster != self._cluster:
+        if cluster and self._cluster_id and cluster != self._cluster_id:
             raise ShoalError(
-                f"etcd at {', '.join(self._urls)} is another cluster than it was ({cluster:x}, not {self._cluster:x}): "
+                f"etcd at {', '.join(self._urls)} is another cluster than it was ({cluster:x}, not {self._cluster_id:x}): "
                 "was it recreated or restored? The manager reads it again from the beginning"
             )
-        self._cluster = self._cluster or cluster
+        self._cluster_id = self._cluster_id or cluster
 
-    def _leave(self, url: str) -> None:
-        if self._urls[self._at] == url:
-            self._at = (self._at + 1) % len(self._urls)
+    def _switch_member(self, url: str) -> None:
+        if self._urls[self._url_index] == url:
+            self._url_index = (self._url_index + 1) % len(self._urls)
 
-    def _nobody(self, error: Exception) -> Unavailable:
+    def _unavailable_error(self, error: Exception) -> Unavailable:
         why = str(error) or type(error).__name__
         return Unavailable(
             f"no member of etcd at {', '.join(self._urls)} answers ({why}): is it running, with a quorum?"
         )
 
 
-def _failure(answer: bytes) -> Exception:
+def _parse_error(answer: bytes) -> Exception:
     try:
-        failure = msgspec.json.decode(answer, type=Failure)
+        failure = msgspec.json.decode(answer, type=ErrorResponse)
     except msgspec.DecodeError:
-        return _Again(answer[:200].decode(errors="replace"))
+        return _RetryableError(answer[:200].decode(errors="replace"))
     text = failure.text
     if failure.code == _OUT_OF_RANGE and "compacted" in text:
-        return Compacted()
-    if failure.code == _TOO_MUCH and "space exceeded" in text:
+        return RevisionCompacted()
+    if failure.code == _RESOURCE_EXHAUSTED and "space exceeded" in text:
         return NoSpace(
             "etcd's database is full: compact and defragment it, or raise its quota; then changes work again"
         )
-    if failure.code == _TOO_MUCH and "larger than max" in text:
-        return _Oversized()
-    if failure.code in _FINAL:
-        return _FINAL[failure.code](f"etcd refused a request of the store: {text}")
-    return _Again(text)
+    if failure.code == _RESOURCE_EXHAUSTED and "larger than max" in text:
+        return _ResponseTooLarge()
+    if failure.code in _PERMANENT_ERRORS:
+        return _PERMANENT_ERRORS[failure.code](f"etcd refused a request of the store: {text}")
+    return _RetryableError(text)
 
 
-async def _lines(response: ClientResponse) -> AsyncIterator[bytes]:
+async def _read_lines(response: ClientResponse) -> AsyncIterator[bytes]:
     """Lines of any length."""
     if response.status != 200:
-        raise _failure(await response.read())
+        raise _parse_error(await response.read())
     pending: list[bytes] = []
     async for chunk in response.content.iter_any():
         *whole, rest = chunk.split(b"\n")
@@ -203,4 +216,4 @@ async def _lines(response: ClientResponse) -> AsyncIterator[bytes]:
             if text:
                 yield text
         pending.append(rest)
-    raise _Again("the connection was closed")
+    raise _RetryableError("the connection was closed")

@@ -16,51 +16,53 @@ import structlog
 from msgspec.structs import replace
 
 from common.errors import NoSpace, Unavailable
-from manager.etcd.client import Client
+from manager.etcd.client import EtcdClient
 from manager.etcd.election import Election
-from manager.etcd.follower import Follower
-from manager.etcd.keys import Keys, Pointer, part, split
-from manager.etcd.wire import after, delete, modified, put
+from manager.etcd.follower import LogApplier
+from manager.etcd.keys import KeyLayout, SnapshotPointer, part_key, split_into_parts
+from manager.etcd.wire import compare_modified, delete_op, prefix_end, put_op
 from manager.store.log import Machine
 
 log = structlog.get_logger()
-PART = 1 << 20  # bytes
-PAUSE = 10.0  # seconds before another try after a failure
+PART_SIZE = 1 << 20  # bytes
+RETRY_DELAY = 10.0  # seconds before another try after a failure
 
 
 class Compactor:
     """`every` in entries, `size` in bytes of entries: what makes a snapshot worth while."""
 
-    def __init__(self, client: Client, keys: Keys, election: Election, machine: Machine, every: int, size: int) -> None:
+    def __init__(
+        self, client: EtcdClient, keys: KeyLayout, election: Election, machine: Machine, every: int, size: int
+    ) -> None:
         self._client = client
         self._keys = keys
         self._election = election
         self._machine = machine
         self.every = every
         self._size = size
-        self.due = False  # whatever `every` says
-        self.taken = 0  # snapshots that count
+        self.force_snapshot = False  # whatever `every` says
+        self.snapshots_taken = 0  # snapshots that count
 
-    async def run(self, follower: Follower) -> None:
+    async def run(self, follower: LogApplier) -> None:
         """Take snapshots while this manager leads, until cancelled."""
         while True:
-            await self._election.leadership(True)
-            follower.moved.clear()
-            if not self._due(follower):
-                await follower.moved.wait()
+            await self._election.wait_for_leadership(True)
+            follower.frame_applied.clear()
+            if not self._should_snapshot(follower):
+                await follower.frame_applied.wait()
                 continue
             try:
                 await self._compact(follower)
             except (Unavailable, NoSpace) as error:
                 log.warning("no snapshot could be taken in etcd", error=error.message)
-                await asyncio.sleep(PAUSE)
+                await asyncio.sleep(RETRY_DELAY)
 
-    def _due(self, follower: Follower) -> bool:
+    def _should_snapshot(self, follower: LogApplier) -> bool:
         entries = follower.index - follower.pointer.index
-        return entries >= (1 if self.due else self.every) or follower.size >= self._size
+        return entries >= (1 if self.force_snapshot else self.every) or follower.size >= self._size
 
-    async def _compact(self, follower: Follower) -> None:
-        fence, epoch = self._election.fence(), follower.epoch
+    async def _compact(self, follower: LogApplier) -> None:
+        fence, epoch = self._election.fencing_token(), follower.epoch
         index, revision, encode = follower.index, follower.revision, self._machine.snapshot()
         if not fence:
             raise Unavailable("this manager is not the leader any more")
@@ -69,25 +71,25 @@ class Compactor:
         pointer = replace(written, index=index, revision=revision, previous=epoch, origin=follower.pointer.origin)
         kept = self._keys.snapshot(pointer.id)
         answer = await self._client.txn(
-            [*self._election.fenced(fence), modified(self._keys.pointer, epoch)],
+            [*self._election.fence_compares(fence), compare_modified(self._keys.pointer, epoch)],
             [
-                put(self._keys.pointer, msgspec.json.encode(pointer)),
-                delete(self._keys.entries, self._keys.epoch(self._keys.entries, epoch)),
-                delete(self._keys.parts, self._keys.epoch(self._keys.parts, epoch)),
-                delete(self._keys.snapshots, kept),
-                delete(after(kept), after(self._keys.snapshots)),
+                put_op(self._keys.pointer, msgspec.json.encode(pointer)),
+                delete_op(self._keys.entries, self._keys.epoch(self._keys.entries, epoch)),
+                delete_op(self._keys.parts, self._keys.epoch(self._keys.parts, epoch)),
+                delete_op(self._keys.snapshots, kept),
+                delete_op(prefix_end(kept), prefix_end(self._keys.snapshots)),
             ],
         )
-        self.taken += answer.succeeded
-        self.due = self.due and not answer.succeeded
-        await follower.reached(answer.header.revision if answer.succeeded else 0)
+        self.snapshots_taken += answer.succeeded
+        self.force_snapshot = self.force_snapshot and not answer.succeeded
+        await follower.wait_for_revision(answer.header.revision if answer.succeeded else 0)
         log.info("took a snapshot in etcd", index=index, parts=pointer.parts, counts=answer.succeeded)
 
 
-async def write_snapshot(client: Client, keys: Keys, state: bytes) -> Pointer:
+async def write_snapshot(client: EtcdClient, keys: KeyLayout, state: bytes) -> SnapshotPointer:
     """Write the parts of a snapshot and return what a pointer to it says of them: nothing else speaks of them yet."""
     id = secrets.token_hex(8)
-    parts = split(state, PART)
+    parts = split_into_parts(state, PART_SIZE)
     for number, data in enumerate(parts):
-        await client.txn([], [put(part(keys.snapshot(id), number), data)])
-    return Pointer(id=id, parts=len(parts), digest=hashlib.sha256(state).hexdigest())
+        await client.txn([], [put_op(part_key(keys.snapshot(id), number), data)])
+    return SnapshotPointer(id=id, parts=len(parts), digest=hashlib.sha256(state).hexdigest())

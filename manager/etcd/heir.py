@@ -14,9 +14,9 @@ import msgspec
 import structlog
 
 log = structlog.get_logger()
-LOOK = 0.3  # seconds between two looks
-ANSWER = 0.5  # seconds that a machine may take to take a connection; a busy or frozen manager's takes it too
-SILENCE = 1.0  # seconds
+LEADER_PROBE_INTERVAL = 0.3  # seconds between two looks
+CONNECT_TIMEOUT = 0.5  # seconds that a machine may take to take a connection; a busy or frozen manager's takes it too
+UNREACHABLE_TIMEOUT = 1.0  # seconds
 
 
 class Incumbent(msgspec.Struct, frozen=True):
@@ -28,7 +28,7 @@ class Incumbent(msgspec.Struct, frozen=True):
     others: Sequence[str] = ()
 
 
-class Succession(Protocol):
+class StandbyElection(Protocol):
     def incumbent(self) -> Incumbent | None:
         """None where this manager is not the next in line."""
 
@@ -36,40 +36,40 @@ class Succession(Protocol):
         """End this leadership. Raises Unavailable."""
 
 
-class Heir:
+class Standby:
     """`reach` tells whether host:port takes a connection: None where nothing answers, False where it is refused."""
 
     def __init__(
-        self, line: Succession, clock: Callable[[], float], reach: Callable[[str], Awaitable[bool | None]]
+        self, line: StandbyElection, clock: Callable[[], float], reach: Callable[[str], Awaitable[bool | None]]
     ) -> None:
-        self._line = line
+        self._election = line
         self._clock = clock
-        self._reach = reach
-        self._met = 0  # since when the leader leads that was reached
-        self._heard = 0.0
+        self._probe = reach
+        self._reached_token = 0  # since when the leader leads that was reached
+        self._last_contact = 0.0
 
-    async def look(self) -> None:
+    async def check_leader(self) -> None:
         """Once. Raises Unavailable."""
-        leader = self._line.incumbent()
+        leader = self._election.incumbent()
         if leader is None or not leader.address:
             return
-        answer = await self._reach(leader.address)
+        answer = await self._probe(leader.address)
         if answer:
-            self._met, self._heard = leader.since, self._clock()
-        elif self._met == leader.since and (answer is False or await self._is_gone(leader)):
+            self._reached_token, self._last_contact = leader.since, self._clock()
+        elif self._reached_token == leader.since and (answer is False or await self._is_down(leader)):
             log.warning("the leading manager is gone, this one takes over", address=leader.address)
-            await self._line.depose(leader)
+            await self._election.depose(leader)
 
-    async def _is_gone(self, leader: Incumbent) -> bool:
-        if self._clock() - self._heard < SILENCE:
+    async def _is_down(self, leader: Incumbent) -> bool:
+        if self._clock() - self._last_contact < UNREACHABLE_TIMEOUT:
             return False
-        return any(await asyncio.gather(*map(self._reach, leader.others)))
+        return any(await asyncio.gather(*map(self._probe, leader.others)))
 
 
-async def reach(address: str) -> bool | None:
+async def probe_address(address: str) -> bool | None:
     host, _, port = address.rpartition(":")
     try:
-        async with asyncio.timeout(ANSWER):
+        async with asyncio.timeout(CONNECT_TIMEOUT):
             _, writer = await asyncio.open_connection(host.strip("[]"), int(port))
     except ConnectionRefusedError:
         return False

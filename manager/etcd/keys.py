@@ -16,10 +16,10 @@ from __future__ import annotations
 
 import msgspec
 
-from manager.etcd.wire import after
+from manager.etcd.wire import prefix_end
 
 
-class Pointer(msgspec.Struct, frozen=True, kw_only=True):
+class SnapshotPointer(msgspec.Struct, frozen=True, kw_only=True):
     """The snapshot that stands for all entries up to `index`, the last of which was put at `revision`.
 
     `previous` is the epoch before: its frames are still there. A pointer without an `id` has no snapshot: the log
@@ -45,7 +45,7 @@ class Frame(msgspec.Struct, frozen=True, array_like=True, gc=False):
     parts: int = 0
 
 
-class Keys:
+class KeyLayout:
     def __init__(self, prefix: str) -> None:
         base = prefix.rstrip("/").encode()
         self.all = base + b":"
@@ -72,14 +72,14 @@ class Keys:
         return self.snapshots + id.encode() + b"/"
 
 
-def split(data: bytes, size: int) -> list[bytes]:
+def split_into_parts(data: bytes, size: int) -> list[bytes]:
     return [data[at : at + size] for at in range(0, len(data), size)]
 
 
-def part(under: bytes, number: int) -> bytes:
+def part_key(under: bytes, number: int) -> bytes:
     return under + b"%08d" % number
 
 
-def below(prefix: bytes) -> tuple[bytes, bytes]:
+def prefix_range(prefix: bytes) -> tuple[bytes, bytes]:
     """The range of all keys below `prefix`."""
-    return prefix, after(prefix)
+    return prefix, prefix_end(prefix)

@@ -11,16 +11,16 @@ import hashlib
 import msgspec
 
 from common.errors import ShoalError, Unavailable
-from manager.etcd.client import Client, Compacted
-from manager.etcd.keys import Frame, Keys, Pointer, below
-from manager.etcd.wire import KeyValue, created, put
+from manager.etcd.client import EtcdClient, RevisionCompacted
+from manager.etcd.keys import Frame, KeyLayout, SnapshotPointer, prefix_range
+from manager.etcd.wire import KeyValue, compare_created, put_op
 
-FORMAT = 1
-_frame = msgspec.msgpack.Decoder(Frame).decode
-_pointer = msgspec.json.Decoder(Pointer).decode
+FORMAT_VERSION = 1
+_decode_frame = msgspec.msgpack.Decoder(Frame).decode
+_decode_pointer_json = msgspec.json.Decoder(SnapshotPointer).decode
 
 
-class Entries(msgspec.Struct, frozen=True):
+class CommittedFrame(msgspec.Struct, frozen=True):
     """One frame as it was committed: by whom, at which revision of etcd, and the entries themselves."""
 
     name: bytes
@@ -32,65 +32,65 @@ class Entries(msgspec.Struct, frozen=True):
         return sum(len(entry) for entry in self.entries)
 
 
-class Loaded(msgspec.Struct, frozen=True):
+class LoadedLog(msgspec.Struct, frozen=True):
     """All that is durable at `revision`. `state` is None where the reader has it already, or where there is none."""
 
     revision: int
     epoch: int
-    pointer: Pointer
+    pointer: SnapshotPointer
     state: bytes | None
-    frames: list[Entries]
+    frames: list[CommittedFrame]
 
 
-class Loader:
-    def __init__(self, client: Client, keys: Keys) -> None:
+class LogLoader:
+    def __init__(self, client: EtcdClient, keys: KeyLayout) -> None:
         self._client = client
         self._keys = keys
 
-    async def load(self, known: int = -1) -> Loaded:
+    async def load(self, known: int = -1) -> LoadedLog:
         """Read all, without the snapshot where it ends at revision `known` or before."""
         while True:
             try:
                 return await self._load(known)
-            except Compacted:
+            except RevisionCompacted:
                 continue
 
-    async def _load(self, known: int) -> Loaded:
+    async def _load(self, known: int) -> LoadedLog:
         found = await self._client.range(self._keys.pointer)
         if not found.kvs:
-            await self._begin()
+            await self._initialize_log()
             found = await self._client.range(self._keys.pointer)
         at, pointer = found.header.revision, decode_pointer(found.first.value)
         if pointer.arriving:
             raise Unavailable("the cluster's state is still being moved to etcd: wait until the managers have finished")
-        state = await self._state(pointer, at) if pointer.id and pointer.revision > known else None
-        kvs = await self._client.pages(self._keys.entries, at)
-        frames = [await self.frame(kv, at) for kv in kvs if kv.mod_revision > pointer.revision]
+        state = await self._read_snapshot(pointer, at) if pointer.id and pointer.revision > known else None
+        kvs = await self._client.read_prefix(self._keys.entries, at)
+        frames = [await self.read_frame(kv, at) for kv in kvs if kv.mod_revision > pointer.revision]
         whole = [frame for frame in frames if frame is not None]
         if len(whole) < len(frames):
             raise ShoalError(
                 f"the log in etcd below {self._keys.log.decode()} is damaged: parts of an entry are missing"
             )
-        return Loaded(at, found.first.mod_revision, pointer, state, sorted(whole, key=lambda f: f.revision))
+        return LoadedLog(at, found.first.mod_revision, pointer, state, sorted(whole, key=lambda f: f.revision))
 
-    async def frame(self, kv: KeyValue, at: int = 0) -> Entries | None:
+    async def read_frame(self, kv: KeyValue, at: int = 0) -> CommittedFrame | None:
         """The entries of an entry key, its parts read at revision `at`; None where these are gone."""
-        frame = _frame(kv.value)
+        frame = _decode_frame(kv.value)
         epoch, name = kv.key[len(self._keys.entries) :].split(b"/", 1)
         if not frame.parts:
-            return Entries(name, kv.mod_revision, frame.entries)
-        parts = await self._client.pages(self._keys.parts_of(int(epoch, 16), name), at)
+            return CommittedFrame(name, kv.mod_revision, frame.entries)
+        parts = await self._client.read_prefix(self._keys.parts_of(int(epoch, 16), name), at)
         if len(parts) != frame.parts:
             return None
-        return Entries(name, kv.mod_revision, [b"".join(part.value for part in parts)])
+        return CommittedFrame(name, kv.mod_revision, [b"".join(part.value for part in parts)])
 
-    async def _begin(self) -> None:
+    async def _initialize_log(self) -> None:
         """Nobody used this prefix before: the log begins with nothing."""
-        empty = put(self._keys.pointer, msgspec.json.encode(Pointer()))
-        await self._client.txn([created(self._keys.pointer, 0)], [empty])
+        empty = put_op(self._keys.pointer, msgspec.json.encode(SnapshotPointer()))
+        await self._client.txn([compare_created(self._keys.pointer, 0)], [empty])
 
-    async def _state(self, pointer: Pointer, at: int) -> bytes:
-        parts = await self._client.pages(below(self._keys.snapshot(pointer.id))[0], at)
+    async def _read_snapshot(self, pointer: SnapshotPointer, at: int) -> bytes:
+        parts = await self._client.read_prefix(prefix_range(self._keys.snapshot(pointer.id))[0], at)
         state = b"".join(part.value for part in parts)
         if hashlib.sha256(state).hexdigest() != pointer.digest:
             raise ShoalError(
@@ -100,10 +100,10 @@ class Loader:
         return state
 
 
-def decode_pointer(value: bytes) -> Pointer:
-    pointer = _pointer(value)
-    if pointer.format > FORMAT:
+def decode_pointer(value: bytes) -> SnapshotPointer:
+    pointer = _decode_pointer_json(value)
+    if pointer.format > FORMAT_VERSION:
         raise ShoalError(
-            f"the log in etcd has format {pointer.format}, which a newer Shoal wrote; this one knows {FORMAT}: upgrade it"
+            f"the log in etcd has format {pointer.format}, which a newer Shoal wrote; this one knows {FORMAT_VERSION}: upgrade it"
         )
     return pointer

@@ -8,28 +8,28 @@ from common import trust
 from common.errors import InvalidArgument
 from common.settings import Settings
 from common.store_address import check_store, etcd_urls
-from manager.etcd.client import Client
+from manager.etcd.client import EtcdClient
 from manager.etcd.log import EtcdLog
 
 
-def etcd_log(settings: Settings, node_id: str, address: str = "") -> EtcdLog:
+def create_etcd_log(settings: Settings, node_id: str, address: str = "") -> EtcdLog:
     """The log of this node, which listens at `address` for others. Raises InvalidArgument where the store's address, its
     prefix or the certificates are unusable."""
     check_store(settings.store, settings.store_prefix)
     urls = etcd_urls(settings.store, tls=bool(settings.store_ca))
-    return EtcdLog(urls, settings.store_prefix, node_id, address=address, context=_context(settings))
+    return EtcdLog(urls, settings.store_prefix, node_id, address=address, context=_tls_context(settings))
 
 
-def etcd_client(settings: Settings, store: str) -> Client:
+def create_etcd_client(settings: Settings, store: str) -> EtcdClient:
     """For `store`, an etcd:// address, with the settings' certificates. Raises InvalidArgument."""
-    return Client(etcd_urls(store, tls=bool(settings.store_ca)), _context(settings))
+    return EtcdClient(etcd_urls(store, tls=bool(settings.store_ca)), _tls_context(settings))
 
 
-def _context(settings: Settings) -> ssl.SSLContext:
+def _tls_context(settings: Settings) -> ssl.SSLContext:
     if not settings.store_ca:
-        return trust.system()
+        return trust.system_client_context()
     try:
-        context = trust.context(settings.store_ca)
+        context = trust.create_client_context(settings.store_ca)
         if settings.store_cert:
             context.load_cert_chain(settings.store_cert, settings.store_key)
     except (OSError, ssl.SSLError) as error:

@@ -15,18 +15,18 @@ from collections.abc import Sequence
 import msgspec
 
 from common.errors import ShoalError, Unavailable
-from manager.etcd.client import Client
+from manager.etcd.client import EtcdClient
 from manager.etcd.election import Election
-from manager.etcd.follower import Follower, Results
-from manager.etcd.keys import Frame, Keys, part, split
+from manager.etcd.follower import ApplyResults, LogApplier
+from manager.etcd.keys import Frame, KeyLayout, part_key, split_into_parts
 from manager.etcd.loader import decode_pointer
-from manager.etcd.wire import KeyValue, Op, Txn, created, get, modified, put
-from manager.store.log import no_leader
+from manager.etcd.wire import KeyValue, Op, TxnResponse, compare_created, compare_modified, get_op, put_op
+from manager.store.log import not_leader_error
 
-LIMIT = 10_000  # proposals that may wait at once
-FRAME = 1 << 20  # bytes: what fits into a request of etcd's 1.5 MiB, with room for keys and compares
-FRAME_ENTRIES = 2_000
-IN_FLIGHT = 2
+MAX_PENDING_PROPOSALS = 10_000  # proposals that may wait at once
+MAX_FRAME_BYTES = 1 << 20  # bytes: what fits into a request of etcd's 1.5 MiB, with room for keys and compares
+MAX_FRAME_ENTRIES = 2_000
+MAX_TXNS_IN_FLIGHT = 2
 _encode = msgspec.msgpack.Encoder().encode
 
 
@@ -39,47 +39,47 @@ class Proposal(msgspec.Struct, gc=False):
 class Proposer:
     """`patience` in seconds, how long a proposal waits."""
 
-    def __init__(self, client: Client, keys: Keys, election: Election, patience: float) -> None:
+    def __init__(self, client: EtcdClient, keys: KeyLayout, election: Election, patience: float) -> None:
         self._client = client
         self._keys = keys
         self._election = election
-        self._patience = patience
+        self._timeout = patience
         self._token = secrets.token_hex(8).encode()
-        self._number = 0
+        self._sequence = 0
         self._queue: deque[Proposal] = deque()
         self._sent: dict[bytes, list[Proposal]] = {}
         self._wake = asyncio.Event()
-        self._waiting = 0
+        self._pending_count = 0
 
     async def propose(self, data: bytes, fence: int = 0) -> int:
         """See Log.propose."""
-        if self._waiting >= LIMIT:
-            raise Unavailable(f"{LIMIT} changes wait to be committed already: try again in a moment")
+        if self._pending_count >= MAX_PENDING_PROPOSALS:
+            raise Unavailable(f"{MAX_PENDING_PROPOSALS} changes wait to be committed already: try again in a moment")
         proposal = Proposal(data, fence, asyncio.get_running_loop().create_future())
         self._queue.append(proposal)
         self._wake.set()
-        self._waiting += 1
+        self._pending_count += 1
         try:
-            async with asyncio.timeout(self._patience):
+            async with asyncio.timeout(self._timeout):
                 return await proposal.future
         except TimeoutError:
             raise Unavailable("etcd did not take the change in time; it may still commit later") from None
         finally:
-            self._waiting -= 1
+            self._pending_count -= 1
 
-    async def run(self, follower: Follower) -> None:
+    async def run(self, follower: LogApplier) -> None:
         """Send what waits, until cancelled."""
-        slots = asyncio.Semaphore(IN_FLIGHT)
+        slots = asyncio.Semaphore(MAX_TXNS_IN_FLIGHT)
         try:
             async with asyncio.TaskGroup() as group:
                 while True:
                     await slots.acquire()
-                    group.create_task(self._send(await self._next(), follower, slots))
+                    group.create_task(self._send(await self._next_batch(), follower, slots))
         finally:
             closed = Unavailable("the log is closed: no change can be committed")
             _fail([*self._queue, *(p for sent in self._sent.values() for p in sent)], closed)
 
-    def applied(self, name: bytes, results: Results) -> None:
+    def on_frame_applied(self, name: bytes, results: ApplyResults) -> None:
         """A frame was applied on this replica: it may be one of ours."""
         for proposal, (index, error) in zip(self._sent.pop(name, ()), results, strict=False):
             if proposal.future.done():
@@ -89,7 +89,7 @@ class Proposer:
             else:
                 proposal.future.set_exception(error)
 
-    async def _next(self) -> list[Proposal]:
+    async def _next_batch(self) -> list[Proposal]:
         """As many as fit into one txn, all under the same fence."""
         while True:
             while self._queue and self._queue[0].future.done():  # nobody waits for it any more
@@ -100,23 +100,23 @@ class Proposer:
             await self._wake.wait()
         batch = [self._queue.popleft()]
         size = len(batch[0].data)
-        while self._queue and len(batch) < FRAME_ENTRIES and self._queue[0].fence == batch[0].fence:
+        while self._queue and len(batch) < MAX_FRAME_ENTRIES and self._queue[0].fence == batch[0].fence:
             size += len(self._queue[0].data) + 8
-            if size > FRAME:
+            if size > MAX_FRAME_BYTES:
                 break
             batch.append(self._queue.popleft())
         return batch
 
-    async def _send(self, batch: list[Proposal], follower: Follower, slots: asyncio.Semaphore) -> None:
-        self._number += 1
-        name = self._token + b".%x" % self._number
+    async def _send(self, batch: list[Proposal], follower: LogApplier, slots: asyncio.Semaphore) -> None:
+        self._sequence += 1
+        name = self._token + b".%x" % self._sequence
         self._sent[name] = batch
         try:
             try:
                 revision = await self._commit(name, batch, follower)
             finally:
                 slots.release()
-            await follower.reached(revision)
+            await follower.wait_for_revision(revision)
             # Still waiting here: a snapshot stood for the frame before this replica read it.
             _fail(
                 batch,
@@ -127,15 +127,19 @@ class Proposer:
         finally:
             self._sent.pop(name, None)
 
-    async def _commit(self, name: bytes, batch: list[Proposal], follower: Follower) -> int:
+    async def _commit(self, name: bytes, batch: list[Proposal], follower: LogApplier) -> int:
         """Put the frame; the revision at which it was put. Raises Unavailable, where it says so it may be there still."""
         epoch, fence = follower.epoch, batch[0].fence
         while True:
-            frame = await self._frame(epoch, name, [proposal.data for proposal in batch])
+            frame = await self._prepare_frame(epoch, name, [proposal.data for proposal in batch])
             key = self._keys.entry(epoch, name)
-            compare = [created(key, 0), modified(self._keys.pointer, epoch), *self._election.fenced(fence)]
+            compare = [
+                compare_created(key, 0),
+                compare_modified(self._keys.pointer, epoch),
+                *self._election.fence_compares(fence),
+            ]
             answer = await self._client.txn(
-                compare, [put(key, frame), put(self._keys.head, b"")], [get(key), get(self._keys.pointer)]
+                compare, [put_op(key, frame), put_op(self._keys.head, b"")], [get_op(key), get_op(self._keys.pointer)]
             )
             if answer.succeeded:
                 return answer.header.revision
@@ -144,18 +148,18 @@ class Proposer:
                 return there.mod_revision
             epoch = _next_epoch(epoch, pointer, fence)
 
-    async def _frame(self, epoch: int, name: bytes, entries: Sequence[bytes]) -> bytes:
+    async def _prepare_frame(self, epoch: int, name: bytes, entries: Sequence[bytes]) -> bytes:
         """The value of the entry key. A single large entry goes ahead in parts, which count for nothing without it."""
-        if sum(map(len, entries)) <= FRAME:
+        if sum(map(len, entries)) <= MAX_FRAME_BYTES:
             return _encode(Frame(list(entries)))
-        parts = split(entries[0], FRAME)
+        parts = split_into_parts(entries[0], MAX_FRAME_BYTES)
         under = self._keys.parts_of(epoch, name)
         for number, data in enumerate(parts):
-            await self._put_part(part(under, number), data)
+            await self._put_part(part_key(under, number), data)
         return _encode(Frame([], len(parts)))
 
-    async def _put_part(self, key: bytes, data: bytes) -> Txn:
-        whole: list[Op] = [put(key, data)]
+    async def _put_part(self, key: bytes, data: bytes) -> TxnResponse:
+        whole: list[Op] = [put_op(key, data)]
         return await self._client.txn([], whole)
 
 
@@ -163,7 +167,7 @@ def _next_epoch(epoch: int, pointer: KeyValue, fence: int) -> int:
     """The epoch in which to try again a frame that is not there. Raises Unavailable where that would not be safe."""
     if pointer.mod_revision == epoch:
         assert fence  # nothing else can have failed
-        raise no_leader()
+        raise not_leader_error()
     if not pointer.mod_revision:
         raise Unavailable("the log in etcd is gone, so the change was not committed: was etcd recreated or restored?")
     if decode_pointer(pointer.value).previous != epoch:  # frames of `epoch` are deleted: it may have been among them

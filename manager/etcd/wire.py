@@ -24,7 +24,7 @@ class KeyValue(msgspec.Struct, frozen=True, gc=False):
     mod_revision: int = 0
 
 
-class Range(msgspec.Struct, frozen=True):
+class RangeResponse(msgspec.Struct, frozen=True):
     header: Header = Header()
     kvs: list[KeyValue] = []
     more: bool = False
@@ -37,10 +37,10 @@ class Range(msgspec.Struct, frozen=True):
 
 
 class OpResponse(msgspec.Struct, frozen=True):
-    response_range: Range = Range()
+    response_range: RangeResponse = RangeResponse()
 
 
-class Txn(msgspec.Struct, frozen=True):
+class TxnResponse(msgspec.Struct, frozen=True):
     header: Header = Header()
     succeeded: bool = False
     responses: list[OpResponse] = []
@@ -52,7 +52,7 @@ class Lease(msgspec.Struct, frozen=True, rename={"id": "ID", "ttl": "TTL"}):
     ttl: int = 0  # seconds; 0: there is no such lease any more
 
 
-class KeptAlive(msgspec.Struct, frozen=True):
+class KeepAliveResponse(msgspec.Struct, frozen=True):
     result: Lease
 
 
@@ -61,7 +61,7 @@ class Event(msgspec.Struct, frozen=True, gc=False):
     type: str = "PUT"
 
 
-class Watched(msgspec.Struct, frozen=True):
+class WatchResponse(msgspec.Struct, frozen=True):
     header: Header = Header()
     canceled: bool = False
     compact_revision: int = 0
@@ -70,11 +70,11 @@ class Watched(msgspec.Struct, frozen=True):
 
 
 class WatchLine(msgspec.Struct, frozen=True):
-    result: Watched | None = None
+    result: WatchResponse | None = None
     error: Any = None
 
 
-class Failure(msgspec.Struct, frozen=True):
+class ErrorResponse(msgspec.Struct, frozen=True):
     """What every refusal looks like; `code` is gRPC's. The sentence is in `error` up to etcd 3.5, in `message` from then on."""
 
     code: int = 2
@@ -86,34 +86,34 @@ class Failure(msgspec.Struct, frozen=True):
         return str(self.error or self.message)
 
 
-def after(prefix: bytes) -> bytes:
+def prefix_end(prefix: bytes) -> bytes:
     """The end of the range of all keys that begin with `prefix`."""
     return prefix[:-1] + bytes([prefix[-1] + 1])
 
 
-def created(key: bytes, revision: int) -> Op:
+def compare_created(key: bytes, revision: int) -> Op:
     """Compare: `key` was created at `revision`; 0: it does not exist."""
     return {"key": key, "target": "CREATE", "create_revision": str(revision)}
 
 
-def modified(key: bytes, revision: int) -> Op:
+def compare_modified(key: bytes, revision: int) -> Op:
     """Compare: `key` was last written at `revision`; 0: it does not exist."""
     return {"key": key, "target": "MOD", "mod_revision": str(revision)}
 
 
-def exists(key: bytes) -> Op:
+def compare_exists(key: bytes) -> Op:
     """Compare: `key` exists."""
     return {"key": key, "target": "VERSION", "result": "GREATER", "version": "0"}
 
 
-def put(key: bytes, value: bytes, lease: int = 0) -> Op:
+def put_op(key: bytes, value: bytes, lease: int = 0) -> Op:
     return {"request_put": {"key": key, "value": value, "lease": str(lease)}}
 
 
-def get(key: bytes) -> Op:
+def get_op(key: bytes) -> Op:
     return {"request_range": {"key": key}}
 
 
-def delete(key: bytes, end: bytes = b"") -> Op:
+def delete_op(key: bytes, end: bytes = b"") -> Op:
     """Remove `key`, or all keys from it up to `end`, which stays."""
     return {"request_delete_range": {"key": key, "range_end": end}}

@@ -12,25 +12,25 @@ from common import caller, http
 from common.caller import DEPLOY
 from common.errors import Conflict, InvalidArgument, NotFound
 from common.ids import object_id
-from common.logins import HEADERS
+from common.logins import REGISTRY_CREDENTIALS_PATH
 from common.model import EPOCH, RegistryAccount, RegistryAccountSpec
 from common.model.base import Spec
-from common.model.beyond import ACCOUNTS
-from common.parse import packed_header
-from common.reference import parse_reference, registry_of
+from common.model.beyond import REGISTRY_CREDENTIALS
+from common.parse import encode_header
+from common.reference import parse_reference, registry_domain
 from manager.api import shapes
 from manager.api.context import Context, Endpoints
 from manager.logins import helper
 from manager.logins.keeper import LogIn
-from manager.state.logins import Login, account_of, headers, sealed
+from manager.state.logins import RegistryLogin, auth_headers_by_registry, find_registry_credentials, seal_registry_login
 from manager.store.base import Change, Delete, Put, View
-from manager.validation.releases import check_managers
+from manager.validation.releases import check_managers_support
 
 PATH = "/shoal/v1/cluster/accounts"
-MOST = 50
+MAX_REGISTRIES = 50
 
 
-class NewAccount(Spec, frozen=True, kw_only=True):
+class RegistryLoginRequest(Spec, frozen=True, kw_only=True):
     """With a name and a password, or with a helper. `env` has NAME=VALUE for it."""
 
     registry: str = ""
@@ -41,7 +41,7 @@ class NewAccount(Spec, frozen=True, kw_only=True):
     shared: bool = False
 
 
-class Logins(Endpoints):
+class RegistryCredentialsApi(Endpoints):
     """`log_in` tries an account at its registry."""
 
     def __init__(self, context: Context, log_in: LogIn) -> None:
@@ -53,63 +53,65 @@ class Logins(Endpoints):
             web.get(PATH, self.list),
             web.post(PATH, self.create),
             web.delete(f"{PATH}/{{name}}", self.remove),
-            web.get(HEADERS, self.headers),
+            web.get(REGISTRY_CREDENTIALS_PATH, self.get_auth_headers),
         ]
 
     async def list(self, _: web.Request) -> web.Response:
         found = sorted(self._context.view.all(RegistryAccount), key=lambda account: account.spec.name)
-        return http.answer([_shown(account) for account in found])
+        return http.json_response([_credentials_json(account) for account in found])
 
     async def create(self, request: web.Request) -> web.Response:
         """The account replaces the one that is there for its registry."""
-        wish = await http.body(request, NewAccount)
-        spec, environment = _spec(wish), _environment(wish.env)
-        login = await self._tried(wish, spec.name, environment)
+        wish = await http.read_json(request, RegistryLoginRequest)
+        spec, environment = _spec_from_request(wish), _parse_env(wish.env)
+        login = await self._verify_login(wish, spec.name, environment)
         vault, new = self._context.vault, object_id()
 
         def build(view: View) -> tuple[Sequence[Change], str]:
-            known = account_of(view, spec.name)
-            if known is None and view.count(RegistryAccount) >= MOST:
+            known = find_registry_credentials(view, spec.name)
+            if known is None and view.count(RegistryAccount) >= MAX_REGISTRIES:
                 raise Conflict(
-                    f"there are accounts for {MOST} registries already, and no more are possible: remove one"
+                    f"there are accounts for {MAX_REGISTRIES} registries already, and no more are possible: remove one"
                 )
-            check_managers(view, ACCOUNTS, "accounts for registries")
+            check_managers_support(view, REGISTRY_CREDENTIALS, "accounts for registries")
             made = replace(known or RegistryAccount(id=new, spec=spec), spec=spec, trouble="", failing_since=EPOCH)
-            return [Put(replace(made, sealed=sealed(vault, made.id, login)))], made.id
+            return [Put(replace(made, sealed=seal_registry_login(vault, made.id, login)))], made.id
 
-        return http.answer({"ID": await self._context.transact(build), "Registry": spec.name}, 201)
+        return http.json_response({"ID": await self._context.transact(build), "Registry": spec.name}, 201)
 
-    async def _tried(self, wish: NewAccount, registry: str, environment: dict[str, str]) -> Login:
+    async def _verify_login(
+        self, wish: RegistryLoginRequest, registry: str, environment: dict[str, str]
+    ) -> RegistryLogin:
         """Where the registry gives a token for the password, the token is kept instead. Raises ShoalError."""
         if wish.helper:
-            header = await helper.ask(wish.helper, registry, environment)
+            header = await helper.fetch_credentials(wish.helper, registry, environment)
             await self._log_in(header)
-            return Login(header=header, environment=environment)
+            return RegistryLogin(header=header, environment=environment)
         account = {"username": wish.username, "password": wish.password, "serveraddress": registry}
-        if token := await self._log_in(packed_header(account)):
+        if token := await self._log_in(encode_header(account)):
             account = {"username": wish.username, "identitytoken": token, "serveraddress": registry}
-        return Login(header=packed_header(account))
+        return RegistryLogin(header=encode_header(account))
 
     async def remove(self, request: web.Request) -> web.Response:
-        name = registry_of(request.match_info["name"])
+        name = registry_domain(request.match_info["name"])
 
         def build(view: View) -> tuple[Sequence[Change], None]:
-            if (account := account_of(view, name)) is None:
+            if (account := find_registry_credentials(view, name)) is None:
                 raise NotFound(f"the cluster has no account for {name}: `shoal registry accounts` shows all")
             return [Delete(account)], None
 
-        return await self._carry_out(build)
+        return await self._commit_and_respond(build)
 
-    async def headers(self, _: web.Request) -> web.Response:
+    async def get_auth_headers(self, _: web.Request) -> web.Response:
         """For this node's daemon, which looks up what images mean: those that services of whoever asks may use."""
-        confined = caller.present().role == DEPLOY
+        confined = caller.current().role == DEPLOY
         known = [one for one in self._context.store.view().all(RegistryAccount) if one.spec.shared or not confined]
-        return http.answer(headers(self._context.vault.unseal, known))
+        return http.json_response(auth_headers_by_registry(self._context.vault.unseal, known))
 
 
-def _spec(wish: NewAccount) -> RegistryAccountSpec:
+def _spec_from_request(wish: RegistryLoginRequest) -> RegistryAccountSpec:
     """Raises InvalidArgument."""
-    name = registry_of(wish.registry)
+    name = registry_domain(wish.registry)
     with suppress(InvalidArgument):
         if parse_reference(f"{name}/image").domain != name:
             name = ""
@@ -119,14 +121,14 @@ def _spec(wish: NewAccount) -> RegistryAccountSpec:
         raise InvalidArgument("a helper tells the user name and the password: leave them out")
     if wish.env and not wish.helper:
         raise InvalidArgument("variables are for a helper: name one")
-    variables = sorted(_environment(wish.env))
-    helped = helper.check(wish.helper) if wish.helper else ""
+    variables = sorted(_parse_env(wish.env))
+    helped = helper.validate_helper_name(wish.helper) if wish.helper else ""
     return RegistryAccountSpec(
         name=name, username=wish.username, helper=helped, variables=variables, shared=wish.shared
     )
 
 
-def _environment(env: Sequence[str]) -> dict[str, str]:
+def _parse_env(env: Sequence[str]) -> dict[str, str]:
     """Raises InvalidArgument."""
     pairs = [text.partition("=") for text in env]
     if any(not name or not equals or "\0" in value for name, equals, value in pairs):
@@ -134,6 +136,6 @@ def _environment(env: Sequence[str]) -> dict[str, str]:
     return {name: value for name, _, value in pairs}
 
 
-def _shown(account: RegistryAccount) -> shapes.Json:
-    plain = shapes.builtins(replace(account, sealed=b""))
+def _credentials_json(account: RegistryAccount) -> shapes.Json:
+    plain = shapes.to_json(replace(account, sealed=b""))
     return plain | {"Trouble": account.trouble}

@@ -20,83 +20,93 @@ from typing import IO
 import msgspec
 
 from common.errors import InvalidArgument, NotFound, ShoalError
-from common.parse import packed_header
+from common.parse import encode_header
 from common.reference import DEFAULT_DOMAIN
 
-USER = 61000  # whom neither distributions nor systemd know: others that run as `nobody` would see its environment
-PATIENCE = 30.0  # seconds
-LONGEST = 1 << 16  # bytes of an answer
-_NAME = re.compile(r"[a-z0-9][a-z0-9_-]{0,62}")
-_HUB = "https://index.docker.io/v1/"  # as helpers know it
-_TOKEN = "<token>"  # the user name with an identity token
-_RIGHTS = ("--reuid", str(USER), "--regid", str(USER), "--clear-groups", "--no-new-privs", "--inh-caps=-all")
+HELPER_UID = 61000  # whom neither distributions nor systemd know: others that run as `nobody` would see its environment
+HELPER_TIMEOUT = 30.0  # seconds
+MAX_OUTPUT_BYTES = 1 << 16  # bytes of an answer
+_HELPER_NAME_PATTERN = re.compile(r"[a-z0-9][a-z0-9_-]{0,62}")
+_DOCKER_HUB_URL = "https://index.docker.io/v1/"  # as helpers know it
+_TOKEN_USERNAME = "<token>"  # the user name with an identity token
+_SETPRIV_OPTIONS = (
+    "--reuid",
+    str(HELPER_UID),
+    "--regid",
+    str(HELPER_UID),
+    "--clear-groups",
+    "--no-new-privs",
+    "--inh-caps=-all",
+)
 
 
-class _Account(msgspec.Struct, rename="pascal"):
+class _HelperResponse(msgspec.Struct, rename="pascal"):
     username: str = ""
     secret: str = ""
 
 
-def check(name: str) -> str:
+def validate_helper_name(name: str) -> str:
     """Raises InvalidArgument."""
-    if not _NAME.fullmatch(name):
+    if not _HELPER_NAME_PATTERN.fullmatch(name):
         raise InvalidArgument(
             f"invalid helper {name[:100]!r}: for the program docker-credential-ecr-login it is ecr-login"
         )
     return name
 
 
-async def ask(name: str, registry: str, environment: Mapping[str, str]) -> str:
+async def fetch_credentials(name: str, registry: str, environment: Mapping[str, str]) -> str:
     """The account as clients send it (X-Registry-Auth). Raises ShoalError."""
-    program = f"docker-credential-{check(name)}"
+    program = f"docker-credential-{validate_helper_name(name)}"
     if (path := shutil.which(program)) is None:
         raise NotFound(f"the program {program} is not there: install it on all managers' nodes")
     with tempfile.TemporaryDirectory(prefix="shoal-helper-") as home:
-        os.chown(home, USER, USER)
-        code, said = await _run([path, "get"], _HUB if registry == DEFAULT_DOMAIN else registry, home, environment)
+        os.chown(home, HELPER_UID, HELPER_UID)
+        code, said = await _run_helper(
+            [path, "get"], _DOCKER_HUB_URL if registry == DEFAULT_DOMAIN else registry, home, environment
+        )
         if code:
-            why = _logged(Path(home)) or said.decode(errors="replace").strip()
+            why = _read_ecr_error(Path(home)) or said.decode(errors="replace").strip()
             raise ShoalError(f"{program} failed: {why[-300:] or f'exit code {code}'}")
-    return _header(program, registry, said)
+    return _parse_response(program, registry, said)
 
 
-def _logged(home: Path) -> str:
+def _read_ecr_error(home: Path) -> str:
     """Amazon's helper answers "credentials not found" whatever went wrong: the reason is in its log alone, which goes with the folder."""
     file = home.resolve() / ".ecr/log/ecr-login.log"
     if file.resolve() != file or not file.is_file():
         return ""
     with file.open(errors="replace") as log:
-        errors = re.findall(r' error="(.*)"', log.read(LONGEST))
+        errors = re.findall(r' error="(.*)"', log.read(MAX_OUTPUT_BYTES))
     return str(errors[-1]) if errors else ""
 
 
-def _header(program: str, registry: str, said: bytes) -> str:
+def _parse_response(program: str, registry: str, said: bytes) -> str:
     try:
-        found = msgspec.json.decode(said, type=_Account)
+        found = msgspec.json.decode(said, type=_HelperResponse)
     except msgspec.MsgspecError:
         raise ShoalError(f"{program} answered no JSON with a user name and a password") from None
     if not found.secret:
         raise ShoalError(f"{program} has no password for {registry}")
-    if found.username == _TOKEN:
-        return packed_header({"identitytoken": found.secret, "serveraddress": registry})
-    return packed_header({"username": found.username, "password": found.secret, "serveraddress": registry})
+    if found.username == _TOKEN_USERNAME:
+        return encode_header({"identitytoken": found.secret, "serveraddress": registry})
+    return encode_header({"username": found.username, "password": found.secret, "serveraddress": registry})
 
 
-async def _run(command: list[str], given: str, home: str, environment: Mapping[str, str]) -> tuple[int, bytes]:
+async def _run_helper(command: list[str], given: str, home: str, environment: Mapping[str, str]) -> tuple[int, bytes]:
     """Exit code and output, or what it complained of where there is none; whatever it started ends with it. Raises ShoalError."""
     with tempfile.TemporaryFile() as complaints:
-        code, said = await _talk(command, given, home, environment, complaints)
+        code, said = await _run_unprivileged(command, given, home, environment, complaints)
         complaints.seek(0)
-        return code, said or complaints.read(LONGEST)
+        return code, said or complaints.read(MAX_OUTPUT_BYTES)
 
 
-async def _talk(
+async def _run_unprivileged(
     command: list[str], given: str, home: str, environment: Mapping[str, str], complaints: IO[bytes]
 ) -> tuple[int, bytes]:
     env = {"PATH": os.environ.get("PATH", os.defpath), "HOME": home, **environment}
     process = await asyncio.create_subprocess_exec(
         "setpriv",
-        *_RIGHTS,
+        *_SETPRIV_OPTIONS,
         *command,
         env=env,
         cwd=home,
@@ -108,18 +118,18 @@ async def _talk(
     assert process.stdin is not None
     assert process.stdout is not None
     try:
-        async with asyncio.timeout(PATIENCE):
+        async with asyncio.timeout(HELPER_TIMEOUT):
             with suppress(ConnectionError):  # it need not read that
                 process.stdin.write(given.encode())
                 process.stdin.write_eof()
             said = b""
-            while len(said) <= LONGEST and (more := await process.stdout.read(LONGEST)):
+            while len(said) <= MAX_OUTPUT_BYTES and (more := await process.stdout.read(MAX_OUTPUT_BYTES)):
                 said += more
-            if len(said) > LONGEST:
-                raise ShoalError(f"{command[0]} answered more than {LONGEST} bytes")
+            if len(said) > MAX_OUTPUT_BYTES:
+                raise ShoalError(f"{command[0]} answered more than {MAX_OUTPUT_BYTES} bytes")
             return await process.wait(), said
     except TimeoutError:
-        raise ShoalError(f"{command[0]} did not answer within {PATIENCE:.0f} seconds") from None
+        raise ShoalError(f"{command[0]} did not answer within {HELPER_TIMEOUT:.0f} seconds") from None
     finally:
         with suppress(ProcessLookupError):
             os.killpg(process.pid, 9)

@@ -16,64 +16,80 @@ from common.errors import ShoalError, Unavailable
 from common.model import EPOCH, Node, RegistryAccount
 from manager.api.context import Context
 from manager.logins import helper
-from manager.state.logins import Login, opened, sealed
+from manager.state.logins import RegistryLogin, seal_registry_login, unseal_registry_login
 from manager.state.lookup import node_name
 from manager.store.base import Change, Put, View
 
-PERIOD = 5.0  # seconds between two looks at what is due
-HELPER = 600.0  # seconds between two questions to a helper: the shortest passwords of clouds hold for an hour
-TRY = 3600.0  # seconds between two tries of a password: registries lock accounts that are refused too often
+POLL_INTERVAL = 5.0  # seconds between two looks at what is due
+HELPER_REFRESH_INTERVAL = (
+    600.0  # seconds between two questions to a helper: the shortest passwords of clouds hold for an hour
+)
+PASSWORD_CHECK_INTERVAL = (
+    3600.0  # seconds between two tries of a password: registries lock accounts that are refused too often
+)
 
 LogIn = Callable[[str], Awaitable[str]]
-Ask = Callable[[str, str, Mapping[str, str]], Awaitable[str]]
+FetchCredentials = Callable[[str, str, Mapping[str, str]], Awaitable[str]]
 log = structlog.get_logger()
 
 
-class Keeper:
+class CredentialRefresher:
     """`run()` for as long as the manager runs."""
 
     def __init__(
-        self, context: Context, log_in: LogIn, ask: Ask = helper.ask, clock: Callable[[], float] = time.monotonic
+        self,
+        context: Context,
+        log_in: LogIn,
+        ask: FetchCredentials = helper.fetch_credentials,
+        clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._context = context
         self._store = context.store
         self._log_in = log_in
-        self._ask = ask
+        self._fetch_credentials = ask
         self._clock = clock
-        self._due: dict[str, float] = {}
+        self._next_refresh: dict[str, float] = {}
 
     async def run(self) -> None:
         while True:
-            await self._somebody()
-            await self._store.leadership(True)
-            self._due.clear()
+            await self._wait_for_credentials()
+            await self._store.wait_for_leadership(True)
+            self._next_refresh.clear()
             while self._store.is_leader() and self._store.view().count(RegistryAccount):
-                await asyncio.gather(*map(self.look, self.due()))
-                await asyncio.sleep(PERIOD)
+                await asyncio.gather(*map(self.refresh, self.due_credentials()))
+                await asyncio.sleep(POLL_INTERVAL)
 
-    async def _somebody(self) -> None:
+    async def _wait_for_credentials(self) -> None:
         """Return once there is an account: until then there is no work."""
         events = self._store.watch()
         while not self._store.view().count(RegistryAccount):
             await anext(events)
 
-    def due(self) -> Iterable[RegistryAccount]:
-        return [one for one in self._store.view().all(RegistryAccount) if self._clock() >= self._due.get(one.id, 0.0)]
+    def due_credentials(self) -> Iterable[RegistryAccount]:
+        return [
+            one
+            for one in self._store.view().all(RegistryAccount)
+            if self._clock() >= self._next_refresh.get(one.id, 0.0)
+        ]
 
-    async def look(self, account: RegistryAccount) -> None:
-        self._due[account.id] = self._clock() + (HELPER if account.spec.helper else TRY)
+    async def refresh(self, account: RegistryAccount) -> None:
+        self._next_refresh[account.id] = self._clock() + (
+            HELPER_REFRESH_INTERVAL if account.spec.helper else PASSWORD_CHECK_INTERVAL
+        )
         try:
-            login = opened(self._context.vault.unseal, account)
-            login, trouble = await self._renewed(account, login)
-            await self._context.transact(lambda view: (self._noted(view, account, login, trouble), None), leading=True)
+            login = unseal_registry_login(self._context.vault.unseal, account)
+            login, trouble = await self._fetch_and_verify(account, login)
+            await self._context.transact(
+                lambda view: (self._record_result(view, account, login, trouble), None), leading=True
+            )
         except ShoalError as error:
             log.warning("an account for a registry has to wait", registry=account.spec.name, reason=error.message)
 
-    async def _renewed(self, account: RegistryAccount, login: Login) -> tuple[Login, str]:
+    async def _fetch_and_verify(self, account: RegistryAccount, login: RegistryLogin) -> tuple[RegistryLogin, str]:
         """With what is wrong now. A registry that this node cannot reach says nothing of the account."""
         try:
             if account.spec.helper:
-                header = await self._ask(account.spec.helper, account.spec.name, login.environment)
+                header = await self._fetch_credentials(account.spec.helper, account.spec.name, login.environment)
                 login = replace(login, header=header)
             await self._log_in(login.header)
         except Unavailable:
@@ -83,12 +99,16 @@ class Keeper:
             return login, f"{error.message} (node {node_name(own) if own else self._context.node_id})"
         return login, ""
 
-    def _noted(self, view: View, seen: RegistryAccount, login: Login, trouble: str) -> Sequence[Change]:
+    def _record_result(self, view: View, seen: RegistryAccount, login: RegistryLogin, trouble: str) -> Sequence[Change]:
         """Nothing where somebody logged in anew meanwhile."""
         now, vault = view.get(RegistryAccount, seen.id), self._context.vault
         if now is None or now.sealed != seen.sealed:
             return ()
-        changed = now if opened(vault.unseal, now) == login else replace(now, sealed=sealed(vault, now.id, login))
+        changed = (
+            now
+            if unseal_registry_login(vault.unseal, now) == login
+            else replace(now, sealed=seal_registry_login(vault, now.id, login))
+        )
         if trouble != now.trouble:
             since = (now.failing_since if now.trouble else view.now) if trouble else EPOCH
             changed = replace(changed, trouble=trouble, failing_since=since)

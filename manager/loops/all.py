@@ -6,54 +6,54 @@ from collections.abc import Callable
 
 from common.ids import object_id
 from manager.loops.allocator import Allocator
-from manager.loops.balance import Balance
+from manager.loops.balance import Rebalancer
 from manager.loops.base import Loop
-from manager.loops.copies import Copies, IdleBlobs
-from manager.loops.dependencies import Dependencies
-from manager.loops.enforcer import Enforcer
-from manager.loops.globals import Global
-from manager.loops.homes import Homes
-from manager.loops.jobs import Jobs
-from manager.loops.key_rotation import KeyRotation
-from manager.loops.leaving import Leaving
-from manager.loops.orphans import Orphans
-from manager.loops.reaper import Reaper
-from manager.loops.replicated import Replicated
-from manager.loops.restart import Restart
-from manager.loops.roles import Roles
-from manager.loops.root_rotation import RootRotation
+from manager.loops.copies import BlobGarbageCollector, BlobReplicationLoop
+from manager.loops.dependencies import DependencyLoop
+from manager.loops.enforcer import ConstraintEnforcer
+from manager.loops.globals import GlobalServiceLoop
+from manager.loops.homes import VolumePlacementLoop
+from manager.loops.jobs import JobLoop
+from manager.loops.key_rotation import KeyRotationLoop
+from manager.loops.leaving import StackGarbageCollector
+from manager.loops.orphans import OrphanLoop
+from manager.loops.reaper import TaskReaper
+from manager.loops.replicated import ReplicatedServiceLoop
+from manager.loops.restart import RestartLoop
+from manager.loops.roles import RoleChangeLoop
+from manager.loops.root_rotation import RootRotationLoop
 from manager.loops.scheduler import Scheduler
-from manager.loops.schedules import Schedules
+from manager.loops.schedules import CronLoop
 from manager.loops.updater import Updater
-from manager.scheduler.usage import Usage
-from manager.state.slots import Ids
+from manager.scheduler.usage import NodeLoadCache
+from manager.state.slots import IdGenerator
 from manager.state.vault import Vault
 
 
 def all_loops(
-    ids: Ids = object_id, vault: Vault | None = None, silence: Callable[[str], float] = lambda node_id: 0.0
+    ids: IdGenerator = object_id, vault: Vault | None = None, silence: Callable[[str], float] = lambda node_id: 0.0
 ) -> list[Loop]:
     """One of each, in the order in which work runs through them; that of the cluster's key where there is one. `silence`: see Homes."""
-    usage = Usage()
+    usage = NodeLoadCache()
     return [
-        Homes(silence),
-        Enforcer(),
-        Replicated(ids),
-        Global(ids),
-        Schedules(),
-        Jobs(ids),
+        VolumePlacementLoop(silence),
+        ConstraintEnforcer(),
+        ReplicatedServiceLoop(ids),
+        GlobalServiceLoop(ids),
+        CronLoop(),
+        JobLoop(ids),
         Updater(ids),
-        Dependencies(),
-        Restart(ids),
+        DependencyLoop(),
+        RestartLoop(ids),
         Allocator(),
-        Balance(usage, ids),
+        Rebalancer(usage, ids),
         Scheduler(usage),
-        Orphans(),
-        Reaper(),
-        Leaving(),
-        RootRotation(),
-        Roles(),
-        Copies(),
-        IdleBlobs(),
-        *([KeyRotation(vault)] if vault else []),
+        OrphanLoop(),
+        TaskReaper(),
+        StackGarbageCollector(),
+        RootRotationLoop(),
+        RoleChangeLoop(),
+        BlobReplicationLoop(),
+        BlobGarbageCollector(),
+        *([KeyRotationLoop(vault)] if vault else []),
     ]

@@ -15,15 +15,20 @@ from msgspec.structs import replace
 from common.errors import Conflict
 from common.model import Cluster, Network, NetworkAttachment, Node, Service, Task, TaskState
 from manager.allocator import networks as subnets
-from manager.allocator.nodes import ingress_addresses
-from manager.allocator.services import Networks, complete, endpoint, networks_of
-from manager.loops.base import Wake
-from manager.loops.untried import Untried
-from manager.state.specs import led_to, template
-from manager.store.base import Change, Changed, Put, View
+from manager.allocator.nodes import allocate_ingress_addresses
+from manager.allocator.services import (
+    NetworkAllocators,
+    allocate_endpoint,
+    is_endpoint_allocated,
+    service_overlay_networks,
+)
+from manager.loops.base import Requeue
+from manager.loops.untried import AllocationQueue
+from manager.state.specs import template_at_version, uses_ingress
+from manager.store.base import Change, ObjectChange, Put, View
 
-PENDING = "pending task scheduling"
-BATCH = 2000  # tasks in one commit
+PENDING_MESSAGE = "pending task scheduling"
+BATCH_SIZE = 2000  # tasks in one commit
 
 
 class Allocator:
@@ -34,21 +39,21 @@ class Allocator:
     kinds = (Task, Service, Network, Cluster, Node)
 
     def __init__(self) -> None:
-        self._untried = Untried()
-        self._waiting: dict[str, None] = {}  # services that were not complete at the last look
+        self._queue = AllocationQueue()
+        self._incomplete_services: dict[str, None] = {}  # services that were not complete at the last look
 
-    def keys(self, change: Changed) -> Iterable[str]:
+    def keys(self, change: ObjectChange) -> Iterable[str]:
         subject, before, after = change.object, change.before, change.after
         if isinstance(subject, Task):
             assert isinstance(before, Task | None)
             assert isinstance(after, Task | None)
-            self._untried.changed(before, after)
-        keys = self._concerned(change)
+            self._queue.apply_change(before, after)
+        keys = self._affected_keys(change)
         if "tasks" in keys and not (isinstance(subject, Task) and before is None):
-            self._untried.again(subject.id if isinstance(subject, Service) and after else "")
+            self._queue.requeue(subject.id if isinstance(subject, Service) and after else "")
         return keys
 
-    def _concerned(self, change: Changed) -> tuple[str, ...]:
+    def _affected_keys(self, change: ObjectChange) -> tuple[str, ...]:
         subject, after = change.object, change.after
         match subject:
             case Task():
@@ -60,55 +65,57 @@ class Allocator:
             case Cluster():
                 return ("networks",)
             case Node():
-                return (*(("nodes",) if change.before is None else ()), *_freed(change))
+                return (*(("nodes",) if change.before is None else ()), *_keys_if_addresses_freed(change))
         return ()
 
     def start(self, view: View) -> Iterable[str]:
-        self._untried = Untried()
+        self._queue = AllocationQueue()
         return ("networks", "services", "nodes", "tasks")
 
-    def reconcile(self, view: View, key: str) -> list[Change | Wake]:
+    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
         kind, _, id = key.partition(":")
         match kind:
             case "networks":
-                waiting = (network for network in view.all(Network) if not subnets.allocated(network))
-                done = filter(None, (subnets.complete(view, network) for network in waiting))
+                waiting = (network for network in view.all(Network) if not subnets.is_network_allocated(network))
+                done = filter(None, (subnets.allocate_network(view, network) for network in waiting))
                 return [Put(network) for network in islice(done, 1)]
             case "service":
-                return [*self._services(view, [id])]
+                return [*self._allocate_services(view, [id])]
             case "services":
-                return [*self._services(view, [service.id for service in view.all(Service)])]
+                return [*self._allocate_services(view, [service.id for service in view.all(Service)])]
             case "waiting":
-                return [*self._services(view, [*self._waiting])]
+                return [*self._allocate_services(view, [*self._incomplete_services])]
             case "nodes":
-                return [*islice(ingress_addresses(view), BATCH)]
-        return [*self._tasks(view)]
+                return [*islice(allocate_ingress_addresses(view), BATCH_SIZE)]
+        return [*self._allocate_tasks(view)]
 
-    def _services(self, view: View, ids: Iterable[str]) -> Iterator[Change]:
-        networks = Networks(view)
+    def _allocate_services(self, view: View, ids: Iterable[str]) -> Iterator[Change]:
+        networks = NetworkAllocators(view)
         for id in ids:
             service = view.get(Service, id)
-            if service is None or complete(view, service):
-                self._waiting.pop(id, None)
+            if service is None or is_endpoint_allocated(view, service):
+                self._incomplete_services.pop(id, None)
                 continue
-            self._waiting[id] = None
+            self._incomplete_services[id] = None
             with suppress(Conflict):  # its tasks say why
-                yield Put(replace(service, endpoint=endpoint(view, service, networks)))
+                yield Put(replace(service, endpoint=allocate_endpoint(view, service, networks)))
 
-    def _tasks(self, view: View) -> Iterator[Change | Wake]:
-        networks, changed = Networks(view), 0
-        for task in self._untried.next(view, BATCH):
-            done = _task(view, networks, task) if task.desired_state.order <= TaskState.COMPLETE.order else task
+    def _allocate_tasks(self, view: View) -> Iterator[Change | Requeue]:
+        networks, changed = NetworkAllocators(view), 0
+        for task in self._queue.peek(view, BATCH_SIZE):
+            done = (
+                _allocate_task(view, networks, task) if task.desired_state.order <= TaskState.COMPLETE.order else task
+            )
             if done == task:
-                self._untried.tried(task)
+                self._queue.discard(task)
             else:
                 changed += 1
                 yield Put(done)
-        if len(self._untried) > changed:
-            yield Wake("tasks", view.now)
+        if len(self._queue) > changed:
+            yield Requeue("tasks", view.now)
 
 
-def _task_keys(change: Changed) -> tuple[str, ...]:
+def _task_keys(change: ObjectChange) -> tuple[str, ...]:
     before, after = change.before, change.after
     if isinstance(after, Task) and after.status.state == TaskState.NEW and before is None:
         return ("tasks",)
@@ -117,16 +124,16 @@ def _task_keys(change: Changed) -> tuple[str, ...]:
     return ("waiting", "nodes", "tasks") if freed and held else ()
 
 
-def _node_keys(change: Changed) -> tuple[str, ...]:
+def _node_keys(change: ObjectChange) -> tuple[str, ...]:
     """Nodes get addresses on the ingress network with the first service that is on it."""
     before, after = (
-        bool(service.endpoint.ports) or led_to(service.spec) if isinstance(service, Service) else False
+        bool(service.endpoint.ports) or uses_ingress(service.spec) if isinstance(service, Service) else False
         for service in (change.before, change.after)
     )
     return ("nodes",) if after and not before else ()
 
 
-def _freed(change: Changed) -> tuple[str, ...]:
+def _keys_if_addresses_freed(change: ObjectChange) -> tuple[str, ...]:
     before, after = (
         len(node.guests) + len(node.attachments) if isinstance(node, Node) else 0
         for node in (change.before, change.after)
@@ -134,30 +141,32 @@ def _freed(change: Changed) -> tuple[str, ...]:
     return ("waiting", "nodes", "tasks") if after < before else ()
 
 
-def _task(view: View, networks: Networks, task: Task) -> Task:
+def _allocate_task(view: View, networks: NetworkAllocators, task: Task) -> Task:
     service = view.get(Service, task.service_id)
     if service is None:
         return task
     try:
-        if not complete(view, service):
-            endpoint(view, service, Networks(view))
+        if not is_endpoint_allocated(view, service):
+            allocate_endpoint(view, service, NetworkAllocators(view))
             return task
-        attachments = tuple(_attachments(view, networks, service, task))
+        attachments = tuple(_allocate_attachments(view, networks, service, task))
     except Conflict as error:
         return replace(task, status=replace(task.status, message="waiting for allocation", err=error.message))
-    status = replace(task.status, timestamp=view.now, state=TaskState.PENDING, message=PENDING, err="")
+    status = replace(task.status, timestamp=view.now, state=TaskState.PENDING, message=PENDING_MESSAGE, err="")
     ports = tuple(port for port in service.endpoint.ports if port.publish_mode == "host")
     return replace(task, status=status, networks_attachments=attachments, endpoint_ports=ports)
 
 
-def _attachments(view: View, networks: Networks, service: Service, task: Task) -> Iterator[NetworkAttachment]:
-    spec = template(service, task.spec_version.index)
+def _allocate_attachments(
+    view: View, networks: NetworkAllocators, service: Service, task: Task
+) -> Iterator[NetworkAttachment]:
+    spec = template_at_version(service, task.spec_version.index)
     asked = {attachment.target: attachment for attachment in spec.networks}
-    overlays = {network.id for network in networks_of(view, service)}
+    overlays = {network.id for network in service_overlay_networks(view, service)}
     for id in dict.fromkeys((*overlays - {*asked}, *asked)):
         config = asked.get(id)
         wishes = [wish for wish in (config.ipv4_address, config.ipv6_address) if wish] if config else []
-        addresses = networks.take(id, wishes) if id in overlays else []
+        addresses = networks.allocate(id, wishes) if id in overlays else []
         yield NetworkAttachment(
             network_id=id,
             addresses=addresses,

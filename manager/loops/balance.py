@@ -14,40 +14,50 @@ from msgspec.structs import replace
 from common.ids import object_id
 from common.model import Cluster, Node, Service, Task, TaskState, UpdateConfig
 from common.model.beyond import REBALANCING
-from manager.loops.base import TaskMaker, Wake
-from manager.loops.pauses import ends_at
-from manager.scheduler.balance import moves
-from manager.scheduler.filters import takes_tasks
-from manager.scheduler.usage import Load, Usage
-from manager.state.slots import Ids, live, nanoseconds, new_task, remove, stop, stopped
-from manager.store.base import Change, Changed, Put, View
-from manager.validation.releases import older_manager
+from manager.loops.base import Requeue, TaskCreatingLoop
+from manager.loops.pauses import pending_deadline
+from manager.scheduler.balance import plan_moves
+from manager.scheduler.filters import is_schedulable
+from manager.scheduler.usage import NodeLoad, NodeLoadCache
+from manager.state.slots import (
+    IdGenerator,
+    is_task_stopped,
+    new_task,
+    remove_task,
+    should_run,
+    shut_down_task,
+    timedelta_from_ns,
+)
+from manager.store.base import Change, ObjectChange, Put, View
+from manager.validation.releases import find_outdated_manager
 
-AT_ONCE = 5  # tasks in the whole cluster
-LOOK = timedelta(seconds=1)  # between two looks at tasks that move
-STEADY = timedelta(seconds=30)  # after which a node that came gets tasks by itself
-PLACED = timedelta(seconds=10)  # within which a new task has to find room on its node
-SERVING = timedelta(minutes=10)  # within which it has to serve
+MAX_CONCURRENT_MOVES = 5  # tasks in the whole cluster
+POLL_INTERVAL = timedelta(seconds=1)  # between two looks at tasks that move
+AUTO_REBALANCE_DELAY = timedelta(seconds=30)  # after which a node that came gets tasks by itself
+SCHEDULING_TIMEOUT = timedelta(seconds=10)  # within which a new task has to find room on its node
+STARTUP_TIMEOUT = timedelta(minutes=10)  # within which it has to serve
 MOVES, NODES = "moves", "nodes"
 
 
-class Balance(TaskMaker):
+class Rebalancer(TaskCreatingLoop):
     """The keys are MOVES, and NODES for when one has come. `usage` is the one that the scheduler keeps."""
 
     name = "balance"
     serial = True
     kinds = (Cluster, Node, Task)
 
-    def __init__(self, usage: Usage, ids: Ids = object_id) -> None:
+    def __init__(self, usage: NodeLoadCache, ids: IdGenerator = object_id) -> None:
         super().__init__(ids)
         self._usage = usage
         self._moving: dict[str, Task] = {}  # tasks on their way to another one's place, as they were made
-        self._failed: set[str] = set()  # services of which one did not get there: they stay until all is at rest
+        self._failed_services: set[str] = (
+            set()
+        )  # services of which one did not get there: they stay until all is at rest
 
-    def keys(self, change: Changed) -> Iterable[str]:
+    def keys(self, change: ObjectChange) -> Iterable[str]:
         before, after = change.before, change.after
         if isinstance(change.object, Node):
-            return (NODES,) if _is_open(after) and not _is_open(before) else ()
+            return (NODES,) if _is_schedulable_node(after) and not _is_schedulable_node(before) else ()
         if not isinstance(change.object, Task):
             return (MOVES,)
         if before is None and change.object.replaces:
@@ -55,60 +65,64 @@ class Balance(TaskMaker):
         return (MOVES,) if change.object.id in self._moving else ()
 
     def start(self, view: View) -> Iterable[str]:
-        self._failed = set()
+        self._failed_services = set()
         self._moving = {task.id: task for task in view.all(Task) if task.replaces}
         return (MOVES,)
 
-    def reconcile(self, view: View, key: str) -> list[Change | Wake]:
+    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
         cluster = next(iter(view.all(Cluster)), None)
         if cluster is None:
             return []
         if key == NODES:
-            by_itself = cluster.rebalances and cluster.rebalancing is None and not older_manager(view, REBALANCING)
-            return [Put(replace(cluster, rebalancing=view.now + STEADY))] if by_itself else []
-        steps = [step for made in [*self._moving.values()] for step in self._step(view, made)]
+            by_itself = (
+                cluster.rebalances and cluster.rebalancing is None and not find_outdated_manager(view, REBALANCING)
+            )
+            return [Put(replace(cluster, rebalancing=view.now + AUTO_REBALANCE_DELAY))] if by_itself else []
+        steps = [step for made in [*self._moving.values()] for step in self._advance_move(view, made)]
         if self._moving:
-            return [*steps, Wake(MOVES, view.now + LOOK)]
+            return [*steps, Requeue(MOVES, view.now + POLL_INTERVAL)]
         if cluster.rebalancing is None:
-            self._failed.clear()
+            self._failed_services.clear()
             return []
         if view.now < cluster.rebalancing:
-            return [Wake(MOVES, cluster.rebalancing)]
-        return [*self._begin(view)] or [Put(replace(cluster, rebalancing=None))]
+            return [Requeue(MOVES, cluster.rebalancing)]
+        return [*self._start_moves(view)] or [Put(replace(cluster, rebalancing=None))]
 
-    def _begin(self, view: View) -> Iterator[Change]:
-        found = moves(view, self._usage.all(view), AT_ONCE, self._failed, at_once=True)
+    def _start_moves(self, view: View) -> Iterator[Change]:
+        found = plan_moves(
+            view, self._usage.node_loads(view), MAX_CONCURRENT_MOVES, self._failed_services, at_once=True
+        )
         for service, old, node_id in found:
-            task = new_task(service, self._ids(), slot=old.slot, node_id=node_id)
+            task = new_task(service, self._new_id(), slot=old.slot, node_id=node_id)
             yield Put(replace(task, replaces=old.id, restarts=old.restarts))
 
-    def _step(self, view: View, made: Task) -> Iterator[Change]:
+    def _advance_move(self, view: View, made: Task) -> Iterator[Change]:
         """What brings the task closer to its place. It is forgotten once nothing is left to do."""
         task, old = view.get(Task, made.id), view.get(Task, made.replaces)
-        serves = old is not None and live(old)
-        if task is None or not live(task):
+        serves = old is not None and should_run(old)
+        if task is None or not should_run(task):
             if serves:
-                self._failed.add(made.service_id)
+                self._failed_services.add(made.service_id)
             del self._moving[made.id]
         elif task.status.state.order < TaskState.ASSIGNED.order:
-            if not serves or view.now > task.created_at + PLACED:
-                yield remove(task)  # another one may fill its slot on any node
-        elif old is None or stopped(view, old):
+            if not serves or view.now > task.created_at + SCHEDULING_TIMEOUT:
+                yield remove_task(task)  # another one may fill its slot on any node
+        elif old is None or is_task_stopped(view, old):
             del self._moving[made.id]
-        elif serves and _has_settled(view, task):
-            yield stop(old)
-        elif serves and view.now > task.created_at + SERVING:
-            yield remove(task)
+        elif serves and _is_stable(view, task):
+            yield shut_down_task(old)
+        elif serves and view.now > task.created_at + STARTUP_TIMEOUT:
+            yield remove_task(task)
 
 
-def _has_settled(view: View, task: Task) -> bool:
+def _is_stable(view: View, task: Task) -> bool:
     """Whether it has served for as long as an update would watch it."""
     service, status = view.get(Service, task.service_id), task.status
     given = service.spec.update_config if service else None
-    watched = nanoseconds((given and given.monitor) or UpdateConfig().monitor)
+    watched = timedelta_from_ns((given and given.monitor) or UpdateConfig().monitor)
     is_up = status.state is TaskState.RUNNING and status.healthy
-    return is_up and ends_at(status.up_since or status.timestamp, watched, view.now) is None
+    return is_up and pending_deadline(status.up_since or status.timestamp, watched, view.now) is None
 
 
-def _is_open(node: object) -> bool:
-    return isinstance(node, Node) and takes_tasks(Load(node))
+def _is_schedulable_node(node: object) -> bool:
+    return isinstance(node, Node) and is_schedulable(NodeLoad(node))

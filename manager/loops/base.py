@@ -13,11 +13,11 @@ from typing import Protocol
 import msgspec
 
 from common.ids import object_id
-from manager.state.slots import Ids
-from manager.store.base import Change, Changed, Stored, View
+from manager.state.slots import IdGenerator
+from manager.store.base import Change, ObjectChange, StoredObject, View
 
 
-class Wake(msgspec.Struct, frozen=True):
+class Requeue(msgspec.Struct, frozen=True):
     """Reconcile `key` again at `at`, whatever happens until then."""
 
     key: str
@@ -29,21 +29,21 @@ class Loop(Protocol):
     serial: bool  # each key is reconciled on what the one before it has committed: keys compete for the same things
 
     @property
-    def kinds(self) -> tuple[type[Stored], ...]:
+    def kinds(self) -> tuple[type[StoredObject], ...]:
         """Of what objects: changes of others do not concern this loop."""
 
-    def keys(self, change: Changed) -> Iterable[str]:
+    def keys(self, change: ObjectChange) -> Iterable[str]:
         """Which of this loop's keys one changed object concerns; constant work, never a scan."""
 
     def start(self, view: View) -> Iterable[str]:
         """All keys to look at when leadership begins."""
 
-    def reconcile(self, view: View, key: str) -> list[Change | Wake]:
+    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
         """What has to change so that `key` is as wanted. Pure: `view.now` is the only clock."""
 
 
-class TaskMaker:
+class TaskCreatingLoop:
     """A loop that makes tasks: `ids` has an id for each."""
 
-    def __init__(self, ids: Ids = object_id) -> None:
-        self._ids = ids
+    def __init__(self, ids: IdGenerator = object_id) -> None:
+        self._new_id = ids

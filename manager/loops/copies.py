@@ -8,22 +8,22 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from common.model import Cluster, Node, RegistryBlob, RegistryContent, RegistryManifest
-from manager.loops.base import Wake
-from manager.registry.collecting import GRACE, is_idle
-from manager.registry.placing import config, may_hold, missed_at, place
-from manager.store.base import Change, Changed, Delete, View
+from manager.loops.base import Requeue
+from manager.registry.collecting import BLOB_GRACE_PERIOD, is_unreferenced
+from manager.registry.placing import can_store_content, reconcile_content, registry_config, replica_expiry
+from manager.store.base import Change, Delete, ObjectChange, View
 
-ALL, NODE = "all", "node:"
+ALL_KEY, NODE_PREFIX = "all", "node:"
 
 
-class Copies:
+class BlobReplicationLoop:
     """Keys are ids of contents, "node:<id>" and "all"."""
 
     name = "copies"
     serial = False
     kinds = (RegistryBlob, RegistryManifest, RegistryContent, Node, Cluster)
 
-    def keys(self, change: Changed) -> Iterable[str]:
+    def keys(self, change: ObjectChange) -> Iterable[str]:
         before, after = change.before, change.after
         match change.object:
             case RegistryBlob(content=content) | RegistryManifest(content=content):
@@ -31,61 +31,63 @@ class Copies:
             case RegistryContent(id=content):
                 return (content,)
             case Node(id=id):
-                return (f"{NODE}{id}",) if _standing(before) != _standing(after) else ()
+                return (f"{NODE_PREFIX}{id}",) if _node_availability(before) != _node_availability(after) else ()
             case Cluster():
-                return (ALL,) if _registry(before) != _registry(after) else ()
+                return (ALL_KEY,) if _registry_settings(before) != _registry_settings(after) else ()
         return ()
 
     def start(self, view: View) -> Iterable[str]:
-        return (ALL, *(f"{NODE}{node.id}" for node in view.all(Node) if not may_hold(node)))
+        return (ALL_KEY, *(f"{NODE_PREFIX}{node.id}" for node in view.all(Node) if not can_store_content(node)))
 
-    def reconcile(self, view: View, key: str) -> list[Change | Wake]:
-        if key == ALL:
-            return [change for content in view.all(RegistryContent) for change in place(view, content)]
-        if key.startswith(NODE):
-            return _of_node(view, key)
+    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
+        if key == ALL_KEY:
+            return [change for content in view.all(RegistryContent) for change in reconcile_content(view, content)]
+        if key.startswith(NODE_PREFIX):
+            return _reconcile_node(view, key)
         content = view.get(RegistryContent, key)
-        return [*place(view, content)] if content is not None else []
+        return [*reconcile_content(view, content)] if content is not None else []
 
 
-def _of_node(view: View, key: str) -> list[Change | Wake]:
+def _reconcile_node(view: View, key: str) -> list[Change | Requeue]:
     """Contents that the node has or is to have and, where it can take more, those that are on too few."""
-    node = view.get(Node, key.removeprefix(NODE))
-    concerned = {content.id: content for content in view.find(RegistryContent, "node", key.removeprefix(NODE))}
-    if node is not None and may_hold(node):
-        for count in range(config(view).copies):
+    node = view.get(Node, key.removeprefix(NODE_PREFIX))
+    concerned = {content.id: content for content in view.find(RegistryContent, "node", key.removeprefix(NODE_PREFIX))}
+    if node is not None and can_store_content(node):
+        for count in range(registry_config(view).copies):
             concerned |= {content.id: content for content in view.find(RegistryContent, "count", str(count))}
-    changes: list[Change | Wake] = [change for content in concerned.values() for change in place(view, content)]
-    due = missed_at(view, node) if node is not None else None
+    changes: list[Change | Requeue] = [
+        change for content in concerned.values() for change in reconcile_content(view, content)
+    ]
+    due = replica_expiry(view, node) if node is not None else None
     if due is not None and view.now < due and concerned:
-        changes.append(Wake(key, due))
+        changes.append(Requeue(key, due))
     return changes
 
 
-def _standing(node: object) -> tuple[str, str] | None:
+def _node_availability(node: object) -> tuple[str, str] | None:
     return (node.status.state, node.spec.availability) if isinstance(node, Node) else None
 
 
-def _registry(cluster: object) -> object:
+def _registry_settings(cluster: object) -> object:
     return cluster.registry if isinstance(cluster, Cluster) else None
 
 
-class IdleBlobs:
+class BlobGarbageCollector:
     """What was put into a repository and is named by no manifest there goes after a day. Keys are ids of blobs."""
 
     name = "idle blobs"
     serial = False
     kinds = (RegistryBlob,)
 
-    def keys(self, change: Changed) -> Iterable[str]:
+    def keys(self, change: ObjectChange) -> Iterable[str]:
         return (change.after.id,) if isinstance(change.after, RegistryBlob) else ()
 
     def start(self, view: View) -> Iterable[str]:
-        return [blob.id for blob in view.all(RegistryBlob) if is_idle(view, blob)]
+        return [blob.id for blob in view.all(RegistryBlob) if is_unreferenced(view, blob)]
 
-    def reconcile(self, view: View, key: str) -> list[Change | Wake]:
+    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
         blob = view.get(RegistryBlob, key)
-        if blob is None or not is_idle(view, blob):
+        if blob is None or not is_unreferenced(view, blob):
             return []
-        due = blob.idle_since + GRACE
-        return [Delete(blob)] if due <= view.now else [Wake(key, due)]
+        due = blob.idle_since + BLOB_GRACE_PERIOD
+        return [Delete(blob)] if due <= view.now else [Requeue(key, due)]

@@ -11,15 +11,15 @@ from collections.abc import Iterable, Iterator
 from msgspec.structs import replace
 
 from common.model import Service, Task
-from manager.loops.base import Wake
-from manager.state.dependencies import other, settled, unmet
-from manager.state.slots import is_job, turn, waiting
-from manager.state.specs import force_updated
-from manager.store.base import Change, Changed, Put, View
-from manager.store.indices import phases
+from manager.loops.base import Requeue
+from manager.state.dependencies import first_unmet_dependency, is_rollout_settled, resolve_dependency
+from manager.state.slots import awaits_dependencies, current_generation, is_job
+from manager.state.specs import force_new_version
+from manager.store.base import Change, ObjectChange, Put, View
+from manager.store.indices import task_phases
 
 
-class Dependencies:
+class DependencyLoop:
     """Keys are "service:<id>" for a service itself; for those that depend on another one, "name:<its full name>" after its change, and
     "tasks:<its id>" after that of a task."""
 
@@ -27,54 +27,63 @@ class Dependencies:
     serial = False
     kinds = (Service, Task)
 
-    def keys(self, change: Changed) -> Iterable[str]:
+    def keys(self, change: ObjectChange) -> Iterable[str]:
         subject = change.object
         if isinstance(subject, Service):
             return (f"service:{subject.id}", f"name:{subject.spec.name.lower()}")
-        if isinstance(subject, Task) and subject.service_id and _moved(change):
+        if isinstance(subject, Task) and subject.service_id and _phase_changed(change):
             return (f"tasks:{subject.service_id}",)
         return ()
 
     def start(self, view: View) -> Iterable[str]:
         return [f"service:{service.id}" for service in view.all(Service) if service.spec.depends_on]
 
-    def reconcile(self, view: View, key: str) -> list[Change | Wake]:
+    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
         kind, _, id = key.partition(":")
         if kind == "service":
             service = view.get(Service, id)
-            return [*_judge(view, service)] if service else []
+            return [*_reconcile_service(view, service)] if service else []
         if kind == "name":
-            return [change for service in view.find(Service, "depends_on", id) for change in _judge(view, service)]
+            return [
+                change
+                for service in view.find(Service, "depends_on", id)
+                for change in _reconcile_service(view, service)
+            ]
         needed = view.get(Service, id)
         dependent = view.find(Service, "depends_on", needed.spec.name.lower()) if needed else ()
-        return [change for service in dependent if waiting(service) for change in _judge(view, service)]
+        return [
+            change
+            for service in dependent
+            if awaits_dependencies(service)
+            for change in _reconcile_service(view, service)
+        ]
 
 
-def _judge(view: View, service: Service) -> Iterator[Change]:
+def _reconcile_service(view: View, service: Service) -> Iterator[Change]:
     if service.pending_delete or not service.spec.depends_on:
         return
-    followed, status = _followed(view, service), service.update_status
-    if not waiting(service):
+    followed, status = _dependency_generations(view, service), service.update_status
+    if not awaits_dependencies(service):
         changed = any(service.followed.get(name, now) != now for name, now in followed.items())
         if changed and not is_job(service) and (status is None or status.completed_at is not None):
-            yield Put(force_updated(service))
+            yield Put(force_new_version(service))
         elif followed.keys() - service.followed.keys():
             yield Put(replace(service, followed=service.followed | followed))
-    elif unmet(view, service) is None:
+    elif first_unmet_dependency(view, service) is None:
         if status is not None and status.completed_at is None:
             status = replace(status, started_at=view.now)
-        yield Put(replace(service, cleared=turn(service), followed=followed, update_status=status))
+        yield Put(replace(service, cleared=current_generation(service), followed=followed, update_status=status))
 
 
-def _followed(view: View, service: Service) -> dict[str, tuple[int, int]]:
+def _dependency_generations(view: View, service: Service) -> dict[str, tuple[int, int]]:
     """The turns of the services whose updates bring new tasks, as far as they are through."""
-    pairs = ((d.service, other(view, service, d)) for d in service.spec.depends_on if d.restart)
-    return {name: turn(found) for name, found in pairs if found is not None and settled(found)}
+    pairs = ((d.service, resolve_dependency(view, service, d)) for d in service.spec.depends_on if d.restart)
+    return {name: current_generation(found) for name, found in pairs if found is not None and is_rollout_settled(found)}
 
 
-def _moved(change: Changed) -> bool:
+def _phase_changed(change: ObjectChange) -> bool:
     """Whether the task got closer to what others wait for, or farther from it."""
     before, after = change.before, change.after
     if not isinstance(before, Task) or not isinstance(after, Task):
         return True
-    return phases(before) != phases(after)
+    return task_phases(before) != task_phases(after)

@@ -11,17 +11,17 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 import structlog
 
 from common.errors import NoSpace, TooLarge, Unavailable, VersionConflict
-from common.within import until_due
+from common.within import wait_wall_clock
 from manager.loops.base import Loop
 from manager.loops.workqueue import Batch, WorkQueue
 from manager.store.base import Event
 from manager.store.store import StateStore
 
 log = structlog.get_logger()
-RETRY = 0.5  # seconds until a batch is tried again that no quorum took
+RETRY_DELAY = 0.5  # seconds until a batch is tried again that no quorum took
 
 
-class Driver:
+class LoopDriver:
     def __init__(self, store: StateStore, loops: Sequence[Loop]) -> None:
         self._store = store
         self._loops = loops
@@ -34,11 +34,11 @@ class Driver:
     async def run(self) -> None:
         """Lead whenever the store says so, for ever. Raises LoopError where a loop fails."""
         while True:
-            await self._store.leadership(True)
+            await self._store.wait_for_leadership(True)
             log.info("leading")
             self._queue = WorkQueue(self._loops)
-            leading = asyncio.ensure_future(Leadership(self._store, self._queue).run())
-            ended = asyncio.ensure_future(self._store.leadership(False))
+            leading = asyncio.ensure_future(LeaderTerm(self._store, self._queue).run())
+            ended = asyncio.ensure_future(self._store.wait_for_leadership(False))
             try:
                 await asyncio.wait((leading, ended), return_when=asyncio.FIRST_COMPLETED)
             finally:
@@ -51,45 +51,45 @@ class Driver:
             log.info("not leading any more")
 
 
-class Leadership:
+class LeaderTerm:
     """One term: a work queue, and the two tasks around it."""
 
     def __init__(self, store: StateStore, queue: WorkQueue) -> None:
         self._store = store
         self._queue = queue
-        self._seen = 0
-        self._moved = asyncio.Event()
+        self._observed_revision = 0
+        self._store_changed = asyncio.Event()
 
     async def run(self) -> None:
         events = self._store.watch()
         view = self._store.view()
-        self._seen = view.revision
+        self._observed_revision = view.revision
         self._queue.start(view)
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._listen(events), name="driver events")
-            group.create_task(self._work(), name="driver work")
+            group.create_task(self._consume_events(events), name="driver events")
+            group.create_task(self._process_queue(), name="driver work")
 
-    async def _listen(self, events: AsyncIterator[Event]) -> None:
+    async def _consume_events(self, events: AsyncIterator[Event]) -> None:
         async for event in events:
             self._queue.observe(event)
-            self._seen = event.revision
-            self._moved.set()
+            self._observed_revision = event.revision
+            self._store_changed.set()
 
-    async def _work(self) -> None:
+    async def _process_queue(self) -> None:
         while True:
             view = self._store.view()
-            if self._seen < view.revision:
-                await self._wait(None)
-            elif batch := self._queue.next(view):
+            if self._observed_revision < view.revision:
+                await self._wait_for_change(None)
+            elif batch := self._queue.next_batch(view):
                 await self._commit(batch)
             else:
                 wake = self._queue.wake_at
-                await self._wait(None if wake is None else (wake - view.now).total_seconds())
+                await self._wait_for_change(None if wake is None else (wake - view.now).total_seconds())
 
-    async def _wait(self, timeout: float | None) -> None:
+    async def _wait_for_change(self, timeout: float | None) -> None:
         """Until something moved, or for `timeout` seconds at most."""
-        self._moved.clear()
-        await until_due(timeout, self._moved)
+        self._store_changed.clear()
+        await wait_wall_clock(timeout, self._store_changed)
 
     async def _commit(self, batch: Batch) -> None:
         try:
@@ -99,7 +99,7 @@ class Leadership:
         except (Unavailable, NoSpace) as error:
             log.warning("the store cannot commit changes, trying again", reason=error.message)
             self._queue.retry(batch)
-            await asyncio.sleep(RETRY)
+            await asyncio.sleep(RETRY_DELAY)
         except TooLarge:
             if len(batch.changes) == 1:
                 raise

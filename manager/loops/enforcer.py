@@ -8,21 +8,21 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from common.model import Node, Task
-from manager.loops.base import Wake
+from manager.loops.base import Requeue
 from manager.scheduler.filters import node_allows
-from manager.state.slots import live, stop
+from manager.state.slots import should_run, shut_down_task
 from manager.state.specs import task_spec
-from manager.store.base import Change, Changed, View
+from manager.store.base import Change, ObjectChange, View
 
 
-class Enforcer:
+class ConstraintEnforcer:
     """Keys are node ids."""
 
     name = "enforcer"
     serial = False
     kinds = (Node,)
 
-    def keys(self, change: Changed) -> Iterable[str]:
+    def keys(self, change: ObjectChange) -> Iterable[str]:
         before, after = change.before, change.after
         if not isinstance(before, Node) or not isinstance(after, Node):
             return ()
@@ -34,14 +34,18 @@ class Enforcer:
     def start(self, view: View) -> Iterable[str]:
         return [node.id for node in view.all(Node)]
 
-    def reconcile(self, view: View, key: str) -> list[Change | Wake]:
+    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
         node = view.get(Node, key)
         if node is None:
             return []
-        tasks = (task for task in view.find(Task, "node", key) if task.slot and live(task))
-        return [stop(task) for task in tasks if not task.status.state.terminal and _misplaced(view, node, task)]
+        tasks = (task for task in view.find(Task, "node", key) if task.slot and should_run(task))
+        return [
+            shut_down_task(task)
+            for task in tasks
+            if not task.status.state.terminal and _violates_constraints(view, node, task)
+        ]
 
 
-def _misplaced(view: View, node: Node, task: Task) -> bool:
+def _violates_constraints(view: View, node: Node, task: Task) -> bool:
     spec = task_spec(view, task)
     return spec is not None and not node_allows(node, spec)

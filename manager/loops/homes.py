@@ -14,36 +14,36 @@ from datetime import timedelta
 from msgspec.structs import replace
 
 from common.model import EPOCH, Node, Service, Task, Version, Volume, VolumeHome, VolumeState
-from common.model.beyond import HOMES
+from common.model.beyond import VOLUME_PLACEMENTS
 from manager.loops import moves
-from manager.loops.anew import released
-from manager.loops.base import Wake
-from manager.scheduler.copies import copy_nodes, may_hold, missed_at, newest
+from manager.loops.anew import release_if_lost
+from manager.loops.base import Requeue
+from manager.scheduler.copies import can_host_volumes, failover_candidates, next_replica_check, select_replica_nodes
 from manager.state.homes import (
-    has_copy,
-    home_of,
-    homed_volumes,
-    is_ready,
-    mounted,
-    mounts,
-    party,
-    places,
-    settled,
-    users,
-    wanted_of,
+    assign_primary,
+    colocated_volumes,
+    desired_placement_spec,
+    find_placement,
+    has_replica,
+    is_node_ready,
+    mounted_volume_names,
+    nodes_with_volume,
+    pinned_volume_names,
+    pinned_volume_users,
+    task_mounts_volume,
 )
-from manager.state.members import awaited
-from manager.state.slots import live, stop
+from manager.state.members import find_unhealthy_peer
+from manager.state.slots import should_run, shut_down_task
 from manager.state.specs import task_spec
-from manager.store.base import Change, Changed, Delete, Put, View
-from manager.validation.releases import older_manager
+from manager.store.base import Change, Delete, ObjectChange, Put, View
+from manager.validation.releases import find_outdated_manager
 
-UPGRADE = timedelta(minutes=1)  # until we look again whether all managers know homes
-_SOME = VolumeState(number=1)
-MOMENT = 0.05  # seconds: a silence that is nearly long enough is looked at once more
+UPGRADE_POLL_INTERVAL = timedelta(minutes=1)  # until we look again whether all managers know homes
+_STATE_WITH_DATA = VolumeState(number=1)
+REQUEUE_MARGIN = 0.05  # seconds: a silence that is nearly long enough is looked at once more
 
 
-class Homes:
+class VolumePlacementLoop:
     """Keys are "home:<id>", "service:<id>", "node:<id>", and "volume:<name>" of one that is to go, or went."""
 
     name = "homes"
@@ -51,22 +51,26 @@ class Homes:
     kinds = (Service, Node, VolumeHome, Volume)
 
     def __init__(self, silence: Callable[[str], float] = lambda node_id: 0.0) -> None:
-        self._silence = silence
+        self._heartbeat_age = silence
         # Every key reconciles a whole group of colocated volumes. These remember the volumes that need no change in the
         # current view, so that the group's other keys do not repeat the work.
         self._view_key = (0, EPOCH)
         self._converged: set[str] = set()
 
-    def keys(self, change: Changed) -> Iterable[str]:
+    def keys(self, change: ObjectChange) -> Iterable[str]:
         before, after = change.before, change.after
         match change.object:
             case Service(id=id):
                 same = isinstance(before, Service) and isinstance(after, Service) and before.spec == after.spec
                 return () if same or after is None else (f"service:{id}",)
             case Node(id=id):
-                return () if _standing(before) == _standing(after) else (f"node:{id}",)
+                return () if _relevant_node_fields(before) == _relevant_node_fields(after) else (f"node:{id}",)
             case VolumeHome(id=id):
-                return () if after is None or _what_counts(before) == _what_counts(after) else (f"home:{id}",)
+                return (
+                    ()
+                    if after is None or _relevant_placement_fields(before) == _relevant_placement_fields(after)
+                    else (f"home:{id}",)
+                )
             case Volume() as wish:
                 return (f"volume:{wish.spec.name}",)
         return ()
@@ -75,82 +79,87 @@ class Homes:
         services = (f"service:{service.id}" for service in view.all(Service))
         return (*services, *(f"home:{home.id}" for home in view.all(VolumeHome)))
 
-    def reconcile(self, view: View, key: str) -> list[Change | Wake]:
+    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
         kind, _, id = key.partition(":")
-        found: dict[tuple[type, str], Change | Wake] = {}
+        found: dict[tuple[type, str], Change | Requeue] = {}
         if self._view_key != (view.revision, view.now):
             self._view_key, self._converged = (view.revision, view.now), set()
         done: set[str] = set()
-        for change in self._changes(view, kind, id, done):  # a task may use several volumes
+        for change in self._reconcile_key(view, kind, id, done):  # a task may use several volumes
             found.setdefault(
-                (Wake, change.key) if isinstance(change, Wake) else (type(change.object), change.object.id), change
+                (Requeue, change.key) if isinstance(change, Requeue) else (type(change.object), change.object.id),
+                change,
             )
-        if all(isinstance(change, Wake) for change in found.values()):
+        if all(isinstance(change, Requeue) for change in found.values()):
             self._converged |= done
         return [*found.values()]
 
-    def _changes(self, view: View, kind: str, id: str, done: set[str]) -> Iterator[Change | Wake]:
+    def _reconcile_key(self, view: View, kind: str, id: str, done: set[str]) -> Iterator[Change | Requeue]:
         """Yield the changes for a key, and add the IDs of the reconciled volumes to `done`."""
         if kind == "service":
-            yield from _first_homes(view, id)
-        for home in _concerned(view, kind, id):
+            yield from _backfill_placements(view, id)
+        for home in _placements_for_key(view, kind, id):
             if home.id not in done and home.id not in self._converged:
-                homes = party(view, home)
+                homes = colocated_volumes(view, home)
                 done |= {one.id for one in homes}
-                to = moves.goal(view, homes)
+                to = moves.choose_move_target(view, homes)
                 targets = {one.moving for one in homes if one.moving}
                 blockers = {target: moves.find_blockers(view, homes, target) for target in targets}
                 replicas = Counter(node_id for one in homes for node_id in one.copies)
                 for one in homes:
                     preferred = replicas - Counter(one.copies)
-                    yield from self._home(view, one, blockers.get(one.moving, ()), to, preferred)
+                    yield from self._reconcile_volume(view, one, blockers.get(one.moving, ()), to, preferred)
 
-    def _home(
+    def _reconcile_volume(
         self, view: View, home: VolumeHome, blockers: Sequence[VolumeHome], to: str, preferred: Container[str]
-    ) -> Iterator[Change | Wake]:
+    ) -> Iterator[Change | Requeue]:
         """Reconcile one volume. `blockers` and `to` are passed to `moves.moved`, and `preferred` to `copy_nodes`."""
-        if leaving := _leaving(view, home):
+        if leaving := _removal_step(view, home):
             yield leaving
             return
         if home.leaving:
             return
         states = {id: state for id, state in home.states.items() if view.get(Node, id)}
-        after = replace(home, spec=wanted_of(view, home.spec.name) or home.spec, states=states)
-        next_id, silence = self._successor(view, after)
-        after = _taken_over(after, next_id) if next_id else moves.moved(view, after, blockers, to)
-        after, left = released(view, replace(after, copies=copy_nodes(view, after, preferred)), self._silence)
-        silence = silence or (left + MOMENT if left else 0)
+        after = replace(home, spec=desired_placement_spec(view, home.spec.name) or home.spec, states=states)
+        next_id, silence = self._failover_target(view, after)
+        after = _fail_over(after, next_id) if next_id else moves.advance_move(view, after, blockers, to)
+        after, left = release_if_lost(
+            view, replace(after, copies=select_replica_nodes(view, after, preferred)), self._heartbeat_age
+        )
+        silence = silence or (left + REQUEUE_MARGIN if left else 0)
         if after != home:
             yield Put(after)
         if next_id and (node := view.get(Node, home.node_id)):
             yield Put(node)  # as it was seen, down: if it has come back since then, nothing of this is done
-        yield from map(stop, _misplaced(view, after))
+        yield from map(shut_down_task, _tasks_to_stop(view, after))
         moments = (
-            moves.due(view, after),
-            missed_at(view, after),
+            moves.next_move_check(view, after),
+            next_replica_check(view, after),
             view.now + timedelta(seconds=silence) if silence else None,
         )
         if later := [moment for moment in moments if moment and moment > view.now]:
-            yield Wake(f"home:{home.id}", min(later))
+            yield Requeue(f"home:{home.id}", min(later))
 
-    def _successor(self, view: View, home: VolumeHome) -> tuple[str, float]:
+    def _failover_target(self, view: View, home: VolumeHome) -> tuple[str, float]:
         """The id of the node that takes the home's place now; else "", and in how many seconds one may: 0 where none is in sight."""
-        if is_ready(view, home.node_id):
+        if is_node_ready(view, home.node_id):
             lost = (
-                home.states.get(home.node_id, _SOME).number == 0
+                home.states.get(home.node_id, _STATE_WITH_DATA).number == 0
             )  # the node says so itself: its disk is another one, or was emptied
-            return next((node.id for node in newest(view, home) if lost and is_ready(view, node.id)), ""), 0
+            return next(
+                (node.id for node in failover_candidates(view, home) if lost and is_node_ready(view, node.id)), ""
+            ), 0
         after = home.spec.after / 10**9
-        for node in newest(view, home):
-            waits_for = (home.node_id,) if is_ready(view, node.id) else (home.node_id, node.id)
-            if (left := max(after - self._silence(id) for id in waits_for)) > 0:
-                return "", left + MOMENT
-            if is_ready(view, node.id):
+        for node in failover_candidates(view, home):
+            waits_for = (home.node_id,) if is_node_ready(view, node.id) else (home.node_id, node.id)
+            if (left := max(after - self._heartbeat_age(id) for id in waits_for)) > 0:
+                return "", left + REQUEUE_MARGIN
+            if is_node_ready(view, node.id):
                 return node.id, 0  # also where it takes no tasks: the volume then moves on, and nothing is lost
         return "", 0
 
 
-def _standing(node: object) -> object:
+def _relevant_node_fields(node: object) -> object:
     """What of a node matters to volumes."""
     if not isinstance(node, Node):
         return None
@@ -158,7 +167,7 @@ def _standing(node: object) -> object:
     return node.status.state, node.spec, description.task_fields, description.engine.labels, description.room
 
 
-def _what_counts(home: object) -> object:
+def _relevant_placement_fields(home: object) -> object:
     """All but how new copies are, which changes all the time, unless somebody waits for that."""
     if not isinstance(home, VolumeHome):
         return None
@@ -168,7 +177,7 @@ def _what_counts(home: object) -> object:
     return replace(home, states={}, version=Version(), updated_at=EPOCH), states
 
 
-def _concerned(view: View, kind: str, id: str) -> Iterable[VolumeHome]:
+def _placements_for_key(view: View, kind: str, id: str) -> Iterable[VolumeHome]:
     match kind:
         case "home":
             found = view.get(VolumeHome, id)
@@ -177,64 +186,70 @@ def _concerned(view: View, kind: str, id: str) -> Iterable[VolumeHome]:
             return view.find(VolumeHome, "name", id)
         case "service":
             service = view.get(Service, id)
-            names = sorted(mounted(view, service) if service else ())
-            return [home for name in names if (home := home_of(view, name))]
+            names = sorted(mounted_volume_names(view, service) if service else ())
+            return [home for name in names if (home := find_placement(view, name))]
     homes = {home.id: home for home in view.find(VolumeHome, "node", id)}
-    if may_hold(view.get(Node, id)):
+    if can_host_volumes(view.get(Node, id)):
         homes |= {home.id: home for home in view.find(VolumeHome, "short", "true")}
     return [*homes.values()]
 
 
-def _first_homes(view: View, service_id: str) -> Iterator[Change | Wake]:
+def _backfill_placements(view: View, service_id: str) -> Iterator[Change | Requeue]:
     """Of volumes whose tasks came before there were homes."""
     service = view.get(Service, service_id)
-    if service is None or all(home_of(view, name) for name in mounted(view, service)):
+    if service is None or all(find_placement(view, name) for name in mounted_volume_names(view, service)):
         return
-    tasks = [task for task in view.find(Task, "service", service_id) if task.node_id and live(task)]
+    tasks = [task for task in view.find(Task, "service", service_id) if task.node_id and should_run(task)]
     found: dict[str, VolumeHome] = {}
     for task in tasks:
         spec = task_spec(view, task)
-        for name in homed_volumes(view, service, task, spec) if spec else ():
-            if name not in found and home_of(view, name) is None:
-                there = places(view, name, service_id)
+        for name in pinned_volume_names(view, service, task, spec) if spec else ():
+            if name not in found and find_placement(view, name) is None:
+                there = nodes_with_volume(view, name, service_id)
                 node_id = task.node_id if task.node_id in there else next(iter(there), task.node_id)
-                if home := settled(view, name, node_id):
+                if home := assign_primary(view, name, node_id):
                     found[name] = home
-    if found and older_manager(view, HOMES):
-        yield Wake(f"service:{service_id}", view.now + UPGRADE)
+    if found and find_outdated_manager(view, VOLUME_PLACEMENTS):
+        yield Requeue(f"service:{service_id}", view.now + UPGRADE_POLL_INTERVAL)
     elif found:
         yield from map(Put, found.values())
 
 
-def _taken_over(home: VolumeHome, node_id: str) -> VolumeHome:
+def _fail_over(home: VolumeHome, node_id: str) -> VolumeHome:
     """The lost home is to hear of it, whether or not it ever told what it has."""
     states = {home.node_id: VolumeState(number=home.number), **home.states}
-    return moves.succeeded(replace(home, states=states), node_id)
+    return moves.promote_replica(replace(home, states=states), node_id)
 
 
-def _leaving(view: View, home: VolumeHome) -> Change | None:
+def _removal_step(view: View, home: VolumeHome) -> Change | None:
     """What becomes of a home whose volume is to go from all nodes: copies go, and it is forgotten once nobody has any of it."""
-    if next(users(view, home.spec.name), None):
+    if next(pinned_volume_users(view, home.spec.name), None):
         return Put(replace(home, leaving=False, number=home.number + 1)) if home.leaving else None
     if any(wish.spec.name == home.spec.name for wish in view.find(Volume, "name", home.spec.name.lower())):
         gone = replace(home, leaving=True, copies=[], moving="", closed=False)
         return Put(gone) if gone != home else None
-    return Delete(home) if home.leaving and not has_copy(view, home) else None
+    return Delete(home) if home.leaving and not has_replica(view, home) else None
 
 
-def _misplaced(view: View, home: VolumeHome) -> Iterator[Task]:
+def _tasks_to_stop(view: View, home: VolumeHome) -> Iterator[Task]:
     """Tasks that must not use the volume where they are: nobody while it moves, nobody at a former home, and nobody on a drained node that
     the volume does not leave."""
     node, name = view.get(Node, home.node_id), home.spec.name
     if home.closed:
-        yield from (task for task in view.find(Task, "node", home.node_id) if live(task) and mounts(view, task, name))
+        yield from (
+            task
+            for task in view.find(Task, "node", home.node_id)
+            if should_run(task) and task_mounts_volume(view, task, name)
+        )
         return
     is_stuck = node is not None and node.spec.availability == "drain" and not home.moving
     if home.number == 1 and not is_stuck:
         return
-    for service, _ in users(view, name):
+    for service, _ in pinned_volume_users(view, name):
         for task in view.find(Task, "service", service.id):
             is_former = task.node_id != home.node_id and task.node_id in home.states
-            must_end = is_stuck and task.node_id == home.node_id and awaited(view, service, task.slot) is None
-            if live(task) and (is_former or must_end) and mounts(view, task, name):
+            must_end = (
+                is_stuck and task.node_id == home.node_id and find_unhealthy_peer(view, service, task.slot) is None
+            )
+            if should_run(task) and (is_former or must_end) and task_mounts_volume(view, task, name):
                 yield task

@@ -6,20 +6,26 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 
 from common.model import Node, Service, Task, TaskState, VolumeHome
-from manager.allocator.addresses import to_int
-from manager.allocator.services import published
-from manager.scheduler.usage import holds, port_keys, reservation
-from manager.state.slots import by_slot, live
+from manager.allocator.addresses import address_to_int
+from manager.allocator.services import all_published_ports
+from manager.scheduler.usage import holds_resources, port_keys, task_reservation
+from manager.state.slots import group_by_slot, should_run
 from manager.state.specs import task_spec
-from manager.store.base import Changed, View
+from manager.store.base import ObjectChange, View
 
 
-def validate(view: View) -> list[str]:
+def check_invariants(view: View) -> list[str]:
     """All that is wrong in `view`, as sentences."""
-    return [*_slots(view), *_addresses(view), *_ports(view), *_nodes(view), *_tasks(view)]
+    return [
+        *_check_slots(view),
+        *_check_addresses(view),
+        *_check_ingress_ports(view),
+        *_check_node_resources(view),
+        *_check_task_assignment(view),
+    ]
 
 
-def validate_change(change: Changed) -> list[str]:
+def check_transition(change: ObjectChange) -> list[str]:
     """What is wrong with one object's step: a task never moves backwards nor to another node, a volume's homes are counted."""
     before, after = change.before, change.after
     if isinstance(before, VolumeHome) and isinstance(after, VolumeHome):
@@ -37,46 +43,48 @@ def validate_change(change: Changed) -> list[str]:
     return wrong
 
 
-def _slots(view: View) -> Iterator[str]:
+def _check_slots(view: View) -> Iterator[str]:
     """One live task in a slot, and one more of another version during a start-first update, or on its way to another one's place."""
     for service in view.all(Service):
-        for slot, tasks in by_slot(view.find(Task, "service", service.id)).items():
-            alive = [task for task in tasks if live(task)]
+        for slot, tasks in group_by_slot(view.find(Task, "service", service.id)).items():
+            alive = [task for task in tasks if should_run(task)]
             ids = {task.id for task in alive}
             versions = {(task.spec_version, task.replaces in ids) for task in alive}
             if len(alive) > 2 or len(versions) < len(alive):
                 yield f"slot {slot} has {len(alive)} live tasks: {[task.id for task in alive]}"
 
 
-def _addresses(view: View) -> Iterator[str]:
+def _check_addresses(view: View) -> Iterator[str]:
     taken: Counter[tuple[str, int]] = Counter()
     for service in view.all(Service):
-        taken.update((vip.network_id, to_int(vip.addr)) for vip in service.endpoint.virtual_ips)
+        taken.update((vip.network_id, address_to_int(vip.addr)) for vip in service.endpoint.virtual_ips)
     for task in view.all(Task):
         if not task.status.state.terminal:
-            taken.update((a.network_id, to_int(text)) for a in task.networks_attachments for text in a.addresses)
+            taken.update(
+                (a.network_id, address_to_int(text)) for a in task.networks_attachments for text in a.addresses
+            )
     yield from (f"address {address} is taken {count} times" for address, count in taken.items() if count > 1)
 
 
-def _ports(view: View) -> Iterator[str]:
-    ports = [port for _, port in published(view, but="") if port.publish_mode == "ingress"]
-    yield from _repeated("ingress port", port_keys(ports))
+def _check_ingress_ports(view: View) -> Iterator[str]:
+    ports = [port for _, port in all_published_ports(view, but="") if port.publish_mode == "ingress"]
+    yield from _check_unique("ingress port", port_keys(ports))
 
 
-def _nodes(view: View) -> Iterator[str]:
+def _check_node_resources(view: View) -> Iterator[str]:
     for node in view.all(Node):
-        tasks = [task for task in view.find(Task, "node", node.id) if holds(task)]
-        cpus = sum(reservation(task_spec(view, task)).nano_cpus for task in tasks)
+        tasks = [task for task in view.find(Task, "node", node.id) if holds_resources(task)]
+        cpus = sum(task_reservation(task_spec(view, task)).nano_cpus for task in tasks)
         if cpus > node.description.resources.nano_cpus:
             yield f"node {node.id} has {node.description.resources.nano_cpus} CPUs, {cpus} are reserved"
-        yield from _repeated(f"host port on {node.id}", [key for t in tasks for key in port_keys(t.endpoint_ports)])
+        yield from _check_unique(f"host port on {node.id}", [key for t in tasks for key in port_keys(t.endpoint_ports)])
 
 
-def _tasks(view: View) -> Iterator[str]:
+def _check_task_assignment(view: View) -> Iterator[str]:
     for task in view.all(Task):
         if task.status.state.order >= TaskState.ASSIGNED.order and not task.node_id:
             yield f"task {task.id} is {task.status.state} on no node"
 
 
-def _repeated(what: str, keys: Iterable[tuple[str, int]]) -> Iterator[str]:
+def _check_unique(what: str, keys: Iterable[tuple[str, int]]) -> Iterator[str]:
     yield from (f"{what} {key} is taken {count} times" for key, count in Counter(keys).items() if count > 1)

@@ -28,21 +28,21 @@ from common.model import (
     WebCertificate,
 )
 from common.model.node import JoinSecrets, RootCA
-from common.model.web import SECRETS as WEB_SECRETS
+from common.model.web import WEB_SECRET_CONTEXTS as WEB_SECRETS
 from manager.ca import authority, removal, tokens
-from manager.ca.rotation import awaited, wanted_key
-from manager.loops.base import Wake
+from manager.ca.rotation import desired_key_digest, managers_missing_next_key
+from manager.loops.base import Requeue
 from manager.state import accounts, contents
 from manager.state.vault import Vault
-from manager.store.base import Change, Changed, Put, View
+from manager.store.base import Change, ObjectChange, Put, View
 
-KEY = "cluster key"
-BATCH = 100  # objects that are sealed anew at once
-SOON = timedelta(seconds=1)  # this manager's node has the key, and hands it on
-LATER = timedelta(minutes=1)  # by then there is nothing more that was being sealed by the old key meanwhile
+QUEUE_KEY = "cluster key"
+BATCH_SIZE = 100  # objects that are sealed anew at once
+KEY_POLL_INTERVAL = timedelta(seconds=1)  # this manager's node has the key, and hands it on
+FINAL_SWEEP_DELAY = timedelta(minutes=1)  # by then there is nothing more that was being sealed by the old key meanwhile
 
 
-class KeyRotation:
+class KeyRotationLoop:
     name = "cluster key"
     serial = False
     kinds = (Cluster, Node)
@@ -50,45 +50,45 @@ class KeyRotation:
     def __init__(self, vault: Vault) -> None:
         self._vault = vault
 
-    def keys(self, change: Changed) -> Iterable[str]:
+    def keys(self, change: ObjectChange) -> Iterable[str]:
         if isinstance(change.after, Cluster):
-            return [KEY] if change.after.next_key else []
-        return [KEY] if _of_manager(change.before) != _of_manager(change.after) else []
+            return [QUEUE_KEY] if change.after.next_key else []
+        return [QUEUE_KEY] if _manager_key_state(change.before) != _manager_key_state(change.after) else []
 
     def start(self, view: View) -> Iterable[str]:
-        return [KEY]
+        return [QUEUE_KEY]
 
-    def reconcile(self, view: View, key: str) -> list[Change | Wake]:
+    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
         cluster = next(iter(view.all(Cluster)), None)
-        if cluster is None or not wanted_key(cluster):
+        if cluster is None or not desired_key_digest(cluster):
             return []
-        if cluster.next_key and awaited(cluster, view.all(Node)):
+        if cluster.next_key and managers_missing_next_key(cluster, view.all(Node)):
             return []
-        wanted = self._vault.by_digest(wanted_key(cluster))
+        wanted = self._vault.find_key(desired_key_digest(cluster))
         if wanted is None:
-            return [Wake(KEY, view.now + SOON)]
-        if batch := [*islice(_resealed(view, self._vault, wanted), BATCH)]:
-            return [*batch, Wake(KEY, view.now)]
-        sealed = replace(_resealed_cluster(cluster, self._vault, wanted), key=wanted_key(cluster), next_key="")
-        return [Put(sealed), Wake(KEY, view.now + LATER)] if sealed != cluster else []
+            return [Requeue(QUEUE_KEY, view.now + KEY_POLL_INTERVAL)]
+        if batch := [*islice(_reencrypt_objects(view, self._vault, wanted), BATCH_SIZE)]:
+            return [*batch, Requeue(QUEUE_KEY, view.now)]
+        sealed = replace(_reencrypt_cluster(cluster, self._vault, wanted), key=desired_key_digest(cluster), next_key="")
+        return [Put(sealed), Requeue(QUEUE_KEY, view.now + FINAL_SWEEP_DELAY)] if sealed != cluster else []
 
 
-def _of_manager(node: Any) -> Any:
+def _manager_key_state(node: Any) -> Any:
     """What decides whether a manager is waited for; None for all else."""
-    if not isinstance(node, Node) or removal.role(node) != "manager":
+    if not isinstance(node, Node) or removal.effective_role(node) != "manager":
         return None
     return node.description.known_keys, node.status.state
 
 
-def _resealed(view: View, vault: Vault, key: bytes) -> Iterator[Put]:
+def _reencrypt_objects(view: View, vault: Vault, key: bytes) -> Iterator[Put]:
     """What was not sealed by `key` yet. Unsealed data stays in memory."""
     for secret in view.all(Secret):
-        sealed = vault.resealed(secret.id, secret.spec.data, key)
+        sealed = vault.reseal(secret.id, secret.spec.data, key)
         if sealed != secret.spec.data:
             yield Put(replace(secret, spec=replace(secret.spec, data=sealed)))
     for certificate in view.all(WebCertificate):
         given = certificate.sealed_key, certificate.order
-        sealed_key, order = (vault.resealed(certificate.id, one, key) for one in given)
+        sealed_key, order = (vault.reseal(certificate.id, one, key) for one in given)
         if (sealed_key, order) != given:
             yield Put(replace(certificate, sealed_key=sealed_key, order=order))
     keepers: list[Receiver | BackupTarget | RegistryAccount] = [
@@ -97,43 +97,44 @@ def _resealed(view: View, vault: Vault, key: bytes) -> Iterator[Put]:
         *view.all(RegistryAccount),
     ]
     for one in keepers:
-        if (sealed := vault.resealed(one.id, one.sealed, key)) != one.sealed:
+        if (sealed := vault.reseal(one.id, one.sealed, key)) != one.sealed:
             yield Put(replace(one, sealed=sealed))
     for user in view.all(User):
-        tokens = [replace(one, refresh=vault.resealed(user.id, one.refresh, key)) for one in user.tokens]
+        tokens = [replace(one, refresh=vault.reseal(user.id, one.refresh, key)) for one in user.tokens]
         if tokens != user.tokens:
             yield Put(replace(user, tokens=tokens))
     for stack in view.all(Stack):
-        known = vault.resealed(accounts.name_of(stack.id), stack.accounts, key)
-        if (changed := replace(contents.resealed(stack, vault, key), accounts=known)) != stack:
+        known = vault.reseal(accounts.credentials_seal_id(stack.id), stack.accounts, key)
+        if (changed := replace(contents.reseal_stack_contents(stack, vault, key), accounts=known)) != stack:
             yield Put(changed)
     for service in view.all(Service):
-        name = accounts.name_of(service.id)
-        account, previous = (vault.resealed(name, one, key) for one in (service.account, service.previous_account))
+        name = accounts.credentials_seal_id(service.id)
+        account, previous = (vault.reseal(name, one, key) for one in (service.account, service.previous_account))
         if (account, previous) != (service.account, service.previous_account):
             yield Put(replace(service, account=account, previous_account=previous))
 
 
-def _resealed_cluster(cluster: Cluster, vault: Vault, key: bytes) -> Cluster:
+def _reencrypt_cluster(cluster: Cluster, vault: Vault, key: bytes) -> Cluster:
     """The cluster with its own secrets sealed by `key`."""
     rotation = cluster.root_rotation
     secrets = {
-        role: vault.resealed(tokens.name_of(role), getattr(cluster.join_secrets, role), key) for role in tokens.ROLES
+        role: vault.reseal(tokens.join_secret_seal_id(role), getattr(cluster.join_secrets, role), key)
+        for role in tokens.JOIN_ROLES
     }
     return replace(
         cluster,
         join_secrets=JoinSecrets(**secrets),
-        unlock_key=vault.resealed(cluster.id, cluster.unlock_key, key),
-        root_ca=_root(cluster.root_ca, vault, key),
-        root_rotation=rotation and replace(rotation, root=_root(rotation.root, vault, key)),
+        unlock_key=vault.reseal(cluster.id, cluster.unlock_key, key),
+        root_ca=_reencrypt_root_ca(cluster.root_ca, vault, key),
+        root_rotation=rotation and replace(rotation, root=_reencrypt_root_ca(rotation.root, vault, key)),
         web=replace(
             cluster.web,
-            **{name: vault.resealed(id, getattr(cluster.web, name), key) for name, id in WEB_SECRETS.items()},
+            **{name: vault.reseal(id, getattr(cluster.web, name), key) for name, id in WEB_SECRETS.items()},
         ),
     )
 
 
-def _root(root: RootCA | None, vault: Vault, key: bytes) -> RootCA | None:
+def _reencrypt_root_ca(root: RootCA | None, vault: Vault, key: bytes) -> RootCA | None:
     if root is None:
         return None
-    return replace(root, sealed_key=vault.resealed(authority.name_of(root.certificate), root.sealed_key, key))
+    return replace(root, sealed_key=vault.reseal(authority.root_key_seal_id(root.certificate), root.sealed_key, key))

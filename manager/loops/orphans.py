@@ -12,20 +12,20 @@ from datetime import timedelta
 from msgspec.structs import replace
 
 from common.model import Node, Task, TaskState, TaskStatus
-from manager.loops.base import Wake
-from manager.store.base import Change, Changed, Put, View
+from manager.loops.base import Requeue
+from manager.store.base import Change, ObjectChange, Put, View
 
-PATIENCE = timedelta(hours=24)
+ORPHAN_TIMEOUT = timedelta(hours=24)
 
 
-class Orphans:
+class OrphanLoop:
     """Keys are node ids."""
 
     name = "orphans"
     serial = False
     kinds = (Node,)
 
-    def keys(self, change: Changed) -> Iterable[str]:
+    def keys(self, change: ObjectChange) -> Iterable[str]:
         node = change.object
         if not isinstance(node, Node) or not (change.after is None or node.status.state == "down"):
             return ()
@@ -36,19 +36,19 @@ class Orphans:
         gone = dict.fromkeys(task.node_id for task in view.all(Task) if task.node_id and task.node_id not in known)
         return [*gone, *(id for id, state in known.items() if state == "down")]
 
-    def reconcile(self, view: View, key: str) -> list[Change | Wake]:
+    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
         node = view.get(Node, key)
         if node is not None and node.status.state != "down":
             return []
-        tasks = [task for task in view.find(Task, "node", key) if _open(task)]
-        if node is not None and tasks and view.now < (due := node.updated_at + PATIENCE):
-            return [Wake(key, due)]
-        return [Put(replace(task, status=_orphaned(view, task))) for task in tasks]
+        tasks = [task for task in view.find(Task, "node", key) if _is_active(task)]
+        if node is not None and tasks and view.now < (due := node.updated_at + ORPHAN_TIMEOUT):
+            return [Requeue(key, due)]
+        return [Put(replace(task, status=_orphaned_status(view, task))) for task in tasks]
 
 
-def _open(task: Task) -> bool:
+def _is_active(task: Task) -> bool:
     return TaskState.ASSIGNED.order <= task.status.state.order <= TaskState.RUNNING.order
 
 
-def _orphaned(view: View, task: Task) -> TaskStatus:
+def _orphaned_status(view: View, task: Task) -> TaskStatus:
     return replace(task.status, timestamp=view.now, state=TaskState.ORPHANED, message="orphaned")

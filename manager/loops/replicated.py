@@ -8,40 +8,40 @@ from itertools import count, islice
 
 from common.ids import object_id
 from common.model import Service, Task, TaskState
-from manager.loops.base import Wake
-from manager.loops.turns import came_up, in_order, in_turn, next_to_go
+from manager.loops.base import Requeue
+from manager.loops.turns import has_ordered_slots, removable_slots, startable_tasks, task_came_up
 from manager.state.slots import (
-    BATCH,
-    Ids,
-    at_once,
-    by_slot,
-    finished,
-    live,
-    mode,
+    MAX_TASKS_PER_RECONCILE,
+    IdGenerator,
+    desired_replicas,
+    group_by_slot,
+    is_slot_finished,
+    is_task_stopped,
+    lifecycle_changed,
     new_task,
-    remove,
-    stopped,
-    turned,
-    usual,
+    remove_task,
+    service_mode_name,
+    should_run,
+    stable_version,
 )
 from manager.state.trials import requires_approval
-from manager.store.base import Change, Changed, Put, View
+from manager.store.base import Change, ObjectChange, Put, View
 
 Slots = dict[int, list[Task]]
 
 
-class Replicated:
+class ReplicatedServiceLoop:
     """Keys are service ids."""
 
     name = "replicated"
     serial = False
     kinds = (Service, Task)
 
-    def __init__(self, ids: Ids = object_id) -> None:
-        self._ids = ids
-        self._filled = Filled()
+    def __init__(self, ids: IdGenerator = object_id) -> None:
+        self._new_id = ids
+        self._slot_index = SlotIndex()
 
-    def keys(self, change: Changed) -> Iterable[str]:
+    def keys(self, change: ObjectChange) -> Iterable[str]:
         before, after = change.before, change.after
         if isinstance(change.object, Service):
             return (change.object.id,)
@@ -49,61 +49,63 @@ class Replicated:
             return ()
         assert isinstance(before, Task | None)
         assert isinstance(after, Task | None)
-        self._filled.changed(before, after)
-        return (change.object.service_id,) if turned(change) or came_up(change) else ()
+        self._slot_index.apply_change(before, after)
+        return (change.object.service_id,) if lifecycle_changed(change) or task_came_up(change) else ()
 
     def start(self, view: View) -> Iterable[str]:
-        self._filled = Filled(view.all(Task))
+        self._slot_index = SlotIndex(view.all(Task))
         return [service.id for service in view.all(Service)]
 
-    def reconcile(self, view: View, key: str) -> list[Change | Wake]:
+    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
         service = view.get(Service, key)
-        wanted = at_once(service.spec.mode) if service and mode(service) == "replicated" else None
+        wanted = desired_replicas(service.spec.mode) if service and service_mode_name(service) == "replicated" else None
         wanted = 0 if wanted and service and service.stopped else wanted
-        if service is None or service.pending_delete or wanted is None or self._settled(view, service, wanted):
+        if service is None or service.pending_delete or wanted is None or self._is_converged(view, service, wanted):
             return []
-        slots = {tasks[0].slot: tasks for tasks in by_slot(view.find(Task, "service", key)).values()}
-        filled = {slot: tasks for slot, tasks in slots.items() if any(map(live, tasks))}
-        done = {slot: tasks for slot, tasks in slots.items() if slot not in filled and finished(service, tasks)}
+        slots = {tasks[0].slot: tasks for tasks in group_by_slot(view.find(Task, "service", key)).values()}
+        filled = {slot: tasks for slot, tasks in slots.items() if any(map(should_run, tasks))}
+        done = {slot: tasks for slot, tasks in slots.items() if slot not in filled and is_slot_finished(service, tasks)}
         if len(filled) + len(done) < wanted:
-            return [*self._fill(view, service, slots, {*filled, *done}, wanted)]
-        if in_order(service):
-            leaving = next_to_go(view, service, slots, sorted({*filled, *done})[wanted:])
+            return [*self._scale_up(view, service, slots, {*filled, *done}, wanted)]
+        if has_ordered_slots(service):
+            leaving = removable_slots(view, service, slots, sorted({*filled, *done})[wanted:])
         else:
-            leaving = _surplus(service, filled, done, wanted)
+            leaving = _surplus_slots(service, filled, done, wanted)
         tasks = (task for slot in leaving for task in slots[slot] if task.desired_state != TaskState.REMOVE)
-        return [*map(remove, islice(tasks, BATCH))]
+        return [*map(remove_task, islice(tasks, MAX_TASKS_PER_RECONCILE))]
 
-    def _settled(self, view: View, service: Service, wanted: int) -> bool:
+    def _is_converged(self, view: View, service: Service, wanted: int) -> bool:
         """Whether neither too many nor too few slots are filled or done; a look at the ended ones only."""
-        slots = self._filled.of(service.id)
-        ended = by_slot(t for slot in slots.ended for t in view.find(Task, "slot", f"{service.id}.{slot}"))
-        return slots.filled + sum(finished(service, tasks) for tasks in ended.values()) == wanted
+        slots = self._slot_index.for_service(service.id)
+        ended = group_by_slot(t for slot in slots.vacant_slots for t in view.find(Task, "slot", f"{service.id}.{slot}"))
+        return slots.filled + sum(is_slot_finished(service, tasks) for tasks in ended.values()) == wanted
 
-    def _fill(self, view: View, service: Service, slots: Slots, taken: set[int], wanted: int) -> Iterator[Change]:
-        free = islice((number for number in count(1) if number not in taken), min(wanted - len(taken), BATCH))
+    def _scale_up(self, view: View, service: Service, slots: Slots, taken: set[int], wanted: int) -> Iterator[Change]:
+        free = islice(
+            (number for number in count(1) if number not in taken), min(wanted - len(taken), MAX_TASKS_PER_RECONCILE)
+        )
         tasks = (
             new_task(
                 service,
-                self._ids(),
+                self._new_id(),
                 slot=slot,
-                ready=_is_leaving(view, slots.get(slot, ())),
-                version=usual(service),
+                ready=_has_stopping_task(view, slots.get(slot, ())),
+                version=stable_version(service),
             )
             for slot in free
         )
-        yield from map(Put, in_turn(view, service, tasks))
+        yield from map(Put, startable_tasks(view, service, tasks))
 
 
-def _is_leaving(view: View, tasks: Iterable[Task]) -> bool:
+def _has_stopping_task(view: View, tasks: Iterable[Task]) -> bool:
     """Whether one of the slot's former tasks still stops."""
-    return not all(stopped(view, task) for task in tasks)
+    return not all(is_task_stopped(view, task) for task in tasks)
 
 
-def _surplus(service: Service, filled: Slots, done: Slots, wanted: int) -> list[int]:
+def _surplus_slots(service: Service, filled: Slots, done: Slots, wanted: int) -> list[int]:
     """Finished slots first, then those not running, then on the busiest nodes, highest slot first."""
     finished_first = sorted(done, reverse=True)[: max(len(filled) + len(done) - wanted, 0)]
-    ranked = _by_worth(filled)
+    ranked = _rank_slots(filled)
     if requires_approval(service):  # keep one slot with the approved version
         approved = next((slot for slot in ranked if _has_approved_version(service, filled[slot])), None)
         ranked.sort(key=lambda slot: slot != approved)
@@ -111,70 +113,70 @@ def _surplus(service: Service, filled: Slots, done: Slots, wanted: int) -> list[
 
 
 def _has_approved_version(service: Service, tasks: list[Task]) -> bool:
-    return all(task.spec_version == usual(service) for task in tasks if live(task))
+    return all(task.spec_version == stable_version(service) for task in tasks if should_run(task))
 
 
-def _by_worth(slots: Slots) -> list[int]:
+def _rank_slots(slots: Slots) -> list[int]:
     """Slots, the ones to keep first. A slot counts as the nth of its service on its node."""
     on_node: Counter[str] = Counter()
     worth = {}
-    for slot in sorted(slots, key=lambda slot: (not _running(slots[slot]), slot)):
-        node = next(task.node_id for task in slots[slot] if live(task))
+    for slot in sorted(slots, key=lambda slot: (not _has_running_task(slots[slot]), slot)):
+        node = next(task.node_id for task in slots[slot] if should_run(task))
         on_node[node] += 1
-        worth[slot] = (not _running(slots[slot]), on_node[node], slot)
+        worth[slot] = (not _has_running_task(slots[slot]), on_node[node], slot)
     return sorted(slots, key=worth.__getitem__)
 
 
-def _running(tasks: list[Task]) -> bool:
-    return any(live(task) and task.status.state == TaskState.RUNNING for task in tasks)
+def _has_running_task(tasks: list[Task]) -> bool:
+    return any(should_run(task) and task.status.state == TaskState.RUNNING for task in tasks)
 
 
-class Counts:
+class SlotCounts:
     """Of one service: slots by their tasks. `ended`: those whose tasks all ended, or were told to."""
 
     def __init__(self) -> None:
         self._tasks: Counter[int] = Counter()
         self._live: Counter[int] = Counter()
-        self.ended: set[int] = set()
+        self.vacant_slots: set[int] = set()
 
     @property
-    def any(self) -> bool:
+    def has_tasks(self) -> bool:
         return bool(self._tasks)
 
     @property
     def filled(self) -> int:
-        return len(self._tasks) - len(self.ended)
+        return len(self._tasks) - len(self.vacant_slots)
 
-    def count(self, task: Task, step: int) -> None:
+    def adjust(self, task: Task, step: int) -> None:
         slot = task.slot
         self._tasks[slot] += step
-        self._live[slot] += step if live(task) else 0
-        self.ended.discard(slot)
+        self._live[slot] += step if should_run(task) else 0
+        self.vacant_slots.discard(slot)
         if not self._tasks[slot]:
             del self._tasks[slot], self._live[slot]
         elif not self._live[slot]:
-            self.ended.add(slot)
+            self.vacant_slots.add(slot)
 
 
-class Filled:
+class SlotIndex:
     """How many slots of each service are filled, so that one task's end need not bring a look at all tasks of its service.
 
     Kept by events, begun anew from a view; never a source of truth.
     """
 
     def __init__(self, tasks: Iterable[Task] = ()) -> None:
-        self._services: defaultdict[str, Counts] = defaultdict(Counts)
+        self._services: defaultdict[str, SlotCounts] = defaultdict(SlotCounts)
         for task in tasks:
-            self.changed(None, task)
+            self.apply_change(None, task)
 
-    def changed(self, before: Task | None, after: Task | None) -> None:
-        if before is not None and after is not None and live(before) is live(after):
+    def apply_change(self, before: Task | None, after: Task | None) -> None:
+        if before is not None and after is not None and should_run(before) is should_run(after):
             return
         for task, step in ((before, -1), (after, 1)):
             if task is not None and task.slot:
-                self._services[task.service_id].count(task, step)
-        if after is None and before is not None and not self.of(before.service_id).any:
+                self._services[task.service_id].adjust(task, step)
+        if after is None and before is not None and not self.for_service(before.service_id).has_tasks:
             self._services.pop(before.service_id, None)
 
-    def of(self, service_id: str) -> Counts:
-        return self._services.get(service_id) or Counts()
+    def for_service(self, service_id: str) -> SlotCounts:
+        return self._services.get(service_id) or SlotCounts()

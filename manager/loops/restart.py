@@ -11,35 +11,35 @@ from collections.abc import Iterable, Iterator
 from msgspec.structs import replace
 
 from common.model import Node, Service, Task, TaskState, Version
-from common.model.service import Run
-from manager.loops.base import TaskMaker, Wake
-from manager.loops.pauses import due, held, next_tries
-from manager.loops.turns import came_up, leaves
-from manager.state.homes import goes_along
-from manager.state.runs import going
+from common.model.service import JobRun
+from manager.loops.base import Requeue, TaskCreatingLoop
+from manager.loops.pauses import is_held, next_restart_count, restart_due_at
+from manager.loops.turns import can_evict, task_came_up
+from manager.state.homes import awaits_volume_move
+from manager.state.runs import active_runs
 from manager.state.slots import (
-    ENDED_ALONE,
+    EXITED_STATES,
+    awaits_dependencies,
+    can_keep_tasks,
     counted_restarts,
-    holds_tasks,
     is_job,
-    live,
-    lost,
+    is_on_lost_node,
+    is_task_stopped,
+    lifecycle_changed,
     may_restart,
     new_task,
     restart_policy,
-    restarted,
-    stop,
-    stopped,
-    turned,
-    usual,
-    waiting,
+    restart_timestamp,
+    should_run,
+    shut_down_task,
+    stable_version,
     waits_for_node,
 )
-from manager.store.base import Change, Changed, Put, View
+from manager.store.base import Change, ObjectChange, Put, View
 from manager.store.indices import slot_key
 
 
-class Restart(TaskMaker):
+class RestartLoop(TaskCreatingLoop):
     """Keys are "slot:<slot key>", "node:<id>", "service:<id>" of one whose tasks need not wait any more, and "turn:<id>" of one where the
     next replica may leave its drained node."""
 
@@ -47,139 +47,147 @@ class Restart(TaskMaker):
     serial = False
     kinds = (Task, Node, Service)
 
-    def keys(self, change: Changed) -> Iterable[str]:
+    def keys(self, change: ObjectChange) -> Iterable[str]:
         subject = change.object
         if isinstance(subject, Task) and subject.service_id:
-            slot = (f"slot:{slot_key(subject)}",) if turned(change) and not _born_to_run(change) else ()
-            return (*slot, f"turn:{subject.service_id}") if came_up(change) or change.after is None else slot
-        if isinstance(subject, Node) and _moved(change):
+            slot = (
+                (f"slot:{slot_key(subject)}",) if lifecycle_changed(change) and not _is_new_unheld_task(change) else ()
+            )
+            return (*slot, f"turn:{subject.service_id}") if task_came_up(change) or change.after is None else slot
+        if isinstance(subject, Node) and _availability_changed(change):
             return (f"node:{subject.id}",)
-        if isinstance(subject, Service) and _let_go(change):
+        if isinstance(subject, Service) and _was_unblocked(change):
             return (f"service:{subject.id}",)
         return ()
 
     def start(self, view: View) -> Iterable[str]:
         return dict.fromkeys(f"slot:{slot_key(task)}" for task in view.all(Task) if task.service_id)
 
-    def reconcile(self, view: View, key: str) -> list[Change | Wake]:
+    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
         kind, _, id = key.partition(":")
         if kind == "slot":
-            return [*self._slot(view, id)]
-        tasks = _on_drained(view, id) if kind == "turn" else view.find(Task, kind, id)
+            return [*self._reconcile_slot(view, id)]
+        tasks = _tasks_awaiting_eviction(view, id) if kind == "turn" else view.find(Task, kind, id)
         slots = dict.fromkeys(slot_key(task) for task in tasks if task.service_id)
-        return [change for slot in slots for change in self._slot(view, slot)]
+        return [change for slot in slots for change in self._reconcile_slot(view, slot)]
 
-    def _slot(self, view: View, slot: str) -> Iterator[Change | Wake]:
+    def _reconcile_slot(self, view: View, slot: str) -> Iterator[Change | Requeue]:
         tasks = sorted(view.find(Task, "slot", slot), key=lambda task: task.created_at)
         service = view.get(Service, tasks[0].service_id) if tasks else None
         if service is None or service.pending_delete:
             return
-        ended = [task for task in tasks if live(task) and _ended(view, service, task)]
-        yield from map(stop, ended)
-        alive = [task for task in tasks if live(task) and task not in ended]
-        if ended and not alive and (successor := self._successor(view, service, ended[-1])):
+        ended = [task for task in tasks if should_run(task) and _needs_replacement(view, service, task)]
+        yield from map(shut_down_task, ended)
+        alive = [task for task in tasks if should_run(task) and task not in ended]
+        if ended and not alive and (successor := self._create_successor(view, service, ended[-1])):
             yield Put(successor)
         for task in alive:
-            if held(task):
-                yield from _promote(view, service, tasks, task)
+            if is_held(task):
+                yield from _start_when_due(view, service, tasks, task)
 
-    def _successor(self, view: View, service: Service, task: Task) -> Task | None:
-        if task.slot == 0 and not holds_tasks(view.get(Node, task.node_id)):
+    def _create_successor(self, view: View, service: Service, task: Task) -> Task | None:
+        if task.slot == 0 and not can_keep_tasks(view.get(Node, task.node_id)):
             return None
-        alone = task.status.state in ENDED_ALONE
+        alone = task.status.state in EXITED_STATES
         if alone and not may_restart(service, task):
             return None
         node_id = "" if task.slot else task.node_id
-        version, run = _version(service, task), _run(service, task)
+        version, run = _successor_version(service, task), _active_run(service, task)
         if is_job(service) and run is None:
             return None
         successor = new_task(
-            service, self._ids(), slot=task.slot, node_id=node_id, ready=True, version=version, run=run
+            service, self._new_id(), slot=task.slot, node_id=node_id, ready=True, version=version, run=run
         )
-        return _again(service, task, successor) if alone else successor
+        return _inherit_restart_history(service, task, successor) if alone else successor
 
 
-def _version(service: Service, task: Task) -> Version | None:
+def _successor_version(service: Service, task: Task) -> Version | None:
     """As long as a new version waits, or is tried elsewhere, the one before it serves on; None: the present one."""
     if is_job(service) or task.spec_version == service.spec_version:
         return None
     if service.trial:
-        return usual(service)
-    return task.spec_version if waiting(service) else None
+        return stable_version(service)
+    return task.spec_version if awaits_dependencies(service) else None
 
 
-def _run(service: Service, task: Task) -> Run | None:
+def _active_run(service: Service, task: Task) -> JobRun | None:
     """The run that the task belongs to, if it goes on."""
     number = task.job_iteration.index if task.job_iteration else None
-    return next((run for run in going(service) if run.number == number), None)
+    return next((run for run in active_runs(service) if run.number == number), None)
 
 
-def _again(service: Service, task: Task, successor: Task) -> Task:
+def _inherit_restart_history(service: Service, task: Task, successor: Task) -> Task:
     """What the successor of a task that ended by itself has to know of those before it. A new spec is a new beginning."""
     if task.spec_version != successor.spec_version:
         return successor
     limited = bool(restart_policy(service).max_attempts)
-    restarts = (*counted_restarts(service, task), restarted(service, task)) if limited else ()
-    unprepared = held(task) or task.status.state == TaskState.REJECTED
+    restarts = (*counted_restarts(service, task), restart_timestamp(service, task)) if limited else ()
+    unprepared = is_held(task) or task.status.state == TaskState.REJECTED
     wish = TaskState.PENDING if unprepared else successor.desired_state
-    return replace(successor, restarts=restarts, tries=next_tries(service, task), desired_state=wish)
+    return replace(successor, restarts=restarts, tries=next_restart_count(service, task), desired_state=wish)
 
 
-def _born_to_run(change: Changed) -> bool:
+def _is_new_unheld_task(change: ObjectChange) -> bool:
     """A new task that waits for no predecessor and has no node yet: there is nothing to decide."""
     task = change.after
-    return change.before is None and isinstance(task, Task) and not task.node_id and not held(task)
+    return change.before is None and isinstance(task, Task) and not task.node_id and not is_held(task)
 
 
-def _ended(view: View, service: Service, task: Task) -> bool:
+def _needs_replacement(view: View, service: Service, task: Task) -> bool:
     if task.status.state.terminal:
         return not (is_job(service) and task.status.state == TaskState.COMPLETE)
     if not task.node_id or waits_for_node(view, service, task):
         return False
-    if holds_tasks(view.get(Node, task.node_id)):
+    if can_keep_tasks(view.get(Node, task.node_id)):
         return False
-    return lost(view, task) or (not goes_along(view, service, task) and leaves(view, service, task))
+    return is_on_lost_node(view, task) or (
+        not awaits_volume_move(view, service, task) and can_evict(view, service, task)
+    )
 
 
-def _promote(view: View, service: Service, tasks: list[Task], task: Task) -> Iterator[Change | Wake]:
+def _start_when_due(view: View, service: Service, tasks: list[Task], task: Task) -> Iterator[Change | Requeue]:
     """Let a held task run once every predecessor that has to go is gone, and the delay since its birth is over."""
-    if waiting(service) and task.spec_version == service.spec_version:
+    if awaits_dependencies(service) and task.spec_version == service.spec_version:
         return
-    leaving = [other for other in tasks if not live(other) and other.created_at <= task.created_at]
-    if not all(stopped(view, other) for other in leaving):
+    leaving = [other for other in tasks if not should_run(other) and other.created_at <= task.created_at]
+    if not all(is_task_stopped(view, other) for other in leaving):
         return
-    if not task.tries and leaving and _ended_alone(leaving[-1], task):
+    if not task.tries and leaving and _exited_unprompted(leaving[-1], task):
         task = replace(task, tries=1)  # made by a release that did not count
-    if at := due(service, task, view.now):
-        yield Wake(f"slot:{slot_key(task)}", at)
+    if at := restart_due_at(service, task, view.now):
+        yield Requeue(f"slot:{slot_key(task)}", at)
     else:
         yield Put(replace(task, desired_state=TaskState.COMPLETE if is_job(service) else TaskState.RUNNING))
 
 
-def _on_drained(view: View, service_id: str) -> Iterator[Task]:
+def _tasks_awaiting_eviction(view: View, service_id: str) -> Iterator[Task]:
     """Tasks that may have waited there until others were up."""
     service = view.get(Service, service_id)
     if service is not None and service.spec.one_by_one:
         tasks = view.find(Task, "service", service_id)
         yield from (
-            task for task in tasks if live(task) and task.node_id and not holds_tasks(view.get(Node, task.node_id))
+            task
+            for task in tasks
+            if should_run(task) and task.node_id and not can_keep_tasks(view.get(Node, task.node_id))
         )
 
 
-def _let_go(change: Changed) -> bool:
+def _was_unblocked(change: ObjectChange) -> bool:
     """Whether the service's tasks waited for others until now."""
     before, after = change.before, change.after
     if not isinstance(before, Service) or not isinstance(after, Service):
         return False
-    return (waiting(before) and not waiting(after)) or (before.spec.one_by_one and not after.spec.one_by_one)
+    return (awaits_dependencies(before) and not awaits_dependencies(after)) or (
+        before.spec.one_by_one and not after.spec.one_by_one
+    )
 
 
-def _ended_alone(predecessor: Task, task: Task) -> bool:
+def _exited_unprompted(predecessor: Task, task: Task) -> bool:
     """Not stopped by the cluster, and not replaced by an update."""
-    return predecessor.status.state in ENDED_ALONE and predecessor.spec_version == task.spec_version
+    return predecessor.status.state in EXITED_STATES and predecessor.spec_version == task.spec_version
 
 
-def _moved(change: Changed) -> bool:
+def _availability_changed(change: ObjectChange) -> bool:
     before, after = change.before, change.after
     if not isinstance(before, Node) or not isinstance(after, Node):
         return True

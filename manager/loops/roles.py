@@ -9,32 +9,32 @@ from msgspec.structs import replace
 
 from common.model import Cluster, Node
 from manager.ca import removal
-from manager.loops.base import Wake
-from manager.store.base import Change, Changed, Put, View
+from manager.loops.base import Requeue
+from manager.store.base import Change, ObjectChange, Put, View
 
 
-class Roles:
+class RoleChangeLoop:
     """The one writer of `Node.manages` and `Node.demoted_at`, but for their beginning."""
 
     name = "roles"
     serial = False
     kinds = (Node,)
 
-    def keys(self, change: Changed) -> Iterable[str]:
-        return [change.after.id] if isinstance(change.after, Node) and _differs(change.after) else []
+    def keys(self, change: ObjectChange) -> Iterable[str]:
+        return [change.after.id] if isinstance(change.after, Node) and _role_changed(change.after) else []
 
     def start(self, view: View) -> Iterable[str]:
-        return [node.id for node in view.all(Node) if _differs(node)]
+        return [node.id for node in view.all(Node) if _role_changed(node)]
 
-    def reconcile(self, view: View, key: str) -> list[Change | Wake]:
+    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
         node = view.get(Node, key)
-        if node is None or not _differs(node):
+        if node is None or not _role_changed(node):
             return []
         if not node.manages:
             return [Put(replace(node, manages=True))]
-        regranted = [Put(removal.regranted(cluster)) for cluster in view.all(Cluster)]
+        regranted = [Put(removal.rotate_grant_salt(cluster)) for cluster in view.all(Cluster)]
         return [Put(replace(node, manages=False, demoted_at=view.now)), *regranted]
 
 
-def _differs(node: Node) -> bool:
-    return (removal.role(node) == "manager") != node.manages
+def _role_changed(node: Node) -> bool:
+    return (removal.effective_role(node) == "manager") != node.manages

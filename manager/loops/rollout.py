@@ -11,20 +11,29 @@ import msgspec
 
 from common.model import EPOCH, Node, Service, Task, TaskState, UpdateConfig
 from common.model.service import Canary
-from common.model.task import UNHEALTHY
-from manager.loops.pauses import APART, ends_at
+from common.model.task import UNHEALTHY_ERROR
+from manager.loops.pauses import MAX_CLOCK_SKEW, pending_deadline
 from manager.scheduler.filters import node_allows
-from manager.state.slots import ENDED_ALONE, by_slot, finished, live, may_restart, nanoseconds, stopped, usual
-from manager.state.specs import outdated
+from manager.state.slots import (
+    EXITED_STATES,
+    group_by_slot,
+    is_slot_finished,
+    is_task_stopped,
+    may_restart,
+    should_run,
+    stable_version,
+    timedelta_from_ns,
+)
+from manager.state.specs import is_version_outdated
 from manager.state.trials import requires_approval
 from manager.store.base import View
 
 # After which a task that no node takes holds no place in the batch, unless an old one serves on.
-PATIENCE = timedelta(seconds=1)
-ATTEMPTS = 3  # new tasks that may fail beside an old one that serves on, before it goes
+UNSCHEDULABLE_TIMEOUT = timedelta(seconds=1)
+MAX_START_FIRST_ATTEMPTS = 3  # new tasks that may fail beside an old one that serves on, before it goes
 
 
-class Slot(msgspec.Struct, frozen=True):
+class SlotProgress(msgspec.Struct, frozen=True):
     """`old`, `new`: live tasks by version; `recent`: tasks of the present version born in this update, oldest first.
     `homeless_since`: when nothing was left to wait for, and still no node took the new task."""
 
@@ -36,21 +45,21 @@ class Slot(msgspec.Struct, frozen=True):
     homeless_since: datetime | None = None
 
     @property
-    def placed(self) -> bool:
+    def is_assigned(self) -> bool:
         """Whether an old task has a node: without one it serves nobody, and may give way at any time."""
         return any(task.status.state.order >= TaskState.ASSIGNED.order for task in self.old)
 
     @property
-    def failed(self) -> bool:
+    def has_failed(self) -> bool:
         return bool(self.failures)
 
     @property
-    def serving(self) -> Task:
+    def serving_task(self) -> Task:
         """The old task that serves on while its successor starts."""
-        return next(filter(_runs, reversed(self.old)), self.old[-1])
+        return next(filter(_is_running, reversed(self.old)), self.old[-1])
 
     @property
-    def tries(self) -> int:
+    def failure_count(self) -> int:
         """New tasks that have failed in a row."""
         return self.failures[-1].tries + 1 if self.failures else 0
 
@@ -72,192 +81,208 @@ class Rollout:
         self._view = view
         self._service = service
         status = service.update_status
-        self._began = status.started_at if status and status.started_at else EPOCH
-        self._trial, self._canary = service.trial, service.spec.canary or Canary()
+        self._started_at = status.started_at if status and status.started_at else EPOCH
+        self._canary_state, self._canary = service.trial, service.spec.canary or Canary()
         tasks = view.find(Task, "service", service.id)
-        self._quiet_since = _quiet_since(view, tasks)
-        slots = [tasks for tasks in by_slot(tasks).values() if any(map(live, tasks)) or finished(service, tasks)]
-        self.slots = [*map(self._slot, slots)]
+        self._last_stopped_at = _last_stop_time(view, tasks)
+        slots = [
+            tasks
+            for tasks in group_by_slot(tasks).values()
+            if any(map(should_run, tasks)) or is_slot_finished(service, tasks)
+        ]
+        self.slots = [*map(self._slot_progress, slots)]
 
     @cached_property
-    def dirty(self) -> list[Slot]:
+    def outdated_slots(self) -> list[SlotProgress]:
         """Slots that may get their new task now, those first whose old one does not run."""
         found = [slot for slot in self.slots if slot.old and not slot.new]
-        found.sort(key=lambda slot: (any(map(_runs, slot.old)), slot.number))
-        return found if self._trial is None else self._to_try(found)
+        found.sort(key=lambda slot: (any(map(_is_running, slot.old)), slot.number))
+        return found if self._canary_state is None else self._select_canary_slots(found)
 
-    def _to_try(self, waiting: list[Slot]) -> list[Slot]:
+    def _select_canary_slots(self, waiting: list[SlotProgress]) -> list[SlotProgress]:
         """Of these, the ones of the canary. Slots that were of another one before it are among them: nobody approved what they have."""
         size = self._canary.tasks
         if requires_approval(self._service):
             size = min(size, len(self.slots) - 1)  # one slot keeps the approved version
-        free = max(size - len(self.tried), 0)
-        others = (slot for slot in waiting if not self._is_tried(slot) and self._may_stay(slot))
-        return [*filter(self._is_tried, waiting), *islice(others, free)]
+        free = max(size - len(self.canary_slots), 0)
+        others = (slot for slot in waiting if not self._is_canary_slot(slot) and self._node_allows_new_version(slot))
+        return [*filter(self._is_canary_slot, waiting), *islice(others, free)]
 
-    def _may_stay(self, slot: Slot) -> bool:
+    def _node_allows_new_version(self, slot: SlotProgress) -> bool:
         """Of a global service, whether the slot's node may have the new version too."""
         node = None if slot.number else self._view.get(Node, slot.old[-1].node_id)
         return node is None or node_allows(node, self._service.spec.task_template)
 
-    def _is_tried(self, slot: Slot) -> bool:
-        assert self._trial is not None
+    def _is_canary_slot(self, slot: SlotProgress) -> bool:
+        assert self._canary_state is not None
         newest = max((task.spec_version.index for task in slot.old), default=0)
         done = any(map(self._is_done, slot.recent[-1:]))
-        return bool(slot.new) or slot.failed or done or newest > self._trial.before
+        return bool(slot.new) or slot.has_failed or done or newest > self._canary_state.before
 
     @property
-    def busy(self) -> list[Slot]:
+    def in_progress_slots(self) -> list[SlotProgress]:
         """Slots whose new task has neither settled nor failed, and may still do so."""
         pending = (slot for slot in self.slots if slot.new and slot.recent and slot.done_at is None)
-        return [slot for slot in pending if not self._is_homeless(slot)]
+        return [slot for slot in pending if not self._is_unschedulable(slot)]
 
     @cached_property
-    def homeless(self) -> list[Slot]:
+    def unschedulable_slots(self) -> list[SlotProgress]:
         """Slots whose new task no node takes."""
-        return [slot for slot in self.slots if self._is_homeless(slot)]
+        return [slot for slot in self.slots if self._is_unschedulable(slot)]
 
     @property
-    def broken(self) -> list[Slot]:
+    def failing_slots(self) -> list[SlotProgress]:
         """Slots whose new task failed, and none runs after it."""
-        return [slot for slot in self.slots if slot.failed and not any(map(_runs, slot.new))]
+        return [slot for slot in self.slots if slot.has_failed and not any(map(_is_running, slot.new))]
 
     @property
-    def left(self) -> str:
+    def failure_summary(self) -> str:
         """What is not as it should be, to follow on a sentence."""
         text = ""
-        if homeless := self.homeless:
+        if homeless := self.unschedulable_slots:
             text += f"; tasks that no node takes: {len(homeless)}: {homeless[0].new[-1].status.err}"
-        if broken := self.broken:
+        if broken := self.failing_slots:
             text += f"; tasks that failed: {len(broken)}: {broken[0].failures[-1].status.err}"
         return text
 
     @property
-    def blocked(self) -> list[Slot]:
+    def blocked_slots(self) -> list[SlotProgress]:
         """Of these, the ones whose old task serves on, and may be what is in the way."""
-        return [slot for slot in self.homeless if slot.old]
+        return [slot for slot in self.unschedulable_slots if slot.old]
 
     @property
-    def doubtful_until(self) -> datetime | None:
+    def next_scheduling_deadline(self) -> datetime | None:
         """When the next new task counts as one that no node takes."""
-        return min(filter(None, map(self._homeless_at, self.slots)), default=None)
+        return min(filter(None, map(self._scheduling_deadline, self.slots)), default=None)
 
-    def _is_homeless(self, slot: Slot) -> bool:
-        return slot.homeless_since is not None and self._homeless_at(slot) is None
+    def _is_unschedulable(self, slot: SlotProgress) -> bool:
+        return slot.homeless_since is not None and self._scheduling_deadline(slot) is None
 
-    def _homeless_at(self, slot: Slot) -> datetime | None:
+    def _scheduling_deadline(self, slot: SlotProgress) -> datetime | None:
         """None where it is already, or will not be."""
-        patience = max(PATIENCE, nanoseconds(self.config.monitor)) if slot.old else PATIENCE
-        return ends_at(slot.homeless_since, patience, self._view.now) if slot.homeless_since else None
+        patience = (
+            max(UNSCHEDULABLE_TIMEOUT, timedelta_from_ns(self.config.monitor)) if slot.old else UNSCHEDULABLE_TIMEOUT
+        )
+        return pending_deadline(slot.homeless_since, patience, self._view.now) if slot.homeless_since else None
 
     @property
-    def settling(self) -> list[Task]:
+    def newly_healthy_tasks(self) -> list[Task]:
         """New tasks that run and are healthy, which this update has not yet taken note of."""
         tasks = (task for slot in self.slots for task in slot.new if task in slot.recent)
-        return [task for task in tasks if task.settled_at is None and self._serves(task)]
+        return [task for task in tasks if task.settled_at is None and self._is_serving(task)]
 
     @property
-    def relapsed(self) -> list[Task]:
+    def regressed_tasks(self) -> list[Task]:
         """Tasks of the canary that are to settle anew: they ran well, and do not any more, or a manager's clock was wrong."""
-        future = self._view.now + APART
-        known = ((task, task.settled_at) for slot in self.tried for task in slot.new if _runs(task))
-        return [task for task, at in known if at and (at > future or not self._serves(task))]
+        future = self._view.now + MAX_CLOCK_SKEW
+        known = ((task, task.settled_at) for slot in self.canary_slots for task in slot.new if _is_running(task))
+        return [task for task, at in known if at and (at > future or not self._is_serving(task))]
 
     @property
-    def overtaken(self) -> list[Slot]:
+    def replaced_slots(self) -> list[SlotProgress]:
         """Slots whose new task runs beside the old one, which can go, or has done its work."""
         return [
             slot
             for slot in self.slots
-            if slot.old and (any(map(self._serves, slot.new)) or any(map(self._is_done, slot.recent)))
+            if slot.old and (any(map(self._is_serving, slot.new)) or any(map(self._is_done, slot.recent)))
         ]
 
     @property
-    def superseded(self) -> list[Task]:
+    def superseded_tasks(self) -> list[Task]:
         """Beside a canary: tasks in whose slots the version before runs, too. An update that another one cut short left them."""
-        others = (slot.old for slot in self.slots if self._trial and len(slot.old) > 1 and not self._is_tried(slot))
-        kept = ((next(filter(self._is_usual, old), None), old) for old in others)
+        others = (
+            slot.old
+            for slot in self.slots
+            if self._canary_state and len(slot.old) > 1 and not self._is_canary_slot(slot)
+        )
+        kept = ((next(filter(self._serves_stable_version, old), None), old) for old in others)
         return [task for one, old in kept if one for task in old if task is not one]
 
-    def _is_usual(self, task: Task) -> bool:
-        return task.spec_version == usual(self._service) and self._serves(task)
+    def _serves_stable_version(self, task: Task) -> bool:
+        return task.spec_version == stable_version(self._service) and self._is_serving(task)
 
     @property
-    def mixed(self) -> bool:
+    def has_old_tasks(self) -> bool:
         """Whether any task is still old."""
         return any(slot.old for slot in self.slots)
 
     @property
-    def complete(self) -> bool:
-        return not self.mixed and not self.busy
+    def is_complete(self) -> bool:
+        return not self.has_old_tasks and not self.in_progress_slots
 
     @cached_property
-    def tried(self) -> list[Slot]:
+    def canary_slots(self) -> list[SlotProgress]:
         """Slots of the canary."""
-        return [slot for slot in self.slots if self._trial and self._is_tried(slot)]
+        return [slot for slot in self.slots if self._canary_state and self._is_canary_slot(slot)]
 
     @property
-    def well_since(self) -> datetime | None:
+    def canary_healthy_since(self) -> datetime | None:
         """Since when all of the canary runs, or has done its work; None where some of it does not."""
-        moments = [self._well_since(slot) for slot in self.tried]
+        moments = [self._slot_healthy_since(slot) for slot in self.canary_slots]
         known = [*filter(None, moments)]
         return max(known) if known and len(known) == len(moments) else None
 
-    def _well_since(self, slot: Slot) -> datetime | None:
+    def _slot_healthy_since(self, slot: SlotProgress) -> datetime | None:
         done = (task.status.timestamp for task in slot.recent[-1:] if self._is_done(task))
         return next((task.settled_at for task in slot.new if task.settled_at), next(done, None))
 
     @property
-    def watched_until(self) -> datetime | None:
+    def monitor_deadline(self) -> datetime | None:
         """When the last of what was replaced so far has been watched for long enough; None where all of it was."""
-        monitor = nanoseconds(self.config.monitor)
+        monitor = timedelta_from_ns(self.config.monitor)
         done = (slot.done_at for slot in self.slots if slot.done_at)
-        return max(filter(None, (ends_at(at, monitor, self._view.now) for at in done)), default=None)
+        return max(filter(None, (pending_deadline(at, monitor, self._view.now) for at in done)), default=None)
 
-    def too_many_failures(self) -> Task | None:
+    def failure_over_threshold(self) -> Task | None:
         """The task whose failure was one too many. One that finds no node while the old one runs has failed too."""
-        failed = [slot.failures[-1] for slot in self.slots if slot.failed]
-        failed += [slot.new[-1] for slot in self.blocked if not slot.failed]
+        failed = [slot.failures[-1] for slot in self.slots if slot.has_failed]
+        failed += [slot.new[-1] for slot in self.blocked_slots if not slot.has_failed]
         too_many = len(failed) > self.config.max_failure_ratio * len(self.slots)
         return max(failed, key=lambda task: task.status.timestamp) if failed and too_many else None
 
-    def _slot(self, tasks: list[Task]) -> Slot:
-        alive = [task for task in tasks if live(task)]
+    def _slot_progress(self, tasks: list[Task]) -> SlotProgress:
+        alive = [task for task in tasks if should_run(task)]
         old = [task for task in alive if self._is_old(task)]
-        since = min(self._began, self._trial.since) if self._trial else self._began
+        since = min(self._started_at, self._canary_state.since) if self._canary_state else self._started_at
         recent = [t for t in tasks if t.created_at >= since and t.spec_version == self._service.spec_version]
-        judged = (task for task in recent if task.created_at >= self._began and not self._given_up(task, recent))
-        failures = [task for task in judged if self._failed(task)]
+        judged = (
+            task for task in recent if task.created_at >= self._started_at and not self._was_evicted(task, recent)
+        )
+        failures = [task for task in judged if self._has_task_failed(task)]
         new = [task for task in alive if task not in old]
-        return Slot(tasks[0].slot, old, new, recent, failures, self._homeless_since(new))
+        return SlotProgress(tasks[0].slot, old, new, recent, failures, self._unschedulable_since(new))
 
-    def _homeless_since(self, new: list[Task]) -> datetime | None:
+    def _unschedulable_since(self, new: list[Task]) -> datetime | None:
         status = new[-1].status if new else None
         if status is None or not status.err or status.state.order >= TaskState.ASSIGNED.order:
             return None
-        return max(new[-1].created_at, self._quiet_since) if self._quiet_since else None
+        return max(new[-1].created_at, self._last_stopped_at) if self._last_stopped_at else None
 
-    def _given_up(self, task: Task, recent: list[Task]) -> bool:
+    def _was_evicted(self, task: Task, recent: list[Task]) -> bool:
         """A canary that was replaced before it ended, as when its node was lost: how it ended says nothing of its version."""
-        if self._trial is None or live(task):
+        if self._canary_state is None or should_run(task):
             return False
         later = (other for other in recent if other.created_at > task.created_at)
         successor = min(later, key=lambda other: other.created_at, default=None)
         return successor is not None and not successor.tries
 
-    def _failed(self, task: Task) -> bool:
+    def _has_task_failed(self, task: Task) -> bool:
         """It ended by itself or became unhealthy, before it settled or while it was still watched."""
-        sick = _sick(task) and not self._serves(task)
-        if not sick and (task.status.state not in ENDED_ALONE or self._is_done(task)):
+        sick = _is_unhealthy(task) and not self._is_serving(task)
+        if not sick and (task.status.state not in EXITED_STATES or self._is_done(task)):
             return False
-        watched = nanoseconds(self.config.monitor)
-        return self._trial is not None or task.settled_at is None or task.status.timestamp - task.settled_at <= watched
+        watched = timedelta_from_ns(self.config.monitor)
+        return (
+            self._canary_state is not None
+            or task.settled_at is None
+            or task.status.timestamp - task.settled_at <= watched
+        )
 
-    def _serves(self, task: Task) -> bool:
+    def _is_serving(self, task: Task) -> bool:
         """Healthy, or as healthy as it gets: without a canary, nor an update_config that says what to do then, an update goes on."""
         gate = self._service.spec.update_config
-        tolerant = self._trial is None and (gate is None or self.config.failure_action == "continue")
-        return _runs(task) and (task.status.healthy or (tolerant and _sick(task)))
+        tolerant = self._canary_state is None and (gate is None or self.config.failure_action == "continue")
+        return _is_running(task) and (task.status.healthy or (tolerant and _is_unhealthy(task)))
 
     def _is_done(self, task: Task) -> bool:
         return task.status.state is TaskState.COMPLETE and not may_restart(self._service, task)
@@ -266,24 +291,24 @@ class Rollout:
         service = self._service
         if task.spec_version == service.spec_version:
             return False
-        if outdated(service, task.spec_version.index):
+        if is_version_outdated(service, task.spec_version.index):
             return True
         node = self._view.get(Node, task.node_id)
         return node is None or not node_allows(node, service.spec.task_template)
 
 
-def _quiet_since(view: View, tasks: Sequence[Task]) -> datetime | None:
+def _last_stop_time(view: View, tasks: Sequence[Task]) -> datetime | None:
     """When the service's last ended task was gone; None while one still stops, which may make room for another."""
-    ended = [task for task in tasks if not live(task)]
-    if not all(stopped(view, task) for task in ended):
+    ended = [task for task in tasks if not should_run(task)]
+    if not all(is_task_stopped(view, task) for task in ended):
         return None
     return max((task.status.timestamp for task in ended), default=EPOCH)
 
 
-def _runs(task: Task) -> bool:
+def _is_running(task: Task) -> bool:
     return task.status.state == TaskState.RUNNING
 
 
-def _sick(task: Task) -> bool:
+def _is_unhealthy(task: Task) -> bool:
     """It runs on although its health check fails."""
-    return _runs(task) and UNHEALTHY in task.status.err
+    return _is_running(task) and UNHEALTHY_ERROR in task.status.err

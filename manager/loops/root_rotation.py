@@ -9,25 +9,25 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from common.model import Cluster, Node
-from manager.ca.rotation import finished, issuing, must_renew, trusts_both
-from manager.loops.base import Wake
-from manager.store.base import Change, Changed, Put, View
+from manager.ca.rotation import finish_rotation, must_renew, switch_issuer, trusts_all_roots
+from manager.loops.base import Requeue
+from manager.store.base import Change, ObjectChange, Put, View
 
-KEY = "root"
+QUEUE_KEY = "root"
 
 
-class RootRotation:
+class RootRotationLoop:
     name = "root rotation"
     serial = False
     kinds = (Cluster, Node)
 
-    def keys(self, change: Changed) -> Iterable[str]:
-        return [KEY] if _matters(change) else []
+    def keys(self, change: ObjectChange) -> Iterable[str]:
+        return [QUEUE_KEY] if _affects_rotation(change) else []
 
     def start(self, view: View) -> Iterable[str]:
-        return [KEY]
+        return [QUEUE_KEY]
 
-    def reconcile(self, view: View, key: str) -> list[Change | Wake]:
+    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
         cluster = next(iter(view.all(Cluster)), None)
         if cluster is None or cluster.root_rotation is None:
             return []
@@ -35,14 +35,14 @@ class RootRotation:
         if rotation.issuing:
             if any(must_renew(cluster, node) for node in nodes):
                 return []
-            return [Put(finished(cluster))]
+            return [Put(finish_rotation(cluster))]
         led = bool(rotation.root.cross_signed)
-        if all(trusts_both(cluster, node) for node in nodes if not (led and node.status.state == "down")):
-            return [Put(issuing(cluster))]
+        if all(trusts_all_roots(cluster, node) for node in nodes if not (led and node.status.state == "down")):
+            return [Put(switch_issuer(cluster))]
         return []
 
 
-def _matters(change: Changed) -> bool:
+def _affects_rotation(change: ObjectChange) -> bool:
     before, after = change.before, change.after
     if isinstance(after, Cluster):
         return after.root_rotation is not None

@@ -15,22 +15,30 @@ from operator import attrgetter
 from msgspec.structs import replace
 
 from common.model import Node, Service, Task, TaskSpec, TaskState, VolumeHome
-from common.model.beyond import HOMES
+from common.model.beyond import VOLUME_PLACEMENTS
 from common.model.service import Reservation
-from manager.loops.base import Wake
-from manager.scheduler.filters import Homes, Verdicts, filters, takes_tasks
-from manager.scheduler.pending import Failures, Pending, waits
-from manager.scheduler.placement import preferences, tree
-from manager.scheduler.usage import Load, Usage, claim, holds, reservation
-from manager.state.homes import by_slot, homed_volumes, last_place, local_volumes, places, settled, why_there
-from manager.state.slots import ENDED_BADLY
+from manager.loops.base import Requeue
+from manager.scheduler.filters import FilterPipeline, VolumeLocalityFilter, is_schedulable, task_filters
+from manager.scheduler.pending import PendingTasks, RecentFailures, awaits_scheduling
+from manager.scheduler.placement import build_spread_tree, spread_labels
+from manager.scheduler.usage import NodeLoad, NodeLoadCache, claim_generic_resources, holds_resources, task_reservation
+from manager.state.homes import (
+    assign_primary,
+    explain_volume_pinning,
+    has_per_slot_volumes,
+    local_volume_names,
+    nodes_with_volume,
+    pinned_volume_names,
+    previous_volume_location,
+)
+from manager.state.slots import FAILURE_STATES
 from manager.state.specs import task_spec
-from manager.store.base import Change, Changed, Put, View
-from manager.validation.releases import older_manager
+from manager.store.base import Change, ObjectChange, Put, View
+from manager.validation.releases import find_outdated_manager
 
-BATCH = 5000  # tasks in one commit
-STEADY = timedelta(minutes=1)
-_FREE = re.compile(r"at most \S+ free|none free")
+BATCH_SIZE = 5000  # tasks in one commit
+ERROR_REFRESH_INTERVAL = timedelta(minutes=1)
+_FREE_AMOUNT_PATTERN = re.compile(r"at most \S+ free|none free")
 
 
 class Scheduler:
@@ -40,62 +48,68 @@ class Scheduler:
     serial = True
     kinds = (Node, Task, VolumeHome)
 
-    def __init__(self, usage: Usage | None = None) -> None:
-        self._usage = usage or Usage()
-        self._pending = Pending()
-        self._failures = Failures()
-        self._known: tuple[list[Load], list[Load]] = ([], [])
+    def __init__(self, usage: NodeLoadCache | None = None) -> None:
+        self._usage = usage or NodeLoadCache()
+        self._pending = PendingTasks()
+        self._failures = RecentFailures()
+        self._cached_loads: tuple[list[NodeLoad], list[NodeLoad]] = ([], [])
 
-    def keys(self, change: Changed) -> Iterable[str]:
+    def keys(self, change: ObjectChange) -> Iterable[str]:
         before, after = change.before, change.after
         if isinstance(change.object, Node):
-            self._usage.forget(change.object.id)
-            return ("pending",) if _moved(change) else ()
+            self._usage.invalidate(change.object.id)
+            return ("pending",) if _node_changed(change) else ()
         if isinstance(change.object, VolumeHome):
-            return ("pending",) if self._pending and _rehomed(change) else ()
+            return ("pending",) if self._pending and _placement_changed(change) else ()
         if not isinstance(change.object, Task):
             return ()
         assert isinstance(before, Task | None)
         assert isinstance(after, Task | None)
-        self._pending.changed(before, after)
-        self._failures.changed(before, after)
-        held, holding = before is not None and holds(before), after is not None and holds(after)
+        self._pending.apply_change(before, after)
+        self._failures.apply_change(before, after)
+        held, holding = before is not None and holds_resources(before), after is not None and holds_resources(after)
         if held != holding:
-            self._usage.changed(change.object)
-        pending = after is not None and waits(after) and not (before is not None and waits(before))
+            self._usage.task_changed(change.object)
+        pending = (
+            after is not None and awaits_scheduling(after) and not (before is not None and awaits_scheduling(before))
+        )
         return ("pending",) if pending or (held and not holding) else ()
 
     def start(self, view: View) -> Iterable[str]:
         self._usage.clear()
-        self._pending = Pending(view.find(Task, "state", TaskState.PENDING))
-        self._failures = Failures(task for state in ENDED_BADLY for task in view.find(Task, "state", state))
+        self._pending = PendingTasks(view.find(Task, "state", TaskState.PENDING))
+        self._failures = RecentFailures(task for state in FAILURE_STATES for task in view.find(Task, "state", state))
         return ("pending",)
 
-    def reconcile(self, view: View, key: str) -> list[Change | Wake]:
-        self._usage.begin()
-        result: list[Change | Wake] = []
-        loads, ready = self._nodes(view) if self._pending else ([], [])
+    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
+        self._usage.discard_assumed()
+        result: list[Change | Requeue] = []
+        loads, ready = self._node_loads(view) if self._pending else ([], [])
         homes: dict[str, str] = {}  # node ids by the names of volumes that got a home in this pass
-        noted = cache(lambda: not older_manager(view, HOMES))  # else data is where nodes say that it is
-        for tasks in _apart(view, self._pending.groups(view)):
+        noted = cache(
+            lambda: not find_outdated_manager(view, VOLUME_PLACEMENTS)
+        )  # else data is where nodes say that it is
+        for tasks in _split_by_slot_volumes(view, self._pending.groups(view)):
             ready.sort(key=attrgetter("tasks"))  # nearly sorted already: the group before is all that changed
-            for found in islice(_place(view, loads, ready, tasks, self._failures, homes, noted), BATCH - len(result)):
+            for found in islice(
+                _schedule_group(view, loads, ready, tasks, self._failures, homes, noted), BATCH_SIZE - len(result)
+            ):
                 if isinstance(found, Task) and found.status.state is TaskState.ASSIGNED:
-                    self._usage.expect(found)
-                result.append(found if isinstance(found, Wake) else Put(found))
-            if len(result) == BATCH:
-                return [*result, Wake("pending", view.now)]
+                    self._usage.assume(found)
+                result.append(found if isinstance(found, Requeue) else Put(found))
+            if len(result) == BATCH_SIZE:
+                return [*result, Requeue("pending", view.now)]
         return result
 
-    def _nodes(self, view: View) -> tuple[list[Load], list[Load]]:
+    def _node_loads(self, view: View) -> tuple[list[NodeLoad], list[NodeLoad]]:
         """The loads of all nodes, and of those that take tasks: a pass leaves these in another order. The same until a node changes."""
-        loads = self._usage.all(view)
-        if loads is not self._known[0]:
-            self._known = loads, sorted(filter(takes_tasks, loads), key=lambda load: load.node.id)
-        return self._known
+        loads = self._usage.node_loads(view)
+        if loads is not self._cached_loads[0]:
+            self._cached_loads = loads, sorted(filter(is_schedulable, loads), key=lambda load: load.node.id)
+        return self._cached_loads
 
 
-def _apart(view: View, groups: Iterable[Iterator[Task]]) -> Iterator[Iterator[Task]]:
+def _split_by_slot_volumes(view: View, groups: Iterable[Iterator[Task]]) -> Iterator[Iterator[Task]]:
     """Tasks with volumes of their own are not alike."""
     for tasks in groups:
         first = next(tasks, None)
@@ -103,18 +117,18 @@ def _apart(view: View, groups: Iterable[Iterator[Task]]) -> Iterator[Iterator[Ta
             continue
         spec = task_spec(view, first)
         whole = chain((first,), tasks)
-        yield from map(iter, zip(whole)) if spec is not None and by_slot(spec) else (whole,)
+        yield from map(iter, zip(whole)) if spec is not None and has_per_slot_volumes(spec) else (whole,)
 
 
-def _place(
+def _schedule_group(
     view: View,
-    loads: list[Load],
-    ready: list[Load],
+    loads: list[NodeLoad],
+    ready: list[NodeLoad],
     tasks: Iterator[Task],
-    failures: Failures,
+    failures: RecentFailures,
     homes: dict[str, str],
     noted: Callable[[], bool],
-) -> Iterator[Task | VolumeHome | Wake]:
+) -> Iterator[Task | VolumeHome | Requeue]:
     """Tasks that are alike, each with its node or with the reason why it has none, where that is news. What is free on the nodes changes
     all the time: for that alone, tasks are written only as often as STEADY says."""
     first = next(tasks, None)
@@ -123,75 +137,87 @@ def _place(
         return
     if first.node_id:
         loads, ready = ([load for load in some if load.node.id == first.node_id] for some in (loads, ready))
-    data = _data(view, first, spec, homes)
-    wanted = reservation(spec)
-    verdicts = Verdicts((*filters(first, spec), *([data] if data.places else ())), filterfalse(takes_tasks, loads))
+    data = _volume_locality_filter(view, first, spec, homes)
+    wanted = task_reservation(spec)
+    verdicts = FilterPipeline(
+        (*task_filters(first, spec), *([data] if data.volume_nodes else ())), filterfalse(is_schedulable, loads)
+    )
     later = False
-    troubled = failures.troubled(first.service_id, view.now)
-    nodes = tree(first.service_id, ready, preferences(spec), troubled)
-    free = bool(local_volumes(first, spec)) and not first.node_id and not data.places
+    troubled = failures.faulty_nodes(first.service_id, view.now)
+    nodes = build_spread_tree(first.service_id, ready, spread_labels(spec), troubled)
+    free = bool(local_volume_names(first, spec)) and not first.node_id and not data.volume_nodes
     for task in chain((first,), tasks):
-        near = _near_its_data(view, task, spec, ready, troubled) if free else None
-        load = near or nodes.best(verdicts.fits)
+        near = _node_with_data(view, task, spec, ready, troubled) if free else None
+        load = near or nodes.best_node(verdicts.fits)
         if load is not None:
-            assigned = _assigned(view, task, load, wanted)
-            load.place(assigned, wanted)
+            assigned = _assign_task(view, task, load, wanted)
+            load.add_task(assigned, wanted)
             if near is None:
-                nodes.placed()
+                nodes.record_placement()
             else:
-                nodes = tree(first.service_id, ready, preferences(spec), troubled)
+                nodes = build_spread_tree(first.service_id, ready, spread_labels(spec), troubled)
             yield assigned
-            for name in data.places.keys() - homes.keys():
+            for name in data.volume_nodes.keys() - homes.keys():
                 homes[name] = load.node.id
-                if (home := settled(view, name, load.node.id)) and noted():
+                if (home := assign_primary(view, name, load.node.id)) and noted():
                     yield home
-            data.settle(load.node.id)
-        elif _differs_in_figures(task.status.err, verdicts.reason) and view.now < task.status.timestamp + STEADY:
+            data.pin_to_node(load.node.id)
+        elif (
+            _differs_only_in_amounts(task.status.err, verdicts.reason)
+            and view.now < task.status.timestamp + ERROR_REFRESH_INTERVAL
+        ):
             later = True
         elif task.status.err != verdicts.reason:
             yield replace(task, status=replace(task.status, timestamp=view.now, err=verdicts.reason))
     if later:
-        yield Wake("pending", view.now + STEADY)
+        yield Requeue("pending", view.now + ERROR_REFRESH_INTERVAL)
 
 
-def _near_its_data(view: View, task: Task, spec: TaskSpec, ready: list[Load], troubled: frozenset[str]) -> Load | None:
+def _node_with_data(
+    view: View, task: Task, spec: TaskSpec, ready: list[NodeLoad], troubled: frozenset[str]
+) -> NodeLoad | None:
     """For tasks that may begin without their data: where their slot had it, else where it is and no other task of the service."""
-    name, place = last_place(view, task, spec)
+    name, place = previous_volume_location(view, task, spec)
     there = (
         {place}
         if name
-        else {node.id for volume in local_volumes(task, spec) for node in view.find(Node, "volume", volume)}
+        else {node.id for volume in local_volume_names(task, spec) for node in view.find(Node, "volume", volume)}
     )
     for load in ready if there else ():
         is_free = bool(name) or not load.services[task.service_id]
-        if load.node.id in there - troubled and is_free and all(filter.check(load) for filter in filters(task, spec)):
+        if (
+            load.node.id in there - troubled
+            and is_free
+            and all(filter.check(load) for filter in task_filters(task, spec))
+        ):
             return load
     return None
 
 
-def _data(view: View, task: Task, spec: TaskSpec, homes: Mapping[str, str]) -> Homes:
+def _volume_locality_filter(view: View, task: Task, spec: TaskSpec, homes: Mapping[str, str]) -> VolumeLocalityFilter:
     service = view.get(Service, task.service_id)
-    names = homed_volumes(view, service, task, spec) if service else ()
+    names = pinned_volume_names(view, service, task, spec) if service else ()
     known = {
-        name: frozenset((homes[name],)) if name in homes else places(view, name, task.service_id) for name in names
+        name: frozenset((homes[name],)) if name in homes else nodes_with_volume(view, name, task.service_id)
+        for name in names
     }
-    return Homes(known, partial(why_there, view))
+    return VolumeLocalityFilter(known, partial(explain_volume_pinning, view))
 
 
-def _differs_in_figures(one: str, other: str) -> bool:
-    return one != other and _FREE.sub("", one) == _FREE.sub("", other)
+def _differs_only_in_amounts(one: str, other: str) -> bool:
+    return one != other and _FREE_AMOUNT_PATTERN.sub("", one) == _FREE_AMOUNT_PATTERN.sub("", other)
 
 
-def _assigned(view: View, task: Task, load: Load, wanted: Reservation) -> Task:
+def _assign_task(view: View, task: Task, load: NodeLoad, wanted: Reservation) -> Task:
     message = (
         "scheduler confirmed task can run on preassigned node" if task.node_id else "scheduler assigned task to node"
     )
     status = replace(task.status, timestamp=view.now, state=TaskState.ASSIGNED, message=message, err="")
-    generic = tuple(claim(load, wanted.generic_resources) or ())
+    generic = tuple(claim_generic_resources(load, wanted.generic_resources) or ())
     return replace(task, node_id=load.node.id, status=status, assigned_generic_resources=generic)
 
 
-def _moved(change: Changed) -> bool:
+def _node_changed(change: ObjectChange) -> bool:
     """Whether the node may take other tasks than before."""
     before, after = change.before, change.after
     if not isinstance(before, Node) or not isinstance(after, Node):
@@ -199,7 +225,7 @@ def _moved(change: Changed) -> bool:
     return (before.spec, before.status, before.description) != (after.spec, after.status, after.description)
 
 
-def _rehomed(change: Changed) -> bool:
+def _placement_changed(change: ObjectChange) -> bool:
     """Whether tasks with the volume may go elsewhere than before."""
     before, after = change.before, change.after
     if not isinstance(before, VolumeHome) or not isinstance(after, VolumeHome):

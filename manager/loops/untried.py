@@ -12,40 +12,40 @@ from common.model import Task, TaskState
 from manager.store.base import View
 
 
-class Untried:
+class AllocationQueue:
     """At first all."""
 
     def __init__(self) -> None:
         self._tasks: dict[str, None] = {}
         self._services: dict[str, None] = {}  # whose tasks are all to be looked at
-        self._all = True
+        self._requeue_all = True
 
     def __len__(self) -> int:
         return len(self._tasks)
 
-    def changed(self, before: Task | None, after: Task | None) -> None:
+    def apply_change(self, before: Task | None, after: Task | None) -> None:
         if before is None and after is not None and after.status.state is TaskState.NEW:
             self._tasks[after.id] = None
         elif before is not None and before.id in self._tasks and (after is None or after.status != before.status):
             del self._tasks[before.id]
 
-    def again(self, service_id: str = "") -> None:
+    def requeue(self, service_id: str = "") -> None:
         """Look at all tasks of a service, or at all there are, once more."""
         self._services[service_id] = None
-        self._all |= not service_id
+        self._requeue_all |= not service_id
 
-    def next(self, view: View, limit: int) -> list[Task]:
+    def peek(self, view: View, limit: int) -> list[Task]:
         """So many of them at most, those first that came first."""
-        if self._all:
+        if self._requeue_all:
             self._add(view.find(Task, "state", TaskState.NEW))
         else:
             for service_id in self._services:
                 self._add(view.find(Task, "service", service_id))
         self._services.clear()
-        self._all = False
+        self._requeue_all = False
         return [task for id in islice(self._tasks, limit) if (task := view.get(Task, id))]
 
-    def tried(self, task: Task) -> None:
+    def discard(self, task: Task) -> None:
         """In vain, and it says why already."""
         self._tasks.pop(task.id, None)
 

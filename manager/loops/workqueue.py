@@ -12,12 +12,12 @@ from itertools import islice
 
 import msgspec
 
-from manager.loops.base import Loop, Wake
-from manager.loops.pauses import APART
+from manager.loops.base import Loop, Requeue
+from manager.loops.pauses import MAX_CLOCK_SKEW
 from manager.store.base import Change, Event, View
 
-KEYS = 256  # keys reconciled on one view
-CHANGES = 2000  # changes after which a batch is full
+MAX_BATCH_KEYS = 256  # keys reconciled on one view
+MAX_BATCH_CHANGES = 2000  # changes after which a batch is full
 
 
 class Batch(msgspec.Struct, frozen=True):
@@ -35,36 +35,36 @@ class LoopError(Exception):
 class WorkQueue:
     def __init__(self, loops: Sequence[Loop]) -> None:
         self._loops = loops
-        self._concerned: dict[type, list[tuple[int, Loop]]] = {}  # by kind of object
+        self._subscribers: dict[type, list[tuple[int, Loop]]] = {}  # by kind of object
         for number, loop in enumerate(loops):
             for kind in loop.kinds:
-                self._concerned.setdefault(kind, []).append((number, loop))
+                self._subscribers.setdefault(kind, []).append((number, loop))
         self._keys: list[dict[str, None]] = [{} for _ in loops]
-        self._moments: list[tuple[datetime, int, str]] = []
-        self._woken: dict[tuple[int, str], datetime] = {}
+        self._timer_heap: list[tuple[datetime, int, str]] = []
+        self._timers: dict[tuple[int, str], datetime] = {}
         self._now: datetime | None = None  # at the last look
 
     def start(self, view: View) -> None:
         for number, loop in enumerate(self._loops):
-            self._add(number, loop.start(view))
+            self._enqueue(number, loop.start(view))
 
     def observe(self, event: Event) -> None:
         for change in event.changes:
-            for number, loop in self._concerned.get(type(change.object), ()):
+            for number, loop in self._subscribers.get(type(change.object), ()):
                 if keys := loop.keys(change):
-                    self._add(number, keys)
+                    self._enqueue(number, keys)
 
     @property
     def wake_at(self) -> datetime | None:
         """When the next key comes back by itself."""
-        return self._moments[0][0] if self._moments else None
+        return self._timer_heap[0][0] if self._timer_heap else None
 
-    def next(self, view: View) -> Batch | None:
+    def next_batch(self, view: View) -> Batch | None:
         """The next batch that changes something; None where nothing is left to look at now."""
-        self._wake(view.now)
+        self._fire_timers(view.now)
         for number in range(len(self._loops)):
             while self._keys[number]:
-                batch = self._reconcile(number, view)
+                batch = self._build_batch(number, view)
                 if batch.changes:
                     return batch
         return None
@@ -75,19 +75,19 @@ class WorkQueue:
 
     def retry(self, batch: Batch) -> None:
         """The batch was not committed: its keys are looked at again."""
-        self._add(batch.loop, batch.keys)
+        self._enqueue(batch.loop, batch.keys)
 
-    def _add(self, number: int, keys: Iterable[str]) -> None:
+    def _enqueue(self, number: int, keys: Iterable[str]) -> None:
         for key in keys:
             self._keys[number][key] = None
 
-    def _reconcile(self, number: int, view: View) -> Batch:
+    def _build_batch(self, number: int, view: View) -> Batch:
         loop, queue = self._loops[number], self._keys[number]
         batch = Batch(number, [], [])
         touched: set[tuple[type, str]] = set()
-        for key in [*islice(queue, 1 if loop.serial else KEYS)]:
+        for key in [*islice(queue, 1 if loop.serial else MAX_BATCH_KEYS)]:
             del queue[key]
-            changes = self._ask(number, loop, view, key)
+            changes = self._reconcile_key(number, loop, view, key)
             objects = {(type(change.object), change.object.id) for change in changes}
             if not touched.isdisjoint(objects):
                 queue[key] = None
@@ -95,34 +95,34 @@ class WorkQueue:
             touched |= objects
             batch.keys.append(key)
             batch.changes.extend(changes)
-            if len(batch.changes) >= CHANGES:
+            if len(batch.changes) >= MAX_BATCH_CHANGES:
                 break
         return batch
 
-    def _ask(self, number: int, loop: Loop, view: View, key: str) -> list[Change]:
+    def _reconcile_key(self, number: int, loop: Loop, view: View, key: str) -> list[Change]:
         changes: list[Change] = []
         try:
             for result in loop.reconcile(view, key):
-                if isinstance(result, Wake):
-                    self._remember(number, result)
+                if isinstance(result, Requeue):
+                    self._set_timer(number, result)
                 else:
                     changes.append(result)
         except Exception as error:
             raise LoopError(f"the {loop.name} loop failed on {key!r}: {error!r}") from error
         return changes
 
-    def _remember(self, number: int, wake: Wake) -> None:
-        known = self._woken.get((number, wake.key))
+    def _set_timer(self, number: int, wake: Requeue) -> None:
+        known = self._timers.get((number, wake.key))
         if known is None or wake.at < known:
-            self._woken[number, wake.key] = wake.at
-            heapq.heappush(self._moments, (wake.at, number, wake.key))
+            self._timers[number, wake.key] = wake.at
+            heapq.heappush(self._timer_heap, (wake.at, number, wake.key))
 
-    def _wake(self, now: datetime) -> None:
+    def _fire_timers(self, now: datetime) -> None:
         """Keys whose moment has come; all of them where the clock was set back, by which their moments were told."""
-        back = self._now is not None and now < self._now - APART
+        back = self._now is not None and now < self._now - MAX_CLOCK_SKEW
         self._now = now
-        while self._moments and (back or self._moments[0][0] <= now):
-            at, number, key = heapq.heappop(self._moments)
-            if self._woken.get((number, key)) == at:
-                del self._woken[number, key]
+        while self._timer_heap and (back or self._timer_heap[0][0] <= now):
+            at, number, key = heapq.heappop(self._timer_heap)
+            if self._timers.get((number, key)) == at:
+                del self._timers[number, key]
                 self._keys[number][key] = None

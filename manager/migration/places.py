@@ -9,13 +9,13 @@ from msgspec.structs import replace
 
 from common.durable import write_file
 from common.settings import Settings
-from common.store_address import ETCD
-from manager.store.move import Move
+from common.store_address import ETCD_SCHEME
+from manager.store.move import StoreMove
 
-FILE = Path("swarm") / "store"
+LOCATION_FILE = Path("swarm") / "store"
 
 
-class StorePlace(msgspec.Struct, frozen=True):
+class StoreLocation(msgspec.Struct, frozen=True):
     """`store` as in the settings, and for etcd the `prefix`; `number` grows with the cluster's moves."""
 
     store: str
@@ -23,25 +23,25 @@ class StorePlace(msgspec.Struct, frozen=True):
     number: int = 0
 
 
-def present_place(settings: Settings) -> StorePlace:
-    path = settings.root / FILE
+def current_store_location(settings: Settings) -> StoreLocation:
+    path = settings.root / LOCATION_FILE
     if not path.exists():
-        return StorePlace(settings.store, settings.store_prefix if settings.store.startswith(ETCD) else "")
-    return msgspec.json.decode(path.read_bytes(), type=StorePlace)
+        return StoreLocation(settings.store, settings.store_prefix if settings.store.startswith(ETCD_SCHEME) else "")
+    return msgspec.json.decode(path.read_bytes(), type=StoreLocation)
 
 
-def placed(settings: Settings) -> Settings:
+def with_current_store(settings: Settings) -> Settings:
     """The settings with the store that holds now."""
-    place = present_place(settings)
+    place = current_store_location(settings)
     return replace(settings, store=place.store, store_prefix=place.prefix or settings.store_prefix)
 
 
-def place_of(move: Move) -> StorePlace:
-    return StorePlace(move.store, move.prefix, move.number)
+def migration_destination(move: StoreMove) -> StoreLocation:
+    return StoreLocation(move.store, move.prefix, move.number)
 
 
-def note_place(root: Path, place: StorePlace) -> None:
+def save_store_location(root: Path, place: StoreLocation) -> None:
     """Durable when this returns."""
-    path = root / FILE
+    path = root / LOCATION_FILE
     path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
     write_file(path, msgspec.json.encode(place))

@@ -10,7 +10,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from common import http
-from common.compose.names import check_stack
+from common.compose.names import check_stack_name
 from common.errors import Conflict, InvalidArgument
 from common.ids import object_id
 from common.model import EPOCH, SECOND, Receiver, ReceiverSpec
@@ -19,21 +19,21 @@ from common.model.beyond import RECEIVERS
 from manager.api import shapes
 from manager.api.context import Endpoints
 from manager.notices.judged import TOPICS
-from manager.notices.message import trial
-from manager.notices.messenger import opened, origin
-from manager.notices.sending import send
-from manager.notices.target import Target, checked, server
-from manager.state.lookup import find
+from manager.notices.message import build_test_notification
+from manager.notices.messenger import notification_origin, unseal_destination
+from manager.notices.sending import send_notification
+from manager.notices.target import Destination, display_address, validate_destination
+from manager.state.lookup import require_object
 from manager.store.base import Change, Delete, Put, View
-from manager.validation.releases import check_managers
+from manager.validation.releases import check_managers_support
 
 PATH = "/shoal/v1/cluster/receivers"
-MOST = 50
-LONGEST = 24 * 3600 * SECOND
-_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}")
+MAX_RECEIVERS = 50
+MAX_ALERT_DELAY = 24 * 3600 * SECOND
+_RECEIVER_NAME_PATTERN = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}")
 
 
-class NewReceiver(Spec, frozen=True, kw_only=True):
+class CreateReceiverRequest(Spec, frozen=True, kw_only=True):
     """`sender` (`From`) and `to` are for mail."""
 
     name: str = ""
@@ -47,77 +47,79 @@ class NewReceiver(Spec, frozen=True, kw_only=True):
     after: int = ReceiverSpec().after
 
 
-class Receivers(Endpoints):
+class ReceiversApi(Endpoints):
     def routes(self) -> list[web.RouteDef]:
         return [
             web.get(PATH, self.list),
             web.post(PATH, self.create),
             web.get(f"{PATH}/{{name}}", self.inspect),
             web.delete(f"{PATH}/{{name}}", self.remove),
-            web.post(f"{PATH}/{{name}}/test", self.test),
+            web.post(f"{PATH}/{{name}}/test", self.send_test),
         ]
 
     async def list(self, _: web.Request) -> web.Response:
         found = sorted(self._context.view.all(Receiver), key=lambda receiver: receiver.spec.name)
-        return http.answer([_shown(receiver) for receiver in found])
+        return http.json_response([_receiver_json(receiver) for receiver in found])
 
     async def inspect(self, request: web.Request) -> web.Response:
-        return http.answer(_shown(find(self._context.view, Receiver, request.match_info["name"])))
+        return http.json_response(
+            _receiver_json(require_object(self._context.view, Receiver, request.match_info["name"]))
+        )
 
     async def create(self, request: web.Request) -> web.Response:
-        wish = await http.body(request, NewReceiver)
-        target = Target(address=wish.address, password=wish.password, sender=wish.sender, to=wish.to)
-        target, form = checked(target, wish.form)
-        spec = _checked(
+        wish = await http.read_json(request, CreateReceiverRequest)
+        target = Destination(address=wish.address, password=wish.password, sender=wish.sender, to=wish.to)
+        target, form = validate_destination(target, wish.form)
+        spec = _validate_spec(
             ReceiverSpec(name=wish.name, form=form, topics=wish.topics, stacks=wish.stacks, after=wish.after)
         )
         id = object_id()
         sealed = self._context.vault.seal(id, msgspec.msgpack.encode(target))
-        made = Receiver(id=id, spec=spec, server=server(target), sealed=sealed)
+        made = Receiver(id=id, spec=spec, server=display_address(target), sealed=sealed)
 
         def build(view: View) -> tuple[Sequence[Change], None]:
             if view.find(Receiver, "name", spec.name):
                 text = f"name conflicts with an existing object: receiver {spec.name} already exists"
                 raise Conflict(text, ("receiver", spec.name))
-            if view.count(Receiver) >= MOST:
-                raise Conflict(f"there are {MOST} receivers already, and no more are possible: remove one")
-            check_managers(view, RECEIVERS, "receivers of messages")
+            if view.count(Receiver) >= MAX_RECEIVERS:
+                raise Conflict(f"there are {MAX_RECEIVERS} receivers already, and no more are possible: remove one")
+            check_managers_support(view, RECEIVERS, "receivers of messages")
             return [Put(made)], None
 
         await self._context.transact(build)
-        return http.answer({"ID": id}, 201)
+        return http.json_response({"ID": id}, 201)
 
     async def remove(self, request: web.Request) -> web.Response:
         def build(view: View) -> tuple[Sequence[Change], None]:
-            return [Delete(find(view, Receiver, request.match_info["name"]))], None
+            return [Delete(require_object(view, Receiver, request.match_info["name"]))], None
 
-        return await self._carry_out(build)
+        return await self._commit_and_respond(build)
 
-    async def test(self, request: web.Request) -> web.Response:
+    async def send_test(self, request: web.Request) -> web.Response:
         """By the manager that was asked."""
-        receiver = find(self._context.view, Receiver, request.match_info["name"])
-        cluster, node, now = origin(self._context)
-        message = trial(receiver.spec.name, cluster, node, now)
-        answer = await send(receiver.spec.form, opened(self._context.vault, receiver), message)
-        return http.answer({"Node": node, "Answer": answer})
+        receiver = require_object(self._context.view, Receiver, request.match_info["name"])
+        cluster, node, now = notification_origin(self._context)
+        message = build_test_notification(receiver.spec.name, cluster, node, now)
+        answer = await send_notification(receiver.spec.form, unseal_destination(self._context.vault, receiver), message)
+        return http.json_response({"Node": node, "Answer": answer})
 
 
-def _checked(spec: ReceiverSpec) -> ReceiverSpec:
+def _validate_spec(spec: ReceiverSpec) -> ReceiverSpec:
     """Raises InvalidArgument."""
-    if not _NAME.fullmatch(spec.name):
+    if not _RECEIVER_NAME_PATTERN.fullmatch(spec.name):
         raise InvalidArgument(
             f"invalid name {spec.name[:100]!r}: letters, digits and _.- after a letter or digit, at most 63"
         )
     if unknown := sorted({*spec.topics} - {*TOPICS}):
         raise InvalidArgument(f"unknown topic {unknown[0][:100]!r}: there are {', '.join(TOPICS)}")
-    if not 0 <= spec.after <= LONGEST:
+    if not 0 <= spec.after <= MAX_ALERT_DELAY:
         raise InvalidArgument("a fault can be told after 24 hours at most")
-    stacks = sorted({check_stack(name) for name in spec.stacks})
+    stacks = sorted({check_stack_name(name) for name in spec.stacks})
     return replace(spec, topics=sorted({*spec.topics}), stacks=stacks)
 
 
-def _shown(receiver: Receiver) -> shapes.Json:
-    plain = shapes.builtins(replace(receiver, sealed=b"", faults={}))
+def _receiver_json(receiver: Receiver) -> shapes.Json:
+    plain = shapes.to_json(replace(receiver, sealed=b"", faults={}))
     faults = [fault for fault in receiver.faults.values() if not fault.end]
     shown = {"Server": receiver.server, "Trouble": receiver.trouble, "Faults": msgspec.to_builtins(faults)}
     return plain | shown | ({"FailingSince": receiver.failing_since} if receiver.failing_since != EPOCH else {})

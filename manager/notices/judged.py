@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
 
-from common.checkup import ERROR, WARNING, Finding, ordered
-from common.model import Fault, Node, Service
-from manager.api.cluster_checks import Known, accounts, certificates, nodes, quorum, trouble, web
-from manager.api.glance import stack_of
-from manager.state.health import WELL, health
+from common.checkup import ERROR, WARNING, Finding, sort_findings
+from common.model import Alert, Node, Service
+from manager.api.cluster_checks import ClusterState, accounts, certificates, nodes, quorum, service_findings, web
+from manager.api.glance import stack_name_of
+from manager.state.health import HEALTHY, assess_health
 from manager.state.lookup import node_name
-from manager.state.runs import failure_of_runs
-from manager.state.trials import asked
+from manager.state.runs import last_run_error
+from manager.state.trials import awaits_approval
 from manager.store.base import View
 
 SERVICES, NODES, QUORUM, CERTIFICATES, DISK, WEB, BACKUPS, UPDATES, ACCOUNTS = TOPICS = (
@@ -25,10 +25,10 @@ SERVICES, NODES, QUORUM, CERTIFICATES, DISK, WEB, BACKUPS, UPDATES, ACCOUNTS = T
     "updates",
     "accounts",
 )
-OF_SERVICES = (SERVICES, UPDATES)
-OF_NODES = (CERTIFICATES, DISK, BACKUPS)  # what only the node itself can say
-_LONGEST = 500  # characters of a text
-_ENDS = {
+SERVICE_TOPICS = (SERVICES, UPDATES)
+NODE_TOPICS = (CERTIFICATES, DISK, BACKUPS)  # what only the node itself can say
+_MAX_TEXT_LENGTH = 500  # characters of a text
+_RESOLUTION_MESSAGES = {
     NODES: "it is back",
     QUORUM: "enough managers can be reached again",
     CERTIFICATES: "the certificates are good again",
@@ -39,52 +39,58 @@ _ENDS = {
 }
 
 
-def of_cluster(view: View, votes: bool) -> Iterator[Fault]:
+def cluster_alerts(view: View, votes: bool) -> Iterator[Alert]:
     """`votes`: whether the managers decide by majority."""
-    known = Known(view, votes=votes)
+    known = ClusterState(view, votes=votes)
     for check in (quorum, nodes, certificates, web, accounts):
-        yield from _faults(check(known))
+        yield from _alerts_from_findings(check(known))
 
 
-def of_service(view: View, service: Service) -> Iterator[Fault]:
-    for found in trouble(view, service):
-        yield _fault(found, service.spec.name, stack_of(service))
+def service_alerts(view: View, service: Service) -> Iterator[Alert]:
+    for found in service_findings(view, service):
+        yield _alert_from_finding(found, service.spec.name, stack_name_of(service))
 
 
-def of_node(node: Node, findings: Iterable[Finding]) -> list[Fault]:
+def node_alerts(node: Node, findings: Iterable[Finding]) -> list[Alert]:
     """Of what the node found itself."""
     about = node_name(node)
-    return [_fault(found, about) for found in ordered(findings) if found.topic in OF_NODES and _is_wrong(found)]
+    return [
+        _alert_from_finding(found, about)
+        for found in sort_findings(findings)
+        if found.topic in NODE_TOPICS and _is_alertable(found)
+    ]
 
 
-def end(view: View, fault: Fault, examined: Collection[str]) -> str:
+def resolution_message(view: View, fault: Alert, examined: Collection[str]) -> str:
     """How the fault ended, which is not there any more; "" where nobody knows that yet. `examined`: names of nodes that said what they
     found."""
-    if fault.topic in OF_SERVICES:
+    if fault.topic in SERVICE_TOPICS:
         service = next(iter(view.find(Service, "name", fault.about)), None)
         if service is None:
             return f"service {fault.about} was removed"
         if fault.topic == UPDATES:
-            return "" if asked(service) else f"the update of service {fault.about} waits for nobody any more"
-        well = health(view, service).state == WELL and not failure_of_runs(service)
+            return "" if awaits_approval(service) else f"the update of service {fault.about} waits for nobody any more"
+        well = assess_health(view, service).state == HEALTHY and not last_run_error(service)
         return f"service {fault.about} is well again" if well else ""
     if not fault.about:
-        return _ENDS[fault.topic]
+        return _RESOLUTION_MESSAGES[fault.topic]
     node = next(iter(view.find(Node, "hostname", fault.about)), None)
     if node is None:
         return f"node {fault.about} was removed"
     known = node.status.state == "ready" if fault.topic in (NODES, WEB) else fault.about in examined
-    return f"node {fault.about}: {_ENDS[fault.topic]}" if known else ""
+    return f"node {fault.about}: {_RESOLUTION_MESSAGES[fault.topic]}" if known else ""
 
 
-def _faults(findings: Iterable[Finding]) -> Iterator[Fault]:
-    return (_fault(found, found.node) for found in findings if _is_wrong(found))
+def _alerts_from_findings(findings: Iterable[Finding]) -> Iterator[Alert]:
+    return (_alert_from_finding(found, found.node) for found in findings if _is_alertable(found))
 
 
-def _is_wrong(found: Finding) -> bool:
+def _is_alertable(found: Finding) -> bool:
     return found.level in (ERROR, WARNING)
 
 
-def _fault(found: Finding, about: str, stack: str = "") -> Fault:
-    text = f"node {about}: {found.text}" if about and found.topic not in OF_SERVICES else found.text
-    return Fault(topic=found.topic, about=about, stack=stack, level=found.level, text=text[:_LONGEST], next=found.next)
+def _alert_from_finding(found: Finding, about: str, stack: str = "") -> Alert:
+    text = f"node {about}: {found.text}" if about and found.topic not in SERVICE_TOPICS else found.text
+    return Alert(
+        topic=found.topic, about=about, stack=stack, level=found.level, text=text[:_MAX_TEXT_LENGTH], next=found.next
+    )

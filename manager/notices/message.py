@@ -16,19 +16,19 @@ from typing import Any
 
 from yarl import URL
 
-from common.masking import plain
-from common.model import Fault
+from common.masking import sanitize_line
+from common.model import Alert
 from common.model.base import Spec
-from manager.notices.target import NTFY, SLACK, Target
+from manager.notices.target import NTFY, SLACK, Destination
 
-NAMED = 5  # faults that a text names
-_CHAT = 1900  # characters: Discord takes 2,000
-_LINE = 200  # characters of a title
-_PLAIN = str.maketrans({"<": "‹", ">": "›", "`": "'"})  # what could end the block, or be a mention for Slack
-_WHOLE = SMTP.clone(cte_type="7bit")
+MAX_LISTED_ALERTS = 5  # faults that a text names
+_MAX_CHAT_LENGTH = 1900  # characters: Discord takes 2,000
+_MAX_TITLE_LENGTH = 200  # characters of a title
+_CHAT_ESCAPES = str.maketrans({"<": "‹", ">": "›", "`": "'"})  # what could end the block, or be a mention for Slack
+_EMAIL_POLICY = SMTP.clone(cte_type="7bit")
 
 
-class Message(Spec, omit_defaults=False, frozen=True, kw_only=True):
+class Notification(Spec, omit_defaults=False, frozen=True, kw_only=True):
     """`type`: fault, healed (nothing new is wrong) or test. The same message has the same `id`, if it is ever sent twice. `node`: the
     manager's that sends it."""
 
@@ -39,90 +39,96 @@ class Message(Spec, omit_defaults=False, frozen=True, kw_only=True):
     time: datetime
     title: str
     text: str
-    faults: Sequence[Fault] = ()
-    healed: Sequence[Fault] = ()
+    faults: Sequence[Alert] = ()
+    healed: Sequence[Alert] = ()
 
 
-def trial(receiver: str, cluster: str, node: str, at: datetime) -> Message:
+def build_test_notification(receiver: str, cluster: str, node: str, at: datetime) -> Notification:
     text = f"This is a test by `shoal notify test {receiver}`: messages arrive."
-    return Message(
-        id=_id(receiver, at), type="test", cluster=cluster, node=node, time=at, title="Shoal: a test", text=text
+    return Notification(
+        id=_notification_id(receiver, at),
+        type="test",
+        cluster=cluster,
+        node=node,
+        time=at,
+        title="Shoal: a test",
+        text=text,
     )
 
 
-def message(receiver: str, said: Mapping[str, Fault], cluster: str, node: str, at: datetime) -> Message:
+def build_notification(receiver: str, said: Mapping[str, Alert], cluster: str, node: str, at: datetime) -> Notification:
     """`receiver`: its id."""
     faults = [fault for fault in said.values() if not fault.told]
     healed = [fault for fault in said.values() if fault.end]
-    lines = [*_told(faults), *_ended(healed)]
+    lines = [*_firing_lines(faults), *_resolved_lines(healed)]
     count = len({fault.key for fault in (*faults, *healed)}) - 1
     more = f" (and {count} more)" if count else ""
     first = faults[0].text if faults else healed[0].end
-    return Message(
-        id=_id(receiver, *((fault.key, fault.since, fault.level, fault.end) for fault in said.values())),
+    return Notification(
+        id=_notification_id(receiver, *((fault.key, fault.since, fault.level, fault.end) for fault in said.values())),
         type="fault" if faults else "healed",
         cluster=cluster,
         node=node,
         time=at,
-        title=_line(f"Shoal: {first}", _LINE - len(more)) + more,
+        title=_single_line(f"Shoal: {first}", _MAX_TITLE_LENGTH - len(more)) + more,
         text="\n".join(lines),
         faults=faults,
         healed=healed,
     )
 
 
-def _id(*parts: object) -> str:
+def _notification_id(*parts: object) -> str:
     return hashlib.sha256(repr(parts).encode()).hexdigest()[:24]
 
 
-def _told(faults: Sequence[Fault]) -> Iterator[str]:
-    for fault in faults[:NAMED]:
-        yield _line(fault.text)
+def _firing_lines(faults: Sequence[Alert]) -> Iterator[str]:
+    for fault in faults[:MAX_LISTED_ALERTS]:
+        yield _single_line(fault.text)
         if fault.next:
-            yield f"  next: {_line(fault.next)}"
-    if len(faults) > NAMED:
-        yield f"and {len(faults) - NAMED} more faults: `shoal doctor` names them"
+            yield f"  next: {_single_line(fault.next)}"
+    if len(faults) > MAX_LISTED_ALERTS:
+        yield f"and {len(faults) - MAX_LISTED_ALERTS} more faults: `shoal doctor` names them"
 
 
-def _ended(healed: Sequence[Fault]) -> Iterator[str]:
-    for fault in healed[:NAMED]:
-        yield _line(fault.end)
-    if len(healed) > NAMED:
-        yield f"and {len(healed) - NAMED} more are over"
+def _resolved_lines(healed: Sequence[Alert]) -> Iterator[str]:
+    for fault in healed[:MAX_LISTED_ALERTS]:
+        yield _single_line(fault.end)
+    if len(healed) > MAX_LISTED_ALERTS:
+        yield f"and {len(healed) - MAX_LISTED_ALERTS} more are over"
 
 
-def _line(text: str, longest: int = 300) -> str:
-    line = plain(text)
+def _single_line(text: str, longest: int = 300) -> str:
+    line = sanitize_line(text)
     return line if len(line) <= longest else line[: longest - 1] + "…"
 
 
-def body(form: str, target: Target, message: Message) -> tuple[URL, Any]:
+def build_http_request(form: str, target: Destination, message: Notification) -> tuple[URL, Any]:
     """Where to post which JSON."""
     if form == SLACK:
-        return target.url, {"text": _chat(message)}
+        return target.url, {"text": _format_chat(message)}
     if form == NTFY:
-        return _ntfy(target.url, message)
+        return _build_ntfy_request(target.url, message)
     return target.url, message
 
 
-def _chat(message: Message) -> str:
-    said = message.text.translate(_PLAIN)
-    said = said if len(said) <= _CHAT else said[: _CHAT - 1] + "…"
-    return f"Shoal, told by {_line(message.node).translate(_PLAIN)}:\n```\n{said}\n```"
+def _format_chat(message: Notification) -> str:
+    said = message.text.translate(_CHAT_ESCAPES)
+    said = said if len(said) <= _MAX_CHAT_LENGTH else said[: _MAX_CHAT_LENGTH - 1] + "…"
+    return f"Shoal, told by {_single_line(message.node).translate(_CHAT_ESCAPES)}:\n```\n{said}\n```"
 
 
-def _ntfy(url: URL, message: Message) -> tuple[URL, dict[str, Any]]:
+def _build_ntfy_request(url: URL, message: Notification) -> tuple[URL, dict[str, Any]]:
     """It takes JSON at its root, with the topic in it."""
     priority, tag = (4, "warning") if message.type == "fault" else (3, "white_check_mark")
-    text = {"title": message.title, "message": message.text[:_CHAT], "priority": priority, "tags": [tag]}
+    text = {"title": message.title, "message": message.text[:_MAX_CHAT_LENGTH], "priority": priority, "tags": [tag]}
     return url.parent, {"topic": url.name, **text}
 
 
-def mail(target: Target, message: Message) -> bytes:
-    made = EmailMessage(policy=_WHOLE)
+def build_email(target: Destination, message: Notification) -> bytes:
+    made = EmailMessage(policy=_EMAIL_POLICY)
     made["From"], made["To"], made["Subject"] = target.sender, ", ".join(target.to), message.title
     made["Date"] = format_datetime(message.time)
     made["Message-ID"] = f"<{message.id}@shoal.invalid>"
     made["Auto-Submitted"] = "auto-generated"
-    made.set_content(f"{message.text}\n\nTold by {_line(message.node)} of cluster {message.cluster}\n")
+    made.set_content(f"{message.text}\n\nTold by {_single_line(message.node)} of cluster {message.cluster}\n")
     return made.as_bytes()

@@ -11,71 +11,80 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from common.checkup import LEVELS
-from common.model import EPOCH, SECOND, Fault, Receiver, ReceiverSpec
+from common.model import EPOCH, SECOND, Alert, Receiver, ReceiverSpec
 
-MOST = 200  # faults that a receiver is told of at a time: others follow when some of them are over
+MAX_ALERTS_PER_RECEIVER = 200  # faults that a receiver is told of at a time: others follow when some of them are over
 
 
-class Sight:
+class AlertDebouncer:
     """What is there for one receiver, and since when, in seconds on one clock. For one leadership."""
 
     def __init__(self) -> None:
-        self._first: dict[str, float] = {}
-        self._last: dict[str, float] = {}
-        self._gone: set[str] = set()
+        self._first_seen: dict[str, float] = {}
+        self._last_seen: dict[str, float] = {}
+        self._expired: set[str] = set()
 
-    def look(self, there: Collection[str], told: Iterable[str], now: float, after: float) -> set[str]:
+    def observe(self, there: Collection[str], told: Iterable[str], now: float, after: float) -> set[str]:
         """Returns those that are not there any more."""
         for key in there:
-            if key not in self._last or key in self._gone:
-                self._first[key] = now
-            self._last[key] = now
+            if key not in self._last_seen or key in self._expired:
+                self._first_seen[key] = now
+            self._last_seen[key] = now
         for key in told:
-            self._last.setdefault(key, now)  # by the leader before this one
-            self._first.setdefault(key, now)
-        self._gone = {key for key, at in self._last.items() if key not in there and now - at >= after}
-        for key in self._gone.difference(told):
-            del self._first[key], self._last[key]
-        return self._gone
+            self._last_seen.setdefault(key, now)  # by the leader before this one
+            self._first_seen.setdefault(key, now)
+        self._expired = {key for key, at in self._last_seen.items() if key not in there and now - at >= after}
+        for key in self._expired.difference(told):
+            del self._first_seen[key], self._last_seen[key]
+        return self._expired
 
     def age(self, key: str, now: float) -> float:
-        return now - self._first[key]
+        return now - self._first_seen[key]
 
 
-def noted(
-    receiver: Receiver, faults: Mapping[str, Fault], sight: Sight, end: Callable[[Fault], str], at: datetime, now: float
-) -> dict[str, Fault]:
+def debounce_alerts(
+    receiver: Receiver,
+    faults: Mapping[str, Alert],
+    sight: AlertDebouncer,
+    end: Callable[[Alert], str],
+    at: datetime,
+    now: float,
+) -> dict[str, Alert]:
     """The receiver's faults by those that are there. `end` says how one ended, "" where it may not have; `now` is on the clock of
     `sight`."""
     after = receiver.spec.after / SECOND
-    there = {key: fault for key, fault in faults.items() if _concerns(receiver.spec, fault)}
-    gone = sight.look(there, receiver.faults, now, after)
+    there = {key: fault for key, fault in faults.items() if _is_subscribed(receiver.spec, fault)}
+    gone = sight.observe(there, receiver.faults, now, after)
     known = dict(receiver.faults)
     for key in gone & known.keys():
         if not known[key].end and (text := end(known[key])):
             known[key] = replace(known[key], end=text)
     for key, fault in there.items():
         age = sight.age(key, now)
-        if age >= after and _is_news(known.get(key), fault) and (key in known or len(known) < MOST):
+        if (
+            age >= after
+            and _is_new_or_escalated(known.get(key), fault)
+            and (key in known or len(known) < MAX_ALERTS_PER_RECEIVER)
+        ):
             known[key] = replace(fault, since=at - timedelta(seconds=age))
     return known
 
 
-def _concerns(spec: ReceiverSpec, fault: Fault) -> bool:
+def _is_subscribed(spec: ReceiverSpec, fault: Alert) -> bool:
     return (not spec.topics or fault.topic in spec.topics) and (not spec.stacks or fault.stack in spec.stacks)
 
 
-def _is_news(before: Fault | None, now: Fault) -> bool:
+def _is_new_or_escalated(before: Alert | None, now: Alert) -> bool:
     """Also where it became worse."""
     return before is None or (not before.end and LEVELS.index(now.level) < LEVELS.index(before.level))
 
 
-def owed(receiver: Receiver) -> dict[str, Fault]:
+def pending_alerts(receiver: Receiver) -> dict[str, Alert]:
     """What is to be said: faults that were not told, and ends."""
     return {key: fault for key, fault in receiver.faults.items() if not fault.told or fault.end}
 
 
-def delivered(receiver: Receiver, said: Mapping[str, Fault]) -> Receiver:
+def mark_delivered(receiver: Receiver, said: Mapping[str, Alert]) -> Receiver:
     """After a message that said this, and arrived. Meanwhile something may have ended, or become worse."""
     known = dict(receiver.faults)
     for key, fault in said.items():
@@ -87,7 +96,7 @@ def delivered(receiver: Receiver, said: Mapping[str, Fault]) -> Receiver:
     return replace(receiver, faults=known, trouble="", failing_since=EPOCH)
 
 
-def failed(receiver: Receiver, trouble: str, at: datetime) -> Receiver:
+def mark_delivery_failed(receiver: Receiver, trouble: str, at: datetime) -> Receiver:
     """After a message that did not arrive."""
     since = receiver.failing_since if receiver.trouble else at
     return replace(receiver, trouble=trouble, failing_since=since)

@@ -10,17 +10,17 @@ from yarl import URL
 
 from common.errors import InvalidArgument
 
-WEBHOOK, SLACK, NTFY, MAIL = FORMS = ("webhook", "slack", "ntfy", "mail")
-PORTS = {"http": 80, "https": 443, "smtp": 587, "smtps": 465}
-LONGEST = 4000  # characters of an address, or of a password
-MOST_PEOPLE = 50
-_MAILBOX = re.compile(r"[!-~]+@[A-Za-z0-9.-]+")
-_SPECIAL = re.compile(r'[<>()\[\],;:"\\]')
-_MATTERMOST = re.compile(r"/hooks/[a-z0-9]{26}/?")
-_DISCORD = re.compile(r"/api/(v\d+/)?webhooks/\d+/[^/]+/?")
+WEBHOOK, SLACK, NTFY, MAIL = NOTIFICATION_FORMATS = ("webhook", "slack", "ntfy", "mail")
+DEFAULT_PORTS = {"http": 80, "https": 443, "smtp": 587, "smtps": 465}
+MAX_FIELD_LENGTH = 4000  # characters of an address, or of a password
+MAX_RECIPIENTS = 50
+_MAILBOX_PATTERN = re.compile(r"[!-~]+@[A-Za-z0-9.-]+")
+_MAILBOX_SPECIAL_CHARS = re.compile(r'[<>()\[\],;:"\\]')
+_MATTERMOST_WEBHOOK_PATH = re.compile(r"/hooks/[a-z0-9]{26}/?")
+_DISCORD_WEBHOOK_PATH = re.compile(r"/api/(v\d+/)?webhooks/\d+/[^/]+/?")
 
 
-class Target(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+class Destination(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """`sender` and `to` are of mail."""
 
     address: str
@@ -32,7 +32,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     def url(self) -> URL:
         return URL(self.address)
 
-    def hidden(self, text: str) -> str:
+    def redact(self, text: str) -> str:
         """The text without what is secret here: servers may repeat what they were sent."""
         url = self.url
         secrets = {self.password, url.password, url.raw_path_qs.strip("/"), *url.parts[1:]}
@@ -41,30 +41,32 @@ class Target(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         return text
 
 
-def server(target: Target) -> str:
+def display_address(target: Destination) -> str:
     """What may be shown."""
     url = target.url
     return str(URL.build(scheme=url.scheme, host=url.host or "", port=url.explicit_port))
 
 
-def form_of(url: URL) -> str:
+def detect_format(url: URL) -> str:
     """How the server wants its messages, by its address."""
     host, path = url.host or "", url.path
     if url.scheme in ("smtp", "smtps"):
         return MAIL
-    if host == "hooks.slack.com" or _MATTERMOST.fullmatch(path) or _is_discord(url):
+    if host == "hooks.slack.com" or _MATTERMOST_WEBHOOK_PATH.fullmatch(path) or _is_discord(url):
         return SLACK
     return NTFY if host == "ntfy.sh" else WEBHOOK
 
 
-def checked(target: Target, form: str) -> tuple[Target, str]:
+def validate_destination(target: Destination, form: str) -> tuple[Destination, str]:
     """With its form, where none is given. Raises InvalidArgument, which never repeats the address."""
-    if max(len(target.address), len(target.password)) > LONGEST:
-        raise InvalidArgument(f"an address and a password have at most {LONGEST} characters")
-    url = _parsed(target.address)
-    found = form or form_of(url)
-    if found not in FORMS:
-        raise InvalidArgument(f"invalid form {found!r} of messages: it is {', '.join(FORMS[:-1])} or {FORMS[-1]}")
+    if max(len(target.address), len(target.password)) > MAX_FIELD_LENGTH:
+        raise InvalidArgument(f"an address and a password have at most {MAX_FIELD_LENGTH} characters")
+    url = _parse_address(target.address)
+    found = form or detect_format(url)
+    if found not in NOTIFICATION_FORMATS:
+        raise InvalidArgument(
+            f"invalid form {found!r} of messages: it is {', '.join(NOTIFICATION_FORMATS[:-1])} or {NOTIFICATION_FORMATS[-1]}"
+        )
     if (found == MAIL) != url.scheme.startswith("smtp"):
         raise InvalidArgument("mail needs an address that begins with smtp:// or smtps://, all else one with https://")
     if found == MAIL:
@@ -78,10 +80,10 @@ def checked(target: Target, form: str) -> tuple[Target, str]:
     return target, found
 
 
-def _parsed(address: str) -> URL:
+def _parse_address(address: str) -> URL:
     try:
         url = URL(address)
-        good = url.scheme in PORTS and url.host and url.port != 0
+        good = url.scheme in DEFAULT_PORTS and url.host and url.port != 0
     except ValueError:
         good = False
     if not good or not address.isprintable() or " " in address:
@@ -89,15 +91,15 @@ def _parsed(address: str) -> URL:
     return url
 
 
-def _check_mail(target: Target) -> None:
+def _check_mail(target: Destination) -> None:
     if not target.sender or not target.to:
         raise InvalidArgument("mail needs a sender and somebody to write to: give --from and --to")
-    if len(target.to) > MOST_PEOPLE:
-        raise InvalidArgument(f"mail goes to {MOST_PEOPLE} addresses at most: use a mailing list")
+    if len(target.to) > MAX_RECIPIENTS:
+        raise InvalidArgument(f"mail goes to {MAX_RECIPIENTS} addresses at most: use a mailing list")
     for mailbox in (target.sender, *target.to):
-        if not _MAILBOX.fullmatch(mailbox) or _SPECIAL.search(mailbox):
+        if not _MAILBOX_PATTERN.fullmatch(mailbox) or _MAILBOX_SPECIAL_CHARS.search(mailbox):
             raise InvalidArgument(f"invalid mail address {mailbox[:100]!r}: it is NAME@DOMAIN")
 
 
 def _is_discord(url: URL) -> bool:
-    return url.host in ("discord.com", "discordapp.com") and _DISCORD.fullmatch(url.path) is not None
+    return url.host in ("discord.com", "discordapp.com") and _DISCORD_WEBHOOK_PATH.fullmatch(url.path) is not None

@@ -10,86 +10,86 @@ from collections.abc import Collection, Iterator
 from itertools import islice
 
 from common import wire
-from common.model import Fault, Node, Service, Task
-from manager.api.checkup import ask
+from common.model import Alert, Node, Service, Task
+from manager.api.checkup import request_node_report
 from manager.api.context import Context
-from manager.notices.judged import of_cluster, of_node, of_service
-from manager.state.health import WELL, health
+from manager.notices.judged import cluster_alerts, node_alerts, service_alerts
+from manager.state.health import HEALTHY, assess_health
 from manager.state.lookup import node_name
-from manager.state.runs import failure_of_runs
-from manager.state.trials import asked
-from manager.store.base import Changed, View
+from manager.state.runs import last_run_error
+from manager.state.trials import awaits_approval
+from manager.store.base import ObjectChange, View
 
-EVERY = 300.0  # seconds between two examinations of the nodes
-AT_ONCE = 4  # nodes that are asked
-PIECE = 500  # services that are judged at a time
+NODE_POLL_INTERVAL = 300.0  # seconds between two examinations of the nodes
+MAX_CONCURRENT_NODES = 4  # nodes that are asked
+SERVICE_BATCH_SIZE = 500  # services that are judged at a time
 
 
-class Troubled:
+class AlertTracker:
     """`follow()` and `examine()` for as long as the manager leads."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
         self._events = context.store.watch()
-        self._doubtful = dict.fromkeys(service.id for service in context.store.view().all(Service))
-        self._services: dict[str, list[Fault]] = {}  # by id, of those that are not well
-        self._nodes: dict[str, list[Fault]] = {}  # by id, of those that answered
+        self._dirty_service_ids = dict.fromkeys(service.id for service in context.store.view().all(Service))
+        self._service_alerts: dict[str, list[Alert]] = {}  # by id, of those that are not well
+        self._node_alerts: dict[str, list[Alert]] = {}  # by id, of those that answered
 
-    def faults(self) -> dict[str, Fault]:
+    def current_alerts(self) -> dict[str, Alert]:
         """By their keys."""
         view = self._context.store.view()
-        self._judge(view)
-        found = [*of_cluster(view, self._context.group.votes)]
-        for part in (self._services, self._nodes):
+        self._evaluate_services(view)
+        found = [*cluster_alerts(view, self._context.group.votes)]
+        for part in (self._service_alerts, self._node_alerts):
             found += [fault for faults in part.values() for fault in faults]
         return {fault.key: fault for fault in reversed(found)}  # of several, the worst one: they come first
 
-    def examined(self) -> Collection[str]:
+    def reporting_nodes(self) -> Collection[str]:
         """Names of the nodes that said what is wrong with them."""
         view = self._context.store.view()
-        return {node_name(node) for id in self._nodes if (node := view.get(Node, id))}
+        return {node_name(node) for id in self._node_alerts if (node := view.get(Node, id))}
 
-    def _judge(self, view: View) -> None:
-        for id in [*islice(self._doubtful, PIECE)]:
-            del self._doubtful[id]
-            self._services.pop(id, None)
+    def _evaluate_services(self, view: View) -> None:
+        for id in [*islice(self._dirty_service_ids, SERVICE_BATCH_SIZE)]:
+            del self._dirty_service_ids[id]
+            self._service_alerts.pop(id, None)
             service = view.get(Service, id)
-            if service is not None and _is_told(view, service):
-                self._services[id] = [*of_service(view, service)]
-        self._doubtful |= dict.fromkeys(self._services)
+            if service is not None and _needs_attention(view, service):
+                self._service_alerts[id] = [*service_alerts(view, service)]
+        self._dirty_service_ids |= dict.fromkeys(self._service_alerts)
 
-    async def follow(self) -> None:
+    async def watch_store(self) -> None:
         async for event in self._events:
             for changed in event.changes:
-                self._doubtful |= dict.fromkeys(_concerned(self._context.store.view(), changed))
+                self._dirty_service_ids |= dict.fromkeys(_affected_service_ids(self._context.store.view(), changed))
 
-    async def examine(self) -> None:
-        free = asyncio.Semaphore(AT_ONCE)
+    async def poll_nodes(self) -> None:
+        free = asyncio.Semaphore(MAX_CONCURRENT_NODES)
         while True:
             nodes = [*self._context.store.view().all(Node)]
-            self._nodes = {node.id: self._nodes[node.id] for node in nodes if node.id in self._nodes}
-            await asyncio.gather(*(self._ask(node, free) for node in nodes if node.status.state != "down"))
-            await asyncio.sleep(EVERY)
+            self._node_alerts = {node.id: self._node_alerts[node.id] for node in nodes if node.id in self._node_alerts}
+            await asyncio.gather(*(self._poll_node(node, free) for node in nodes if node.status.state != "down"))
+            await asyncio.sleep(NODE_POLL_INTERVAL)
 
-    async def _ask(self, node: Node, free: asyncio.Semaphore) -> None:
+    async def _poll_node(self, node: Node, free: asyncio.Semaphore) -> None:
         async with free:
-            answer = await ask(self._context, node, wire.NetworkRequest(id="", whole=True))
+            answer = await request_node_report(self._context, node, wire.NetworkRequest(id="", whole=True))
         if isinstance(answer, wire.NetworkReport) and answer.ended:
-            self._nodes[node.id] = of_node(node, answer.findings)
+            self._node_alerts[node.id] = node_alerts(node, answer.findings)
 
 
-def _is_told(view: View, service: Service) -> bool:
-    return health(view, service).state != WELL or asked(service) or bool(failure_of_runs(service))
+def _needs_attention(view: View, service: Service) -> bool:
+    return assess_health(view, service).state != HEALTHY or awaits_approval(service) or bool(last_run_error(service))
 
 
-def _concerned(view: View, changed: Changed) -> Iterator[str]:
+def _affected_service_ids(view: View, changed: ObjectChange) -> Iterator[str]:
     """Ids of services."""
     match changed.object:
         case Service(id=id) | Task(service_id=id):
             yield id
-        case Node(id=id) if _state(changed.before) != _state(changed.after):
+        case Node(id=id) if _node_state(changed.before) != _node_state(changed.after):
             yield from (task.service_id for task in view.find(Task, "node", id))
 
 
-def _state(object: object) -> str:
+def _node_state(object: object) -> str:
     return object.status.state if isinstance(object, Node) else ""

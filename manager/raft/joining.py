@@ -13,46 +13,46 @@ from aiohttp import web
 
 from common import http
 from common.errors import Forbidden
-from common.identity.client import Limit, ManagerClient, encoded
-from common.reasons import reason
+from common.identity.client import ManagerClient, RequestTimeout, body_arguments
+from common.reasons import describe_request_error
 from manager.raft.log import RaftLog
 
-JOIN = "/shoal/v1/raft/join"
+RAFT_JOIN_PATH = "/shoal/v1/raft/join"
 MISDIRECTED = 421  # the status of an answer that names the leader
-PAUSE = 0.5  # seconds before another round of asking
-ANSWER = Limit(None, connect=2.0)  # catching up takes as long as it takes
+RETRY_DELAY = 0.5  # seconds before another round of asking
+JOIN_TIMEOUTS = RequestTimeout(None, connect=2.0)  # catching up takes as long as it takes
 
 log = structlog.get_logger()
 
 
-class Request(msgspec.Struct, frozen=True):
+class RaftJoinRequest(msgspec.Struct, frozen=True):
     """Where the manager listens, and the incarnation of its disk (RaftLog.incarnation)."""
 
     address: str
     incarnation: str = msgspec.field(default="", name="birth")
 
 
-class Answer(msgspec.Struct, frozen=True):
+class RaftJoinResponse(msgspec.Struct, frozen=True):
     """`leader`: whom to ask, host:port, where it was not asked; `message`: what is in the way."""
 
     leader: str = ""
     message: str = ""
 
 
-def route(raft: RaftLog, identify: Callable[[web.Request], str | None]) -> web.RouteDef:
+def join_route(raft: RaftLog, identify: Callable[[web.Request], str | None]) -> web.RouteDef:
     """The endpoint; `identify` tells which manager asks, by its certificate."""
 
     async def join(request: web.Request) -> web.Response:
-        id, wish = identify(request), await http.body(request, Request)
+        id, wish = identify(request), await http.read_json(request, RaftJoinRequest)
         if id is None:
             raise Forbidden("a manager's certificate is needed to join the managers")
         if raft.is_leader():
             await raft.add(id, wish.address, wish.incarnation)
-            return http.answer(Answer())
+            return http.json_response(RaftJoinResponse())
         leader = next((member.address for member in raft.members() if member.leader), "")
-        return http.answer(Answer(leader, "this manager does not lead: ask the leader"), MISDIRECTED)
+        return http.json_response(RaftJoinResponse(leader, "this manager does not lead: ask the leader"), MISDIRECTED)
 
-    return web.post(JOIN, join)
+    return web.post(RAFT_JOIN_PATH, join)
 
 
 async def become_member(
@@ -62,17 +62,19 @@ async def become_member(
     context: Callable[[], ssl.SSLContext | None],
 ) -> None:
     """Ask `managers` (host:port) until `raft` is a voter that is known to listen at `address`; at once where it is so."""
-    joining = asyncio.ensure_future(raft.joined(address))
+    joining = asyncio.ensure_future(raft.wait_until_joined(address))
     try:
         async with ManagerClient(context) as client:
             while not joining.done():
-                await _round(client, Request(address, raft.incarnation), list(managers()), joining)
+                await _try_managers(client, RaftJoinRequest(address, raft.incarnation), list(managers()), joining)
         await joining
     finally:
         joining.cancel()
 
 
-async def _round(client: ManagerClient, wish: Request, managers: list[str], joining: asyncio.Future[None]) -> None:
+async def _try_managers(
+    client: ManagerClient, wish: RaftJoinRequest, managers: list[str], joining: asyncio.Future[None]
+) -> None:
     """Ask one after the other, a leader that one names next; return when joined, or after a pause."""
     asked = set()
     while managers and not joining.done():
@@ -80,22 +82,22 @@ async def _round(client: ManagerClient, wish: Request, managers: list[str], join
         if manager in asked or manager == wish.address:
             continue
         asked.add(manager)
-        asking = asyncio.ensure_future(_ask(client, wish, manager))
+        asking = asyncio.ensure_future(_request_join(client, wish, manager))
         await asyncio.wait((asking, joining), return_when=asyncio.FIRST_COMPLETED)
         asking.cancel()
         await asyncio.wait((asking,))
         if not asking.cancelled() and (leader := asking.result()):
             managers.insert(0, leader)
-    await asyncio.wait((joining,), timeout=PAUSE)
+    await asyncio.wait((joining,), timeout=RETRY_DELAY)
 
 
-async def _ask(client: ManagerClient, wish: Request, manager: str) -> str:
+async def _request_join(client: ManagerClient, wish: RaftJoinRequest, manager: str) -> str:
     """Returns whom to ask in place of `manager`, "" for nobody."""
     try:
-        async with client.request("POST", manager, JOIN, ANSWER, **encoded(wish)) as response:
-            answer = msgspec.json.decode(await response.read(), type=Answer)
+        async with client.request("POST", manager, RAFT_JOIN_PATH, JOIN_TIMEOUTS, **body_arguments(wish)) as response:
+            answer = msgspec.json.decode(await response.read(), type=RaftJoinResponse)
     except (aiohttp.ClientError, OSError, msgspec.MsgspecError) as error:
-        log.info("a manager cannot be asked to join", manager=manager, reason=reason(error))
+        log.info("a manager cannot be asked to join", manager=manager, reason=describe_request_error(error))
         return ""
     if response.status not in (200, MISDIRECTED):
         log.warning("not a member of the managers yet", manager=manager, reason=answer.message)

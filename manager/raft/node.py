@@ -15,22 +15,22 @@ import msgspec
 from common.errors import NoSpace, Unavailable
 from manager.raft.compactor import Compactor
 from manager.raft.core import Config, Core, Entry, EntryKind, InstallSnapshot, Message, Ready, Role, Settings
-from manager.raft.membership import GroupChanges, Hearing
-from manager.raft.numbers import Numbers
+from manager.raft.membership import ContactTracker, RaftMembership
+from manager.raft.numbers import RaftStats
 from manager.raft.pulse import Pulse
-from manager.raft.sending import Sending
+from manager.raft.sending import SnapshotSender
 from manager.raft.storage import Storage
 from manager.raft.transport import Transport
-from manager.raft.waiters import Barriers, Proposals, batches, unwrap
-from manager.store.log import Machine, no_leader, until
+from manager.raft.waiters import PendingProposals, PendingReads, split_into_batches, strip_proposal_header
+from manager.store.log import Machine, not_leader_error, wait_for_condition
 
-NO_LEADER = (
+NO_LEADER_MESSAGE = (
     "The swarm does not have a leader. It's possible that too few managers are online. "
     "Make sure more than half of the managers are online."
 )
 
 
-class Options(msgspec.Struct, frozen=True):
+class RaftOptions(msgspec.Struct, frozen=True):
     """`tick` in seconds; `patience` in ticks, how long a proposal waits for a quorum; `snapshot_every` and `keep` in
     entries: how many make a snapshot worth while, how many stay in memory for slow followers. `observe` is told how many
     seconds each commit took."""
@@ -43,7 +43,7 @@ class Options(msgspec.Struct, frozen=True):
     observe: Callable[[float], None] = lambda seconds: None
 
 
-class Node:
+class RaftNode:
     """One member; `own` is the address that it listens at and its incarnation. `run` is its life, until `stop`."""
 
     def __init__(
@@ -52,7 +52,7 @@ class Node:
         storage: Storage,
         machine: Machine,
         transport: Transport,
-        options: Options,
+        options: RaftOptions,
         own: tuple[str, str] = ("", ""),
     ) -> None:
         self._core = core
@@ -60,25 +60,31 @@ class Node:
         self._machine = machine
         self._transport = transport
         self._options = options
-        self._own = own
+        self._address_and_incarnation = own
         self._disk = ThreadPoolExecutor(1, thread_name_prefix="raft-disk")
         self._compactor = Compactor(core, storage, machine, self._disk, options.snapshot_every, options.keep)
         self._wake = asyncio.Event()
         self._stopping = False
         self._failure: AssertionError | None = None
-        self._applied = core.state.log.handed
-        self._proposals = Proposals(options.observe)
-        self._barriers = Barriers()
+        self._applied = core.state.log.delivered
+        self._proposals = PendingProposals(options.observe)
+        self._barriers = PendingReads()
         self._leader = ""
-        self._led = 0  # the term in which `is_leader` became true
-        self._leading, self._following = asyncio.Event(), asyncio.Event()
-        self._following.set()
+        self._leader_term = 0  # the term in which `is_leader` became true
+        self._is_leading, self._is_following = asyncio.Event(), asyncio.Event()
+        self._is_following.set()
         self._config = Config()
-        self._turned = Pulse()
-        self._hearing = Hearing(core)
-        self._sending = Sending(core, storage, transport, self._wake.set)
-        self.membership = GroupChanges(
-            core, self._hearing, self._turned, options.patience, self._wake.set, self._sending.busy, self.barrier
+        self._iteration_done = Pulse()
+        self._contacts = ContactTracker(core)
+        self._snapshot_sender = SnapshotSender(core, storage, transport, self._wake.set)
+        self.membership = RaftMembership(
+            core,
+            self._contacts,
+            self._iteration_done,
+            options.patience,
+            self._wake.set,
+            self._snapshot_sender.is_sending_to,
+            self.barrier,
         )
 
     # -- what others call
@@ -86,9 +92,9 @@ class Node:
     async def propose(self, data: bytes, *, leading: bool = False) -> int:
         """See Log.propose."""
         if leading and not self.is_leader():
-            raise no_leader()
-        deadline = self._hearing.now + self._options.patience
-        future = self._proposals.add(data, deadline, self._led if leading else 0)
+            raise not_leader_error()
+        deadline = self._contacts.now + self._options.patience
+        future = self._proposals.add(data, deadline, self._leader_term if leading else 0)
         self._wake.set()
         return await future
 
@@ -100,48 +106,48 @@ class Node:
             async with asyncio.timeout(self._options.patience * self._options.tick):
                 await future
         except TimeoutError:
-            raise Unavailable(NO_LEADER) from None
+            raise Unavailable(NO_LEADER_MESSAGE) from None
 
-    def pace(self, every: int, older: int) -> None:
+    def set_snapshot_policy(self, every: int, older: int) -> None:
         """See RaftLog.pace."""
         self._compactor.every = every
-        self._storage.keep(older)
+        self._storage.set_snapshot_retention(older)
 
-    def forget(self) -> None:
+    def force_compaction(self) -> None:
         """See RaftLog.forget."""
-        self._compactor.due = True
+        self._compactor.force_snapshot = True
         self._wake.set()
 
     def deliver(self, message: Message) -> None:
         """A peer's message came in."""
         if message.to == self._core.state.id:
-            self._hearing.heard(message.sender)
+            self._contacts.record_contact(message.sender)
             try:
                 self._core.step(message)
             except AssertionError as failure:
                 self._failure = failure  # whoever brought the message is not to blame
             self._wake.set()
 
-    def lost(self, id: str) -> None:
+    def on_disconnect(self, id: str) -> None:
         """The line from `id` broke."""
-        self._core.lost_sight(id)
+        self._core.report_disconnect(id)
 
     def is_leader(self) -> bool:
-        return self._leading.is_set()
+        return self._is_leading.is_set()
 
     def term(self) -> int:
-        return self._led if self.is_leader() else 0
+        return self._leader_term if self.is_leader() else 0
 
-    async def leadership(self, wanted: bool) -> None:
-        await until(self._leading if wanted else self._following, lambda: self.is_leader() is wanted)
+    async def wait_for_leadership(self, wanted: bool) -> None:
+        await wait_for_condition(self._is_leading if wanted else self._is_following, lambda: self.is_leader() is wanted)
 
-    async def joined(self, address: str) -> None:
+    async def wait_until_joined(self, address: str) -> None:
         """See RaftLog.joined."""
-        await self.membership.joined(address)
+        await self.membership.wait_until_joined(address)
 
-    def numbers(self) -> Numbers:
+    def stats(self) -> RaftStats:
         state = self._core.state
-        return Numbers(
+        return RaftStats(
             leader=state.leader,
             leads=state.role is Role.LEADER,
             term=state.term,
@@ -166,54 +172,56 @@ class Node:
             async with asyncio.TaskGroup() as group:
                 ticker = group.create_task(self._tick())
                 while not self._stopping:
-                    await self._turn(group)
+                    await self._run_iteration(group)
                 ticker.cancel()
-                self._sending.stop()
+                self._snapshot_sender.stop()
         finally:
             self._disk.shutdown()
             self._proposals.fail(Unavailable("the log is closed: no change can be committed"))
             self._barriers.fail(Unavailable("the log is closed: it cannot tell what is committed"))
-            self._turned.close(Unavailable("the log is closed: its members cannot be changed"))
+            self._iteration_done.close(Unavailable("the log is closed: its members cannot be changed"))
 
-    async def _turn(self, group: asyncio.TaskGroup) -> None:
+    async def _run_iteration(self, group: asyncio.TaskGroup) -> None:
         self._wake.clear()
         if self._failure is not None:
             raise self._failure
-        self._offer()
-        self._watch_members()
+        self._submit_pending()
+        self._sync_members()
         ready = self._core.ready()
         if ready is not None:
-            await self._carry_out(ready, group)
-        self._watch_leader()
-        await self._compactor.turn(group, self._applied, self._hearing.now, self._wake)
-        self._turned.beat()
+            await self._process_ready(ready, group)
+        self._update_leadership()
+        await self._compactor.advance(group, self._applied, self._contacts.now, self._wake)
+        self._iteration_done.notify_all()
         if ready is None:
             await self._wake.wait()
 
     async def _tick(self) -> None:
         while True:
             await asyncio.sleep(self._options.tick)
-            self._hearing.now += 1
+            self._contacts.now += 1
             self._core.tick()
-            self._sending.tick()
-            self._proposals.expire(self._hearing.now)
-            if self._hearing.now % self._options.core.election == 0:
+            self._snapshot_sender.tick()
+            self._proposals.expire(self._contacts.now)
+            if self._contacts.now % self._options.core.election == 0:
                 self._barriers.retry()
             self._wake.set()
 
-    def _offer(self) -> None:
+    def _submit_pending(self) -> None:
         """Give the core what came in meanwhile."""
         state = self._core.state
         self._proposals.fence(state.term if state.role is Role.LEADER else 0)
-        if (queued := self._proposals.queued()) and all(self._core.propose(some) >= 0 for some in batches(queued)):
-            self._proposals.offered()
-        if state.leader and (ticket := self._barriers.ticket()):
+        if (queued := self._proposals.queued()) and all(
+            self._core.propose(some) >= 0 for some in split_into_batches(queued)
+        ):
+            self._proposals.mark_submitted()
+        if state.leader and (ticket := self._barriers.issue_ticket()):
             self._core.read(ticket)
 
-    async def _carry_out(self, ready: Ready, group: asyncio.TaskGroup) -> None:
+    async def _process_ready(self, ready: Ready, group: asyncio.TaskGroup) -> None:
         for message in ready.messages:
             if isinstance(message, InstallSnapshot):
-                self._sending.start(group, message)
+                self._snapshot_sender.start(group, message)
             else:
                 self._transport.send(message)
         if ready.must_persist:
@@ -223,7 +231,7 @@ class Node:
         if ready.snapshot is not None:
             self._machine.restore(ready.snapshot.index, ready.snapshot.data)
             self._applied = ready.snapshot.index
-        self._core.persisted(ready)
+        self._core.mark_persisted(ready)
         for message in ready.replies:
             self._transport.send(message)
         if ready.replies:
@@ -231,8 +239,8 @@ class Node:
         for entry in ready.committed:
             self._apply(entry)
         for read in ready.reads:
-            self._barriers.answered(read.ticket, read.index)
-        self._barriers.applied(self._applied)
+            self._barriers.on_read_index(read.ticket, read.index)
+        self._barriers.on_applied(self._applied)
 
     async def _persist(self, ready: Ready) -> bool:
         """Write until it is done: a full disk fails the proposals, and is tried again. False where the end came first."""
@@ -248,11 +256,11 @@ class Node:
 
     def _apply(self, entry: Entry) -> None:
         if entry.kind is EntryKind.DATA:
-            error = self._machine.apply(entry.index, unwrap(entry.data))
+            error = self._machine.apply(entry.index, strip_proposal_header(entry.data))
             self._proposals.resolve(entry.data, entry.index, error)
         self._applied = entry.index
 
-    def _watch_leader(self) -> None:
+    def _update_leadership(self) -> None:
         state = self._core.state
         if state.leader != self._leader:
             if self._leader:
@@ -262,17 +270,17 @@ class Node:
             self._leader = state.leader
         # Who leads has seen all that was committed before: loops must not start on an old view.
         if state.role is Role.LEADER and self._applied >= state.first_index:
-            if self._led != state.term:
-                self._led, self._hearing.led = state.term, self._hearing.now
-            self._following.clear()
-            self._leading.set()
+            if self._leader_term != state.term:
+                self._leader_term, self._contacts.leader_since = state.term, self._contacts.now
+            self._is_following.clear()
+            self._is_leading.set()
         else:
-            self._leading.clear()
-            self._following.set()
+            self._is_leading.clear()
+            self._is_following.set()
 
-    def _watch_members(self) -> None:
+    def _sync_members(self) -> None:
         if self._core.state.config is not self._config:
             self._config = self._core.state.config
-            self._transport.members(self._config)
+            self._transport.update_members(self._config)
         if self.is_leader():
-            self.membership.keep_own(*self._own)
+            self.membership.register_self(*self._address_and_incarnation)

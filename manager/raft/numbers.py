@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 
-class Numbers(msgspec.Struct, frozen=True):
+class RaftStats(msgspec.Struct, frozen=True):
     """Indices of entries; `snapshot` is that of the newest one, `waiting` counts proposals, sizes are in bytes on disk.
 
     `leads`: this member in `term`.

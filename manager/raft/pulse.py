@@ -7,27 +7,27 @@ import asyncio
 
 class Pulse:
     def __init__(self) -> None:
-        self._waiting: list[asyncio.Future[None]] = []
-        self._end: Exception | None = None
+        self._waiters: list[asyncio.Future[None]] = []
+        self._close_error: Exception | None = None
 
     async def wait(self) -> None:
         """Until the next beat. Raises what `close` was given."""
-        if self._end is not None:
-            raise self._end
+        if self._close_error is not None:
+            raise self._close_error
         future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._waiting.append(future)
+        self._waiters.append(future)
         await future
 
-    def beat(self) -> None:
-        waiting, self._waiting = self._waiting, []
+    def notify_all(self) -> None:
+        waiting, self._waiters = self._waiters, []
         for future in waiting:
             if not future.done():
                 future.set_result(None)
 
     def close(self, error: Exception) -> None:
         """There will be no more beats: all that wait, now or later, get `error`."""
-        self._end = error
-        waiting, self._waiting = self._waiting, []
+        self._close_error = error
+        waiting, self._waiters = self._waiters, []
         for future in waiting:
             if not future.done():
                 future.set_exception(error)

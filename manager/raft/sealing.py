@@ -19,41 +19,41 @@ from common.errors import ShoalError
 
 _MAGIC = b"SHK1"
 _HEADER = struct.Struct("<4s8s16sI")  # magic, id of the member's key, salt, CRC-32 of what is before it
-_NONCE = 12
-HEADER = _HEADER.size
+_NONCE_SIZE = 12
+CIPHER_HEADER_SIZE = _HEADER.size
 
 
-class Seal(Protocol):
+class FileCipher(Protocol):
     """How one file is sealed. `header` comes first in the file; `key_id` is that of the member's key."""
 
     header: bytes
     key_id: bytes
 
-    def close(self, place: int, data: bytes) -> bytes:
+    def encrypt(self, place: int, data: bytes) -> bytes:
         """`data`, sealed for `place`."""
 
-    def open(self, place: int, data: bytes | memoryview) -> bytes | memoryview:
+    def decrypt(self, place: int, data: bytes | memoryview) -> bytes | memoryview:
         """The reverse. Raises Altered."""
 
 
-class Altered(Exception):
+class DecryptionError(Exception):
     """Sealed data is not what was written at its place."""
 
 
-class Clear:
+class NullCipher:
     """For files that are not sealed."""
 
     header = b""
     key_id = b""
 
-    def close(self, place: int, data: bytes) -> bytes:
+    def encrypt(self, place: int, data: bytes) -> bytes:
         return data
 
-    def open(self, place: int, data: bytes | memoryview) -> bytes | memoryview:
+    def decrypt(self, place: int, data: bytes | memoryview) -> bytes | memoryview:
         return data
 
 
-class AesSeal:
+class AesFileCipher:
     def __init__(self, key: bytes, salt: bytes) -> None:
         # Imported with the first use: a node that is alone seals no log, and does without their 7 MB.
         from cryptography.hazmat.primitives.ciphers.aead import AESGCM
@@ -65,17 +65,17 @@ class AesSeal:
         self.header = start + zlib.crc32(start).to_bytes(4, "little")
         self._cipher = AESGCM(HKDF(SHA256(), 32, salt, b"shoal raft file").derive(key))
 
-    def close(self, place: int, data: bytes) -> bytes:
-        nonce = os.urandom(_NONCE)
+    def encrypt(self, place: int, data: bytes) -> bytes:
+        nonce = os.urandom(_NONCE_SIZE)
         return nonce + self._cipher.encrypt(nonce, data, place.to_bytes(8, "little"))
 
-    def open(self, place: int, data: bytes | memoryview) -> bytes:
+    def decrypt(self, place: int, data: bytes | memoryview) -> bytes:
         from cryptography.exceptions import InvalidTag
 
         try:
-            return self._cipher.decrypt(data[:_NONCE], data[_NONCE:], place.to_bytes(8, "little"))
+            return self._cipher.decrypt(data[:_NONCE_SIZE], data[_NONCE_SIZE:], place.to_bytes(8, "little"))
         except (InvalidTag, ValueError):
-            raise Altered from None
+            raise DecryptionError from None
 
 
 class Keyring:
@@ -84,25 +84,29 @@ class Keyring:
 
     def __init__(self, keys: Sequence[bytes] = ()) -> None:
         self._keys = {key_id(key): key for key in keys}
-        self.current = key_id(keys[0]) if keys else b""
+        self.current_key_id = key_id(keys[0]) if keys else b""
 
-    def fresh(self) -> Seal:
+    def new_cipher(self) -> FileCipher:
         """For a file that begins now."""
-        return AesSeal(self._keys[self.current], os.urandom(16)) if self.current else Clear()
+        return AesFileCipher(self._keys[self.current_key_id], os.urandom(16)) if self.current_key_id else NullCipher()
 
-    def seal_of(self, start: bytes | memoryview, path: Path) -> Seal | None:
+    def cipher_from_header(self, start: bytes | memoryview, path: Path) -> FileCipher | None:
         """That of the file which begins with `start`; None where its header is torn. Raises ShoalError without its key."""
         if not _MAGIC.startswith(start[: len(_MAGIC)]):
-            return Clear()
-        if len(start) < HEADER or zlib.crc32(start[: HEADER - 4]).to_bytes(4, "little") != start[HEADER - 4 : HEADER]:
-            return None if start else Clear()
+            return NullCipher()
+        if (
+            len(start) < CIPHER_HEADER_SIZE
+            or zlib.crc32(start[: CIPHER_HEADER_SIZE - 4]).to_bytes(4, "little")
+            != start[CIPHER_HEADER_SIZE - 4 : CIPHER_HEADER_SIZE]
+        ):
+            return None if start else NullCipher()
         _, wanted, salt, _ = _HEADER.unpack_from(start)
         if wanted not in self._keys:
             raise ShoalError(
                 f"{path} is sealed with a key that this manager does not have: restore the key, or remove this "
                 "manager and join it again"
             )
-        return AesSeal(self._keys[wanted], salt)
+        return AesFileCipher(self._keys[wanted], salt)
 
 
 def key_id(key: bytes) -> bytes:

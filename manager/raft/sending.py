@@ -13,7 +13,7 @@ from manager.raft.storage import Storage
 from manager.raft.transport import Transport
 
 
-class Sending:
+class SnapshotSender:
     """`wake` tells the driver that the core has news."""
 
     def __init__(self, core: Core, storage: Storage, transport: Transport, wake: Callable[[], None]) -> None:
@@ -21,30 +21,30 @@ class Sending:
         self._storage = storage
         self._transport = transport
         self._wake = wake
-        self._under_way: dict[str, asyncio.Task[None]] = {}
+        self._transfers: dict[str, asyncio.Task[None]] = {}
 
     def start(self, group: asyncio.TaskGroup, message: InstallSnapshot) -> None:
         """Send the newest snapshot to where `message`, which has no data, should go; once at a time for each member."""
-        if message.to not in self._under_way:
-            self._under_way[message.to] = group.create_task(self._send(message), name=f"snapshot for {message.to}")
+        if message.to not in self._transfers:
+            self._transfers[message.to] = group.create_task(self._send(message), name=f"snapshot for {message.to}")
 
-    def busy(self, id: str) -> bool:
-        return id in self._under_way
+    def is_sending_to(self, id: str) -> bool:
+        return id in self._transfers
 
     def stop(self) -> None:
-        for task in self._under_way.values():
+        for task in self._transfers.values():
             task.cancel()
 
     def tick(self) -> None:
-        for id in self._under_way:
-            self._core.snapshot_under_way(id)
+        for id in self._transfers:
+            self._core.report_snapshot_progress(id)
 
     async def _send(self, message: InstallSnapshot) -> None:
         try:
             snapshot, data = await asyncio.to_thread(self._storage.open_snapshot)
             await self._transport.send_snapshot(msgspec.structs.replace(message, snapshot=snapshot), data)
         except Unavailable:
-            self._core.snapshot_lost(message.to)
+            self._core.report_snapshot_failure(message.to)
         finally:
-            del self._under_way[message.to]
+            del self._transfers[message.to]
             self._wake()

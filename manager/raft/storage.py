@@ -12,9 +12,9 @@ import secrets
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from common.durable import sync_folder, write_file
+from common.durable import sync_directory, write_file
 from common.errors import Conflict, ShoalError
-from manager.raft.core import Config, Durable, Entry, EntryKind, HardState, Ready, Snapshot
+from manager.raft.core import Config, Entry, EntryKind, HardState, PersistedState, Ready, Snapshot
 from manager.raft.core.types import encode_config
 from manager.raft.sealing import Keyring
 from manager.raft.snapshots import SnapshotFiles
@@ -31,24 +31,24 @@ class Storage:
         self._wal = Wal(folder / "wal", keyring)
         self._snapshots = SnapshotFiles(folder / "snapshots", keyring)
         self._hard_state = HardState()
-        self._lock = -1
+        self._lock_fd = -1
         self.incarnation = ""
 
     def open(self) -> str:
         """Keep other processes away; the incarnation of what is on disk: a new one for an empty folder, "" where it is older
         than incarnations are. Raises Conflict where another process uses the folder."""
-        self._lock_folder()
+        self._lock_directory()
         path = self._folder / "birth"
         if path.exists():
             self.incarnation = path.read_text()
         elif not (self._folder / "snapshots").exists():
-            self._be_born()
+            self._create_incarnation()
         return self.incarnation
 
-    def load(self, bootstrap: Config) -> Durable:
+    def load(self, bootstrap: Config) -> PersistedState:
         """What was durable when the last process ended. A new member starts with the configuration `bootstrap` (empty
         where it waits for a leader to add it). Raises ShoalError where the files are damaged."""
-        self._snapshots.tidy()
+        self._snapshots.prepare_directory()
         snapshot = self._snapshots.load()
         if snapshot is None:
             snapshot = Snapshot(config=bootstrap)
@@ -57,23 +57,23 @@ class Storage:
         for record in self._wal.read_all():
             self._hard_state = record.hard_state
             _replay(entries, record, self._folder)
-        if _void(snapshot, entries, self._folder):
+        if _is_log_superseded(snapshot, entries, self._folder):
             self._wal.append(Record(self._hard_state, reset=snapshot.index))
             entries = []
-        sync_folder(self._folder)
-        return Durable(self._hard_state, snapshot, [entry for entry in entries if entry.index > snapshot.index])
+        sync_directory(self._folder)
+        return PersistedState(self._hard_state, snapshot, [entry for entry in entries if entry.index > snapshot.index])
 
-    def stand_alone(self, durable: Durable, member: str, address: str) -> Durable:
+    def force_new_cluster(self, durable: PersistedState, member: str, address: str) -> PersistedState:
         """Make `member` the only one, in a new life that the former others do not know, and all that is in its log
         committed: any of it may have been acknowledged."""
-        self._be_born()
+        self._create_incarnation()
         last = durable.entries[-1].index if durable.entries else durable.snapshot.index
         config = Config(frozenset([member]), addresses={member: address}, incarnations={member: self.incarnation})
         hard_state = HardState(durable.hard_state.term + 1, member, last + 1)
         entry = Entry(last + 1, hard_state.term, encode_config(config), EntryKind.CONFIG)
         self._wal.append(Record(hard_state, [entry]))
         self._hard_state = hard_state
-        return Durable(hard_state, durable.snapshot, [*durable.entries, entry])
+        return PersistedState(hard_state, durable.snapshot, [*durable.entries, entry])
 
     def save(self, ready: Ready) -> None:
         """Make a Ready durable. Raises NoSpace with nothing of it written, except perhaps its snapshot."""
@@ -81,67 +81,67 @@ class Storage:
         if ready.snapshot is not None:
             self._snapshots.save(ready.snapshot)
             reset = ready.snapshot.index
-        if self._wal.is_full:
+        if self._wal.should_roll:
             self._wal.roll(self._hard_state)
         self._wal.append(Record(ready.hard_state, ready.entries, reset, ready.cut))
         self._hard_state = ready.hard_state
         if ready.snapshot is not None:
-            self._release(ready.snapshot.index)
+            self._prune(ready.snapshot.index)
 
     def save_snapshot(self, snapshot: Snapshot) -> None:
         """Make this member's own snapshot durable. May run beside `save`; `compact` follows."""
         self._snapshots.save(snapshot)
 
-    def keep(self, older: int) -> None:
+    def set_snapshot_retention(self, older: int) -> None:
         """Let so many snapshots stay beside the newest one."""
-        self._snapshots.kept = older
+        self._snapshots.retain_count = older
 
     def compact(self, index: int) -> None:
         """The snapshot at `index` is durable: let go of what it covers."""
         self._wal.roll(self._hard_state)
-        self._release(index)
+        self._prune(index)
 
     def close(self) -> None:
         self._wal.close()
-        if self._lock >= 0:
-            os.close(self._lock)
-            self._lock = -1
+        if self._lock_fd >= 0:
+            os.close(self._lock_fd)
+            self._lock_fd = -1
 
     def open_snapshot(self) -> tuple[Snapshot, Iterator[bytes]]:
         """The newest snapshot without its data, and that in pieces, for a follower that needs it."""
         return self._snapshots.open()
 
     @property
-    def is_outdated(self) -> bool:
+    def needs_rekey(self) -> bool:
         """Whether anything here is sealed with another key than the present one: a new snapshot would let it go."""
-        return self._wal.is_outdated or self._snapshots.is_outdated
+        return self._wal.needs_rekey or self._snapshots.needs_rekey
 
     @property
     def log_bytes(self) -> int:
-        return self._wal.total
+        return self._wal.total_bytes
 
     @property
     def snapshot_bytes(self) -> int:
-        return self._snapshots.total
+        return self._snapshots.total_bytes
 
-    def _be_born(self) -> None:
+    def _create_incarnation(self) -> None:
         self.incarnation = secrets.token_hex(8)
         write_file(self._folder / "birth", self.incarnation.encode())
 
-    def _lock_folder(self) -> None:
+    def _lock_directory(self) -> None:
         self._folder.mkdir(parents=True, exist_ok=True)
-        sync_folder(self._folder.parent)
-        self._lock = os.open(self._folder / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        sync_directory(self._folder.parent)
+        self._lock_fd = os.open(self._folder / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
-            fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            fcntl.flock(self._lock_fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise Conflict(
                 f"another manager uses {self._folder}: stop it first, or choose another root folder"
             ) from None
 
-    def _release(self, index: int) -> None:
-        self._wal.release(index)
-        self._snapshots.release(index)
+    def _prune(self, index: int) -> None:
+        self._wal.prune(index)
+        self._snapshots.prune(index)
 
 
 def _replay(entries: list[Entry], record: Record, folder: Path) -> None:
@@ -159,7 +159,7 @@ def _replay(entries: list[Entry], record: Record, folder: Path) -> None:
     entries.extend(record.entries)
 
 
-def _void(snapshot: Snapshot, entries: list[Entry], folder: Path) -> bool:
+def _is_log_superseded(snapshot: Snapshot, entries: list[Entry], folder: Path) -> bool:
     """True where the log ends before `snapshot` or disagrees with it: that came from a leader just before a crash."""
     if not entries:
         return False

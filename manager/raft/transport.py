@@ -17,7 +17,7 @@ class Transport(Protocol):
         """Carry messages as long as the context is open, and `deliver` what is for this member in this life (`incarnation`);
         `lost` is told of members whose line to this one broke."""
 
-    def members(self, config: Config) -> None:
+    def update_members(self, config: Config) -> None:
         """These are the members now, and this is where they listen."""
 
     def send(self, message: Message) -> None:
@@ -28,7 +28,7 @@ class Transport(Protocol):
         Raises Unavailable where it was not."""
 
 
-class NoTransport:
+class NullTransport:
     """For a group of one, which has nobody to talk to."""
 
     def run(
@@ -36,7 +36,7 @@ class NoTransport:
     ) -> AbstractAsyncContextManager[None]:
         return nullcontext()
 
-    def members(self, config: Config) -> None:
+    def update_members(self, config: Config) -> None:
         pass
 
     def send(self, message: Message) -> None:

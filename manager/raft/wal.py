@@ -18,12 +18,12 @@ from typing import NamedTuple
 
 import msgspec
 
-from common.durable import no_space, sync_folder, write_all
+from common.durable import sync_directory, translate_disk_full, write_all
 from common.errors import NoSpace, ShoalError
 from manager.raft.core import Entry, HardState
-from manager.raft.sealing import HEADER, Altered, Clear, Keyring, Seal
+from manager.raft.sealing import CIPHER_HEADER_SIZE, DecryptionError, FileCipher, Keyring, NullCipher
 
-SEGMENT = 16 << 20  # bytes after which the next segment begins
+SEGMENT_SIZE = 16 << 20  # bytes after which the next segment begins
 _MAGIC = b"SHW1"
 _HEADER = struct.Struct("<4sII")
 
@@ -59,10 +59,10 @@ class Wal:
         self._keyring = keyring
         self._fd = -1
         self._size = 0
-        self._last = 0  # highest entry index in the open segment
-        self._seal: Seal = Clear()
-        self._older: list[Segment] = []
-        self._number = 0
+        self._last_index = 0  # highest entry index in the open segment
+        self._cipher: FileCipher = NullCipher()
+        self._closed_segments: list[Segment] = []
+        self._segment_number = 0
 
     @property
     def size(self) -> int:
@@ -70,75 +70,80 @@ class Wal:
         return self._size
 
     @property
-    def total(self) -> int:
+    def total_bytes(self) -> int:
         """Bytes in all segments."""
-        return self._size + sum(segment.size for segment in self._older)
+        return self._size + sum(segment.size for segment in self._closed_segments)
 
     @property
-    def is_outdated(self) -> bool:
+    def needs_rekey(self) -> bool:
         """Whether another key seals new segments than the open one, or any."""
-        return any(id != self._keyring.current for id in (self._seal.key_id, *(old.key_id for old in self._older)))
+        return any(
+            id != self._keyring.current_key_id
+            for id in (self._cipher.key_id, *(old.key_id for old in self._closed_segments))
+        )
 
     @property
-    def is_full(self) -> bool:
+    def should_roll(self) -> bool:
         """Whether the next segment should begin."""
-        return self._size > SEGMENT or self._seal.key_id != self._keyring.current
+        return self._size > SEGMENT_SIZE or self._cipher.key_id != self._keyring.current_key_id
 
     def read_all(self) -> Iterator[Record]:
         """Every record in order. Cuts a torn end off, raises ShoalError on damage before it."""
         self._folder.mkdir(parents=True, exist_ok=True)
         segments = sorted(self._folder.glob("*.wal"))
-        self._check_numbers(segments)
+        self._check_contiguous(segments)
         for path in segments:
-            self._last = 0
+            self._last_index = 0
             data = path.read_bytes()
             end = 0
-            if (seal := self._keyring.seal_of(data[:HEADER], path)) is not None:
-                end, self._seal = len(seal.header), seal
-                for record, end in _records(data, seal, path):  # noqa: B007 (the last end is used below)
-                    self._note(record)
+            if (seal := self._keyring.cipher_from_header(data[:CIPHER_HEADER_SIZE], path)) is not None:
+                end, self._cipher = len(seal.header), seal
+                for record, end in _read_records(data, seal, path):  # noqa: B007 (the last end is used below)
+                    self._track_last_index(record)
                     yield record
             if end < len(data):
-                self._cut(path, data, end, last=path == segments[-1])
-            self._older.append(Segment(path, self._last, end, self._seal.key_id))
+                self._truncate_torn_tail(path, data, end, last=path == segments[-1])
+            self._closed_segments.append(Segment(path, self._last_index, end, self._cipher.key_id))
         self._reopen(segments)
 
     def append(self, record: Record) -> None:
         """Make `record` durable. Raises NoSpace with nothing written; after any other OSError the log is unusable."""
-        data = _pack(record, self._seal, self._size)
+        data = _pack(record, self._cipher, self._size)
         try:
-            with no_space(self._folder):
+            with translate_disk_full(self._folder):
                 write_all(self._fd, data)
         except NoSpace:
             os.ftruncate(self._fd, self._size)
             raise
         os.fdatasync(self._fd)
         self._size += len(data)
-        self._note(record)
+        self._track_last_index(record)
 
     def roll(self, hard_state: HardState) -> None:
         """Begin the next segment, which repeats the hard state so that older segments can go. Raises NoSpace."""
-        path = self._path(self._number + 1)
-        fd, seal = _create(path), self._keyring.fresh()
+        path = self._path(self._segment_number + 1)
+        fd, seal = _create_segment(path), self._keyring.new_cipher()
         data = seal.header + _pack(Record(hard_state), seal, len(seal.header))
         try:
-            with no_space(self._folder):
+            with translate_disk_full(self._folder):
                 write_all(fd, data)
                 os.fsync(fd)
         except (OSError, NoSpace):
             os.close(fd)
             path.unlink()
             raise
-        sync_folder(self._folder)
+        sync_directory(self._folder)
         os.close(self._fd)
-        self._older.append(Segment(self._path(self._number), self._last, self._size, self._seal.key_id))
-        self._number, self._fd, self._size, self._last = self._number + 1, fd, len(data), 0
-        self._seal = seal
+        self._closed_segments.append(
+            Segment(self._path(self._segment_number), self._last_index, self._size, self._cipher.key_id)
+        )
+        self._segment_number, self._fd, self._size, self._last_index = self._segment_number + 1, fd, len(data), 0
+        self._cipher = seal
 
-    def release(self, index: int) -> None:
+    def prune(self, index: int) -> None:
         """Delete the oldest segments that hold no entry behind `index`."""
-        while self._older and self._older[0].last <= index:
-            self._older.pop(0).path.unlink()
+        while self._closed_segments and self._closed_segments[0].last <= index:
+            self._closed_segments.pop(0).path.unlink()
 
     def close(self) -> None:
         if self._fd >= 0:
@@ -148,40 +153,40 @@ class Wal:
     def _path(self, number: int) -> Path:
         return self._folder / f"{number:016x}.wal"
 
-    def _check_numbers(self, segments: list[Path]) -> None:
+    def _check_contiguous(self, segments: list[Path]) -> None:
         numbers = [int(path.stem, 16) for path in segments]
         if numbers and numbers != list(range(numbers[0], numbers[0] + len(numbers))):
             raise ShoalError(
                 f"a segment is missing in {self._folder}: put it back, or remove this manager and join it again"
             )
 
-    def _note(self, record: Record) -> None:
+    def _track_last_index(self, record: Record) -> None:
         if record.entries:
-            self._last = max(self._last, record.entries[-1].index)
+            self._last_index = max(self._last_index, record.entries[-1].index)
 
-    def _cut(self, path: Path, data: bytes, end: int, *, last: bool) -> None:
-        if not last or _any_record_after(data, end + 1):
-            raise _damaged(path, end)
+    def _truncate_torn_tail(self, path: Path, data: bytes, end: int, *, last: bool) -> None:
+        if not last or _has_record_after(data, end + 1):
+            raise _corruption_error(path, end)
         with path.open("r+b") as file:
             file.truncate(end)
             os.fsync(file.fileno())
 
     def _reopen(self, segments: list[Path]) -> None:
         if segments:
-            path, self._last, self._size, _ = self._older.pop()
-            self._number = int(path.stem, 16)
+            path, self._last_index, self._size, _ = self._closed_segments.pop()
+            self._segment_number = int(path.stem, 16)
             self._fd = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CLOEXEC)
         else:
-            self._number, self._fd, self._size = 1, _create(self._path(1)), 0
-            sync_folder(self._folder)
+            self._segment_number, self._fd, self._size = 1, _create_segment(self._path(1)), 0
+            sync_directory(self._folder)
         if self._size == 0:
-            self._seal = self._keyring.fresh()
-            with no_space(self._folder):
-                write_all(self._fd, self._seal.header)
-            self._size = len(self._seal.header)
+            self._cipher = self._keyring.new_cipher()
+            with translate_disk_full(self._folder):
+                write_all(self._fd, self._cipher.header)
+            self._size = len(self._cipher.header)
 
 
-def _create(path: Path) -> int:
+def _create_segment(path: Path) -> int:
     return os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
 
 
@@ -189,14 +194,14 @@ def _crc(length: int, payload: bytes | memoryview) -> int:
     return zlib.crc32(payload, zlib.crc32(length.to_bytes(4, "little")))
 
 
-def _damaged(path: Path, at: int) -> ShoalError:
+def _corruption_error(path: Path, at: int) -> ShoalError:
     return ShoalError(
         f"the write-ahead log {path} is damaged at byte {at}: restore it, or remove this manager and join it again"
     )
 
 
-def _pack(record: Record, seal: Seal, at: int) -> bytes:
-    payload = seal.close(at, _encode(record))
+def _pack(record: Record, seal: FileCipher, at: int) -> bytes:
+    payload = seal.encrypt(at, _encode(record))
     return _HEADER.pack(_MAGIC, len(payload), _crc(len(payload), payload)) + payload
 
 
@@ -212,19 +217,19 @@ def _record_at(data: memoryview, at: int) -> tuple[memoryview, int] | None:
     return payload, start + length
 
 
-def _records(data: bytes, seal: Seal, path: Path) -> Iterator[tuple[Record, int]]:
+def _read_records(data: bytes, seal: FileCipher, path: Path) -> Iterator[tuple[Record, int]]:
     """The records from the start of a segment with the end of each, up to the first that is not sound."""
     view, at = memoryview(data), len(seal.header)
     while (found := _record_at(view, at)) is not None:
         try:
-            record = _decode(seal.open(at, found[0]))
-        except Altered:
-            raise _damaged(path, at) from None
+            record = _decode(seal.decrypt(at, found[0]))
+        except DecryptionError:
+            raise _corruption_error(path, at) from None
         at = found[1]
         yield record, at
 
 
-def _any_record_after(data: bytes, start: int) -> bool:
+def _has_record_after(data: bytes, start: int) -> bool:
     view = memoryview(data)
     at = data.find(_MAGIC, start)
     while at >= 0:

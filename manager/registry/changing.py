@@ -8,46 +8,55 @@ from msgspec.structs import replace
 
 from common.errors import Forbidden
 from common.model import Node, RegistryBlob, RegistryContent, RegistryManifest, RegistryTag
-from common.model.registry import in_repository, tag_id
-from common.registry import Blob, Delete, Deleted, Held, Missing, Mount, PutBlob, PutManifest
-from manager.registry.finding import is_known
+from common.model.registry import repository_object_id, tag_id
+from common.registry import (
+    Blob,
+    DeleteRequest,
+    DeleteResult,
+    HeldContent,
+    MissingDigests,
+    MountBlob,
+    PutBlob,
+    PutManifest,
+)
+from manager.registry.finding import repository_exists
 from manager.state.lookup import node_name
 from manager.store import base
 from manager.store.base import Change, Put, View
 
 
 def put_blob(view: View, given: PutBlob) -> Sequence[Change]:
-    return [*_into(view, given.repository, given.blob), *held(view, given.node_id, [given.blob])]
+    return [*_link_blob(view, given.repository, given.blob), *record_holder(view, given.node_id, [given.blob])]
 
 
-def mount(view: View, given: Mount) -> tuple[Sequence[Change], Blob | None]:
+def mount_blob(view: View, given: MountBlob) -> tuple[Sequence[Change], Blob | None]:
     """None where the source has no such blob."""
     found = view.find(RegistryBlob, "digest", given.digest)
     source = next((blob for blob in found if given.source in ("", blob.repository)), None)
     if source is None:
         return [], None
     blob = Blob(digest=source.digest, size=source.size, content=source.content)
-    return [*_into(view, given.repository, blob)], blob
+    return [*_link_blob(view, given.repository, blob)], blob
 
 
-def put_manifest(view: View, given: PutManifest) -> tuple[Sequence[Change], Missing]:
-    missing = [*_missing(view, given)]
+def put_manifest(view: View, given: PutManifest) -> tuple[Sequence[Change], MissingDigests]:
+    missing = [*_missing_references(view, given)]
     if missing and not given.lacking:
-        return [], Missing(digests=missing)
+        return [], MissingDigests(digests=missing)
     manifest, repository = given.manifest, given.repository
     changes: list[Change] = []
     for blob in given.blobs if given.lacking else ():
-        changes += [*_into(view, repository, blob), *_known(view, blob)]
-    changes += held(view, given.node_id, [Blob(digest=manifest.stored, size=manifest.size)])
+        changes += [*_link_blob(view, repository, blob), *_ensure_content_record(view, blob)]
+    changes += record_holder(view, given.node_id, [Blob(digest=manifest.content_digest, size=manifest.size)])
     changes += _put_manifest(view, given)
     for name in given.tags:
         id = tag_id(repository, name)
         tag = view.get(RegistryTag, id) or RegistryTag(id=id, repository=repository, tag=name, digest="")
         changes.append(Put(replace(tag, digest=manifest.digest, node="" if given.lacking else given.node_id)))
-    return changes, Missing()
+    return changes, MissingDigests()
 
 
-def check_tags(view: View, given: PutManifest) -> None:
+def check_tag_ownership(view: View, given: PutManifest) -> None:
     """What a worker may push: new tags, and those that it pushed itself. Raises Forbidden."""
     for name in given.tags:
         tag = view.get(RegistryTag, tag_id(given.repository, name))
@@ -61,84 +70,88 @@ def check_tags(view: View, given: PutManifest) -> None:
             )
 
 
-def held(view: View, node_id: str, blobs: Iterable[Blob]) -> Iterator[Change]:
+def record_holder(view: View, node_id: str, blobs: Iterable[Blob]) -> Iterator[Change]:
     """The node has them durably."""
     for blob in blobs:
-        content = view.get(RegistryContent, blob.stored) or RegistryContent(id=blob.stored, size=blob.size)
+        content = view.get(RegistryContent, blob.content_digest) or RegistryContent(
+            id=blob.content_digest, size=blob.size
+        )
         if node_id not in content.holders:
             yield Put(replace(content, holders=[*content.holders, node_id]))
 
 
-def report(view: View, given: Held) -> Sequence[Change]:
+def record_fetched_blobs(view: View, given: HeldContent) -> Sequence[Change]:
     """What a node has fetched because it is wanted there."""
     wanted = [view.get(RegistryContent, digest) for digest in given.digests]
     blobs = [Blob(digest=c.id, size=c.size) for c in wanted if c is not None and given.node_id in c.wanted]
-    return [*held(view, given.node_id, blobs)]
+    return [*record_holder(view, given.node_id, blobs)]
 
 
-def delete(view: View, given: Delete) -> tuple[Sequence[Change], Deleted]:
-    id = in_repository(given.repository, given.reference)
+def delete_reference(view: View, given: DeleteRequest) -> tuple[Sequence[Change], DeleteResult]:
+    id = repository_object_id(given.repository, given.reference)
     if given.blob:
         return _delete_blob(view, id)
     tag = view.get(RegistryTag, tag_id(given.repository, given.reference))
     if tag is not None:
-        return [base.Delete(tag)], Deleted(done=True, known=True)
+        return [base.Delete(tag)], DeleteResult(done=True, known=True)
     manifest = view.get(RegistryManifest, id)
     if manifest is None:
-        return [], Deleted(known=is_known(view, given.repository))
-    return [*without(view, manifest)], Deleted(done=True, known=True)
+        return [], DeleteResult(known=repository_exists(view, given.repository))
+    return [*delete_manifests(view, manifest)], DeleteResult(done=True, known=True)
 
 
-def without(view: View, *manifests: RegistryManifest) -> Iterator[Change]:
+def delete_manifests(view: View, *manifests: RegistryManifest) -> Iterator[Change]:
     """Manifests go, with the tags that mean them; blobs that only they named are idle from now on."""
     gone = {manifest.id for manifest in manifests}
     idle: dict[str, None] = {}
     for manifest in manifests:
         yield base.Delete(manifest)
         yield from map(base.Delete, view.find(RegistryTag, "manifest", manifest.id))
-        idle |= dict.fromkeys(in_repository(manifest.repository, digest) for digest in manifest.blobs)
+        idle |= dict.fromkeys(repository_object_id(manifest.repository, digest) for digest in manifest.blobs)
     for id in idle:
         blob = view.get(RegistryBlob, id)
         if blob is not None and all(user.id in gone for user in view.find(RegistryManifest, "names", id)):
             yield Put(replace(blob, idle_since=view.now))
 
 
-def _delete_blob(view: View, id: str) -> tuple[Sequence[Change], Deleted]:
+def _delete_blob(view: View, id: str) -> tuple[Sequence[Change], DeleteResult]:
     blob = view.get(RegistryBlob, id)
     if blob is None:
-        return [], Deleted(known=is_known(view, id.partition("@")[0]))
+        return [], DeleteResult(known=repository_exists(view, id.partition("@")[0]))
     users = [manifest.digest for manifest in view.find(RegistryManifest, "names", id)]
     if users:
-        return [], Deleted(known=True, users=users)
-    return [base.Delete(blob)], Deleted(done=True, known=True)
+        return [], DeleteResult(known=True, users=users)
+    return [base.Delete(blob)], DeleteResult(done=True, known=True)
 
 
-def _into(view: View, repository: str, blob: Blob) -> Iterator[Change]:
+def _link_blob(view: View, repository: str, blob: Blob) -> Iterator[Change]:
     """The blob is in the repository, and just now somebody knows it to be."""
-    id = in_repository(repository, blob.digest)
+    id = repository_object_id(repository, blob.digest)
     found = view.get(RegistryBlob, id)
     if found is None:
-        found = RegistryBlob(id=id, repository=repository, digest=blob.digest, content=blob.stored, size=blob.size)
+        found = RegistryBlob(
+            id=id, repository=repository, digest=blob.digest, content=blob.content_digest, size=blob.size
+        )
     elif view.find(RegistryManifest, "names", id):
         return
     yield Put(replace(found, idle_since=view.now))
 
 
-def _known(view: View, blob: Blob) -> Iterator[Change]:
+def _ensure_content_record(view: View, blob: Blob) -> Iterator[Change]:
     """Bytes that nobody has yet."""
-    if view.get(RegistryContent, blob.stored) is None:
-        yield Put(RegistryContent(id=blob.stored, size=blob.size))
+    if view.get(RegistryContent, blob.content_digest) is None:
+        yield Put(RegistryContent(id=blob.content_digest, size=blob.size))
 
 
 def _put_manifest(view: View, given: PutManifest) -> Iterator[Change]:
     manifest = given.manifest
-    id = in_repository(given.repository, manifest.digest)
+    id = repository_object_id(given.repository, manifest.digest)
     found = view.get(RegistryManifest, id)
     made = RegistryManifest(
         id=id,
         repository=given.repository,
         digest=manifest.digest,
-        content=manifest.stored,
+        content=manifest.content_digest,
         size=manifest.size,
         media_type=manifest.media_type,
         blobs=[blob.digest for blob in given.blobs],
@@ -152,10 +165,10 @@ def _put_manifest(view: View, given: PutManifest) -> Iterator[Change]:
         yield Put(replace(made, version=found.version, created_at=found.created_at, updated_at=found.updated_at))
 
 
-def _missing(view: View, given: PutManifest) -> Iterator[str]:
+def _missing_references(view: View, given: PutManifest) -> Iterator[str]:
     for blob in given.blobs:
-        if view.get(RegistryBlob, in_repository(given.repository, blob.digest)) is None:
+        if view.get(RegistryBlob, repository_object_id(given.repository, blob.digest)) is None:
             yield blob.digest
     for digest in given.children:
-        if view.get(RegistryManifest, in_repository(given.repository, digest)) is None:
+        if view.get(RegistryManifest, repository_object_id(given.repository, digest)) is None:
             yield digest

@@ -6,51 +6,57 @@ from collections.abc import Iterator, Mapping, Sequence
 from datetime import timedelta
 
 from common.model import RegistryBlob, RegistryManifest, RegistryTag, Service
-from common.model.registry import in_repository
-from common.registry import Collect, Collected
-from manager.registry.changing import without
-from manager.registry.placing import users
+from common.model.registry import repository_object_id
+from common.registry import CollectGarbage, CollectionResult
+from manager.registry.changing import delete_manifests
+from manager.registry.placing import content_references
 from manager.store.base import Change, Delete, View
 
-GRACE = timedelta(hours=24)  # in which an upload is to find its manifest
+BLOB_GRACE_PERIOD = timedelta(hours=24)  # in which an upload is to find its manifest
 
 
-def collect(view: View, given: Collect) -> tuple[Sequence[Change], Collected]:
+def collect_garbage(view: View, given: CollectGarbage) -> tuple[Sequence[Change], CollectionResult]:
     """All at once, for who asks for it. Blobs of manifests that go are idle from now on, and `grace` counts for them too."""
     grace = timedelta(seconds=given.grace)
-    loose = [*_unreachable(view, grace)] if given.untagged else []
-    changes: list[Change] = [*without(view, *loose)]
+    loose = [*_unreachable_manifests(view, grace)] if given.untagged else []
+    changes: list[Change] = [*delete_manifests(view, *loose)]
     gone = {manifest.id for manifest in loose}
     if grace:
-        idle = [blob for blob in view.all(RegistryBlob) if is_idle(view, blob) and blob.idle_since + grace <= view.now]
+        idle = [
+            blob
+            for blob in view.all(RegistryBlob)
+            if is_unreferenced(view, blob) and blob.idle_since + grace <= view.now
+        ]
     else:
-        idle = [blob for blob in view.all(RegistryBlob) if is_idle(view, blob, gone)]
+        idle = [blob for blob in view.all(RegistryBlob) if is_unreferenced(view, blob, gone)]
         dropped = {blob.id for blob in idle}
         changes = [change for change in changes if change.object.id not in dropped]
     changes += map(Delete, idle)
-    freed = _freed(
+    freed = _freed_bytes(
         view,
         {object.id: (object.content, object.size) for object in idle}
         | {object.id: (object.content, object.size) for object in loose},
     )
-    return changes, Collected(manifests=len(loose), blobs=len(idle), size=freed)
+    return changes, CollectionResult(manifests=len(loose), blobs=len(idle), size=freed)
 
 
-def is_idle(view: View, blob: RegistryBlob, gone: set[str] | None = None) -> bool:
+def is_unreferenced(view: View, blob: RegistryBlob, gone: set[str] | None = None) -> bool:
     """Whether no manifest of its repository names it, but for those that are `gone`."""
     return all(manifest.id in (gone or ()) for manifest in view.find(RegistryManifest, "names", blob.id))
 
 
-def _unreachable(view: View, grace: timedelta) -> Iterator[RegistryManifest]:
+def _unreachable_manifests(view: View, grace: timedelta) -> Iterator[RegistryManifest]:
     """Manifests that no tag, no index, no service and no subject leads to, and that are older than the grace."""
-    reached = {manifest.id for manifest in _roots(view)}
+    reached = {manifest.id for manifest in _root_manifests(view)}
     queue = [*reached]
     while queue:
         manifest = view.get(RegistryManifest, queue.pop())
         if manifest is None:
             continue
         about = view.find(RegistryManifest, "subject", manifest.id)
-        for id in [in_repository(manifest.repository, child) for child in manifest.children] + [m.id for m in about]:
+        for id in [repository_object_id(manifest.repository, child) for child in manifest.children] + [
+            m.id for m in about
+        ]:
             if id not in reached:
                 reached.add(id)
                 queue.append(id)
@@ -59,21 +65,21 @@ def _unreachable(view: View, grace: timedelta) -> Iterator[RegistryManifest]:
             yield manifest
 
 
-def _roots(view: View) -> Iterator[RegistryManifest]:
+def _root_manifests(view: View) -> Iterator[RegistryManifest]:
     for tag in view.all(RegistryTag):
-        if manifest := view.get(RegistryManifest, in_repository(tag.repository, tag.digest)):
+        if manifest := view.get(RegistryManifest, repository_object_id(tag.repository, tag.digest)):
             yield manifest
-    for digest in _pinned(view):
+    for digest in _pinned_digests(view):
         yield from view.find(RegistryManifest, "digest", digest)
 
 
-def _pinned(view: View) -> set[str]:
+def _pinned_digests(view: View) -> set[str]:
     """Digests that services run, or would run after a rollback."""
     specs = [spec for service in view.all(Service) for spec in (service.spec, service.previous_spec) if spec]
     images = [spec.task_template.container_spec.image for spec in specs if spec.task_template.container_spec]
     return {image.partition("@")[2] for image in images if "@" in image}
 
 
-def _freed(view: View, gone: Mapping[str, tuple[str, int]]) -> int:
+def _freed_bytes(view: View, gone: Mapping[str, tuple[str, int]]) -> int:
     """Bytes that no repository has once those are gone: content and size by id."""
-    return sum(size for content, size in set(gone.values()) if users(view, content) <= gone.keys())
+    return sum(size for content, size in set(gone.values()) if content_references(view, content) <= gone.keys())

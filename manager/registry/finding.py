@@ -6,7 +6,7 @@ from bisect import bisect_right
 from collections.abc import Iterable
 
 from common.model import RegistryBlob, RegistryManifest, RegistryTag
-from common.model.registry import in_repository, tag_id
+from common.model.registry import repository_object_id, tag_id
 from common.registry import (
     Blob,
     FindBlob,
@@ -14,22 +14,22 @@ from common.registry import (
     FindReferrers,
     FoundBlob,
     FoundManifest,
+    ListRequest,
     Manifest,
-    Names,
-    Page,
+    NameList,
     Referrers,
 )
 from manager.store.base import View
 
-REFERRERS = 200  # in one answer
+REFERRERS_PAGE_SIZE = 200  # in one answer
 
 
 def find_manifest(view: View, asked: FindManifest) -> FoundManifest:
     tag = view.get(RegistryTag, tag_id(asked.repository, asked.reference))
     digest = tag.digest if tag is not None else asked.reference
-    manifest = view.get(RegistryManifest, in_repository(asked.repository, digest))
+    manifest = view.get(RegistryManifest, repository_object_id(asked.repository, digest))
     if manifest is None:
-        return FoundManifest(known=is_known(view, asked.repository))
+        return FoundManifest(known=repository_exists(view, asked.repository))
     at = (tag or manifest).updated_at
     return FoundManifest(
         known=True,
@@ -44,13 +44,13 @@ def find_manifest(view: View, asked: FindManifest) -> FoundManifest:
 
 
 def find_blob(view: View, asked: FindBlob) -> FoundBlob:
-    blob = view.get(RegistryBlob, in_repository(asked.repository, asked.digest))
+    blob = view.get(RegistryBlob, repository_object_id(asked.repository, asked.digest))
     if blob is None:
-        return FoundBlob(known=is_known(view, asked.repository))
+        return FoundBlob(known=repository_exists(view, asked.repository))
     return FoundBlob(known=True, blob=Blob(digest=blob.digest, size=blob.size, content=blob.content))
 
 
-def is_known(view: View, repository: str) -> bool:
+def repository_exists(view: View, repository: str) -> bool:
     """Whether anything was ever put into it that is still there."""
     return bool(
         view.find(RegistryBlob, "repository", repository)
@@ -59,16 +59,16 @@ def is_known(view: View, repository: str) -> bool:
     )
 
 
-def page(view: View, asked: Page) -> Names:
+def list_names(view: View, asked: ListRequest) -> NameList:
     if not asked.repository:
-        return _cut(repositories(view), asked)
+        return _paginate(repository_names(view), asked)
     tags = [tag.tag for tag in view.find(RegistryTag, "repository", asked.repository)]
-    if not tags and not is_known(view, asked.repository):
-        return Names(known=False)
-    return _cut(tags, asked)
+    if not tags and not repository_exists(view, asked.repository):
+        return NameList(known=False)
+    return _paginate(tags, asked)
 
 
-def repositories(view: View) -> set[str]:
+def repository_names(view: View) -> set[str]:
     return {
         *view.sizes(RegistryTag, "repository"),
         *view.sizes(RegistryManifest, "repository"),
@@ -76,20 +76,20 @@ def repositories(view: View) -> set[str]:
     }
 
 
-def lexical(name: str) -> tuple[str, str]:
+def lexical_sort_key(name: str) -> tuple[str, str]:
     """The distribution specification's order: case counts only between names that are else the same."""
     return name.lower(), name
 
 
-def _cut(names: Iterable[str], asked: Page) -> Names:
-    ordered = sorted(names, key=lexical)
-    begin = bisect_right(ordered, lexical(asked.last), key=lexical) if asked.last else 0
+def _paginate(names: Iterable[str], asked: ListRequest) -> NameList:
+    ordered = sorted(names, key=lexical_sort_key)
+    begin = bisect_right(ordered, lexical_sort_key(asked.last), key=lexical_sort_key) if asked.last else 0
     end = len(ordered) if asked.limit is None else begin + asked.limit
-    return Names(names=ordered[begin:end], more=bool(asked.limit) and end < len(ordered))
+    return NameList(names=ordered[begin:end], more=bool(asked.limit) and end < len(ordered))
 
 
-def referrers(view: View, asked: FindReferrers) -> Referrers:
-    found = view.find(RegistryManifest, "subject", in_repository(asked.repository, asked.subject))
+def find_referrers(view: View, asked: FindReferrers) -> Referrers:
+    found = view.find(RegistryManifest, "subject", repository_object_id(asked.repository, asked.subject))
     fitting = sorted(
         (m for m in found if asked.artifact_type in ("", m.artifact_type) and m.digest > asked.last),
         key=lambda manifest: manifest.digest,
@@ -98,6 +98,6 @@ def referrers(view: View, asked: FindReferrers) -> Referrers:
         Manifest(
             digest=m.digest, content=m.content, size=m.size, media_type=m.media_type, artifact_type=m.artifact_type
         )
-        for m in fitting[:REFERRERS]
+        for m in fitting[:REFERRERS_PAGE_SIZE]
     ]
-    return Referrers(manifests=told, more=len(fitting) > REFERRERS)
+    return Referrers(manifests=told, more=len(fitting) > REFERRERS_PAGE_SIZE)

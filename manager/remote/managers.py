@@ -17,32 +17,34 @@ import msgspec
 
 from common import wire
 from common.errors import NotFound, ShoalError, Unavailable
-from common.identity.client import Limit, ManagerClient
+from common.identity.client import ManagerClient, RequestTimeout
 from manager.store.base import Store
-from manager.usage.points import Point
+from manager.usage.points import UsagePoint
 
-TOLD = "/shoal/v1/told"
-HEARD, ALIVE, LOG = "/shoal/v1/heard", "/shoal/v1/alive", "/shoal/v1/tasks/{id}/log"
-EXAMINED, USED, LOADS = "/shoal/v1/examined", "/shoal/v1/used", "/shoal/v1/loads"
-LOOK = 0.1  # seconds between looks at who leads, while the leader is asked
-ASK = Limit(3.5, connect=1.0)  # that a manager may take to say whether a node's session is alive
-FIND = Limit(10.0, connect=5.0)  # the same where nobody else has it: a busy one takes its time
-EXAMINE = Limit(65.0, connect=1.0)  # for an examination: longer than a node may take (questions.py)
-USAGE = Limit(30.0, connect=1.0)  # for what services used in days
-LOAD = Limit(7.0, connect=1.0)  # for what tasks use: longer than a node may take (questions.py)
-FOLLOWED = Limit(None, connect=1.0)
-SIZE = 4  # bytes before each chunk of a log
-LARGEST = 64 << 20
-Loads = Mapping[str, wire.LoadRequest]  # by the ids of the nodes that are asked
+APPLIED_NODES_PATH = "/shoal/v1/told"
+HEARTBEATS_PATH, SESSION_ALIVE_PATH, TASK_LOG_PATH = "/shoal/v1/heard", "/shoal/v1/alive", "/shoal/v1/tasks/{id}/log"
+NETWORK_REPORT_PATH, PEER_USAGE_PATH, LOAD_REPORTS_PATH = "/shoal/v1/examined", "/shoal/v1/used", "/shoal/v1/loads"
+LEADER_POLL_INTERVAL = 0.1  # seconds between looks at who leads, while the leader is asked
+QUERY_TIMEOUTS = RequestTimeout(3.5, connect=1.0)  # that a manager may take to say whether a node's session is alive
+PROBE_TIMEOUTS = RequestTimeout(10.0, connect=5.0)  # the same where nobody else has it: a busy one takes its time
+NETWORK_REPORT_TIMEOUTS = RequestTimeout(
+    65.0, connect=1.0
+)  # for an examination: longer than a node may take (questions.py)
+USAGE_TIMEOUTS = RequestTimeout(30.0, connect=1.0)  # for what services used in days
+LOAD_TIMEOUTS = RequestTimeout(7.0, connect=1.0)  # for what tasks use: longer than a node may take (questions.py)
+LOG_STREAM_TIMEOUTS = RequestTimeout(None, connect=1.0)
+LENGTH_PREFIX_BYTES = 4  # bytes before each chunk of a log
+MAX_CHUNK_BYTES = 64 << 20
+LoadRequests = Mapping[str, wire.LoadRequest]  # by the ids of the nodes that are asked
 
 
-class Heard(msgspec.Struct, frozen=True):
+class NodeIdList(msgspec.Struct, frozen=True):
     """Ids of nodes: that were heard since the last time, or that have done what they were told."""
 
     nodes: list[str]
 
 
-class Hearing(msgspec.Struct, frozen=True):
+class LeaderHeartbeatAck(msgspec.Struct, frozen=True):
     """What a leader says who is told of nodes: in which `term` it heard of them (0: it does not lead yet), and when by its own clock;
     until when it surely led, by the same clock; and up to which revision it knew the state. See manager/dispatcher/certainty.py."""
 
@@ -64,30 +66,32 @@ class RemoteManagers(Protocol):
     def leader(self) -> str | None:
         """host:port of the leading manager; "" where it is this one, None where none is known."""
 
-    async def pass_on(self, nodes: Sequence[str], limit: float) -> Hearing | None:
+    async def forward_heartbeats(self, nodes: Sequence[str], limit: float) -> LeaderHeartbeatAck | None:
         """Tell the leader, who is another one, within `limit` seconds that these nodes were heard. None where it is of an earlier release.
         Raises Unavailable."""
 
-    async def ask_leader(self, method: str, path: str, body: bytes, limit: float) -> bytes:
+    async def call_leader(self, method: str, path: str, body: bytes, limit: float) -> bytes:
         """What the leader, who is another one, answers within `limit` seconds. Raises Unavailable."""
 
     async def has_session(self, node_id: str, instance: str) -> bool:
         """Whether another manager hears another instance than this of the node. Those that do not answer count as no."""
 
-    async def told(self, revision: int) -> list[str]:
+    async def nodes_at_revision(self, revision: int) -> list[str]:
         """Ids of the nodes with sessions with other managers that have done what was committed up to the revision (draining.py)."""
 
     def log(self, node_id: str, options: wire.LogRequest) -> AsyncGenerator[wire.LogChunk, None]:
         """The log of the node's task that `options` name, from whoever has its session. Raises NotFound where none has, and
         Unavailable where one that does not answer may have it."""
 
-    async def examine(self, node_id: str, request: wire.NetworkRequest) -> wire.NetworkReport:
+    async def request_network_report(self, node_id: str, request: wire.NetworkRequest) -> wire.NetworkReport:
         """The node's answer, by whoever has its session. Raises the same, and what that one raised."""
 
-    async def usage(self, since: int, step: int, services: frozenset[str] | None) -> Mapping[str, list[Point] | None]:
+    async def usage(
+        self, since: int, step: int, services: frozenset[str] | None
+    ) -> Mapping[str, list[UsagePoint] | None]:
         """What the nodes of the others used, by the managers' addresses; None of those that do not answer."""
 
-    async def loads(self, wanted: Loads) -> dict[str, wire.LoadReport]:
+    async def loads(self, wanted: LoadRequests) -> dict[str, wire.LoadReport]:
         """What the nodes with sessions with the others answer."""
 
 
@@ -100,10 +104,10 @@ class NoManagers:
     def leader(self) -> str | None:
         return "" if self._store.is_leader() else None
 
-    async def pass_on(self, nodes: Sequence[str], limit: float) -> Hearing | None:
+    async def forward_heartbeats(self, nodes: Sequence[str], limit: float) -> LeaderHeartbeatAck | None:
         raise Unavailable("there is no other manager")
 
-    async def ask_leader(self, method: str, path: str, body: bytes, limit: float) -> bytes:
+    async def call_leader(self, method: str, path: str, body: bytes, limit: float) -> bytes:
         raise Unavailable("there is no other manager")
 
     async def has_session(self, node_id: str, instance: str) -> bool:
@@ -112,16 +116,18 @@ class NoManagers:
     def log(self, node_id: str, options: wire.LogRequest) -> AsyncGenerator[wire.LogChunk, None]:
         raise NotFound("there is no other manager")
 
-    async def told(self, revision: int) -> list[str]:
+    async def nodes_at_revision(self, revision: int) -> list[str]:
         return []
 
-    async def examine(self, node_id: str, request: wire.NetworkRequest) -> wire.NetworkReport:
+    async def request_network_report(self, node_id: str, request: wire.NetworkRequest) -> wire.NetworkReport:
         raise NotFound("there is no other manager")
 
-    async def usage(self, since: int, step: int, services: frozenset[str] | None) -> Mapping[str, list[Point] | None]:
+    async def usage(
+        self, since: int, step: int, services: frozenset[str] | None
+    ) -> Mapping[str, list[UsagePoint] | None]:
         return {}
 
-    async def loads(self, wanted: Loads) -> dict[str, wire.LoadReport]:
+    async def loads(self, wanted: LoadRequests) -> dict[str, wire.LoadReport]:
         return {}
 
 
@@ -139,33 +145,35 @@ class ConnectedManagers:
     ) -> None:
         self.leader = leader
         self._addresses = addresses
-        self._client, self._hearing = ManagerClient(context), ManagerClient(context)
+        self._client, self._heartbeat_client = ManagerClient(context), ManagerClient(context)
 
     @asynccontextmanager
     async def open(self) -> AsyncIterator[None]:
         """What was heard goes over a connection of its own, which is always open: to a leader that is busy, a new one may take longer
         than the news can wait, and its nodes would all move to that leader."""
-        async with self._client, self._hearing:
+        async with self._client, self._heartbeat_client:
             yield
 
-    async def pass_on(self, nodes: Sequence[str], limit: float) -> Hearing | None:
-        answer = await self._ask_leader(self._hearing, "POST", HEARD, msgspec.msgpack.encode(Heard([*nodes])), limit)
-        return msgspec.msgpack.decode(answer, type=Hearing) if answer else None
+    async def forward_heartbeats(self, nodes: Sequence[str], limit: float) -> LeaderHeartbeatAck | None:
+        answer = await self._call_leader(
+            self._heartbeat_client, "POST", HEARTBEATS_PATH, msgspec.msgpack.encode(NodeIdList([*nodes])), limit
+        )
+        return msgspec.msgpack.decode(answer, type=LeaderHeartbeatAck) if answer else None
 
-    async def ask_leader(self, method: str, path: str, body: bytes, limit: float) -> bytes:
-        return await self._ask_leader(self._client, method, path, body, limit)
+    async def call_leader(self, method: str, path: str, body: bytes, limit: float) -> bytes:
+        return await self._call_leader(self._client, method, path, body, limit)
 
-    async def _ask_leader(self, client: ManagerClient, method: str, path: str, body: bytes, limit: float) -> bytes:
+    async def _call_leader(self, client: ManagerClient, method: str, path: str, body: bytes, limit: float) -> bytes:
         """A busy leader is waited for, and asked only once, for as long as it leads."""
         leader = self.leader()
         if not leader:
             raise Unavailable("no other manager leads")
-        answer = asyncio.ensure_future(client.ask(method, leader, path, body, Limit(limit, limit)))
+        answer = asyncio.ensure_future(client.call(method, leader, path, body, RequestTimeout(limit, limit)))
         try:
             while not answer.done():
                 if self.leader() != leader:
                     raise Unavailable("another manager leads now")
-                await asyncio.wait((answer,), timeout=LOOK)
+                await asyncio.wait((answer,), timeout=LEADER_POLL_INTERVAL)
             return answer.result()
         except ShoalError as error:
             raise Unavailable(error.message) from None
@@ -174,73 +182,88 @@ class ConnectedManagers:
             await asyncio.gather(answer, return_exceptions=True)
 
     async def has_session(self, node_id: str, instance: str) -> bool:
-        asked = (self._alive(address, node_id, instance) for address in self._addresses())
+        asked = (self._has_session_at(address, node_id, instance) for address in self._addresses())
         return any(await asyncio.gather(*asked))
 
-    async def told(self, revision: int) -> list[str]:
-        answers = await asyncio.gather(*(self._told(address, revision) for address in self._addresses()))
+    async def nodes_at_revision(self, revision: int) -> list[str]:
+        answers = await asyncio.gather(
+            *(self._fetch_nodes_at_revision(address, revision) for address in self._addresses())
+        )
         return [node_id for answer in answers for node_id in answer]
 
-    async def _told(self, address: str, revision: int) -> list[str]:
+    async def _fetch_nodes_at_revision(self, address: str, revision: int) -> list[str]:
         try:
-            answer = await self._client.ask("GET", address, TOLD, limit=ASK, revision=str(revision))
-            return msgspec.msgpack.decode(answer, type=Heard).nodes
+            answer = await self._client.call(
+                "GET", address, APPLIED_NODES_PATH, limit=QUERY_TIMEOUTS, revision=str(revision)
+            )
+            return msgspec.msgpack.decode(answer, type=NodeIdList).nodes
         except (ShoalError, msgspec.MsgspecError):
             return []
 
     async def log(self, node_id: str, options: wire.LogRequest) -> AsyncGenerator[wire.LogChunk, None]:
         query = {"node": node_id, "options": msgspec.json.encode(options).decode()}
-        path = LOG.replace("{id}", options.task_id)
-        async with aclosing(self._there()) as there:
+        path = TASK_LOG_PATH.replace("{id}", options.task_id)
+        async with aclosing(self._reachable_addresses()) as there:
             async for address in there:
                 try:
-                    async with self._client.request("GET", address, path, FOLLOWED, params=query) as response:
+                    async with self._client.request(
+                        "GET", address, path, LOG_STREAM_TIMEOUTS, params=query
+                    ) as response:
                         if response.status != 200:
                             continue
-                        async for chunk in chunks(response.content):
+                        async for chunk in read_log_frames(response.content):
                             yield chunk
                         return
                 except (aiohttp.ClientError, OSError):
                     continue
         raise NotFound("no manager has a session with the task's node", ("task", options.task_id))
 
-    async def examine(self, node_id: str, request: wire.NetworkRequest) -> wire.NetworkReport:
-        async with aclosing(self._there()) as there:
+    async def request_network_report(self, node_id: str, request: wire.NetworkRequest) -> wire.NetworkReport:
+        async with aclosing(self._reachable_addresses()) as there:
             async for address in there:
                 with suppress(NotFound, msgspec.MsgspecError):
-                    answer = await self._client.ask(
-                        "POST", address, EXAMINED, wire.encode(request), EXAMINE, node=node_id
+                    answer = await self._client.call(
+                        "POST",
+                        address,
+                        NETWORK_REPORT_PATH,
+                        wire.encode(request),
+                        NETWORK_REPORT_TIMEOUTS,
+                        node=node_id,
                     )
                     return msgspec.msgpack.decode(answer, type=wire.NetworkReport)
         raise NotFound("no manager has a session with it", ("node", node_id))
 
-    async def usage(self, since: int, step: int, services: frozenset[str] | None) -> Mapping[str, list[Point] | None]:
+    async def usage(
+        self, since: int, step: int, services: frozenset[str] | None
+    ) -> Mapping[str, list[UsagePoint] | None]:
         addresses, body = self._addresses(), msgspec.msgpack.encode(UsageRequest(since, step, services))
-        answers = await asyncio.gather(*(self._used(address, body) for address in addresses))
+        answers = await asyncio.gather(*(self._fetch_usage(address, body) for address in addresses))
         return dict(zip(addresses, answers, strict=True))
 
-    async def _used(self, address: str, body: bytes) -> list[Point] | None:
+    async def _fetch_usage(self, address: str, body: bytes) -> list[UsagePoint] | None:
         try:
-            return msgspec.msgpack.decode(await self._client.ask("POST", address, USED, body, USAGE), type=list[Point])
+            return msgspec.msgpack.decode(
+                await self._client.call("POST", address, PEER_USAGE_PATH, body, USAGE_TIMEOUTS), type=list[UsagePoint]
+            )
         except (ShoalError, msgspec.MsgspecError):
             return None
 
-    async def loads(self, wanted: Loads) -> dict[str, wire.LoadReport]:
+    async def loads(self, wanted: LoadRequests) -> dict[str, wire.LoadReport]:
         body = msgspec.msgpack.encode(wanted)
-        answers = await asyncio.gather(*(self._loads(address, body) for address in self._addresses() if wanted))
+        answers = await asyncio.gather(*(self._fetch_loads(address, body) for address in self._addresses() if wanted))
         return {node_id: report for answer in answers for node_id, report in answer.items()}
 
-    async def _loads(self, address: str, body: bytes) -> dict[str, wire.LoadReport]:
+    async def _fetch_loads(self, address: str, body: bytes) -> dict[str, wire.LoadReport]:
         try:
-            answer = await self._client.ask("POST", address, LOADS, body, LOAD)
+            answer = await self._client.call("POST", address, LOAD_REPORTS_PATH, body, LOAD_TIMEOUTS)
             return msgspec.msgpack.decode(answer, type=dict[str, wire.LoadReport])
         except (ShoalError, msgspec.MsgspecError):
             return {}
 
-    async def _there(self) -> AsyncGenerator[str, None]:
+    async def _reachable_addresses(self) -> AsyncGenerator[str, None]:
         """Addresses of the managers as they answer, the quickest first: one that has lost its power would let whoever asks it for
         something long wait for minutes. Raises Unavailable at the end where some did not answer."""
-        asked = [asyncio.create_task(self._answers(address)) for address in self._addresses()]
+        asked = [asyncio.create_task(self._probe(address)) for address in self._addresses()]
         silent = []
         try:
             for answer in asyncio.as_completed(asked):
@@ -257,32 +280,34 @@ class ConnectedManagers:
             managers = f"the manager{'s' if len(silent) > 1 else ''} at {', '.join(sorted(silent))}"
             raise Unavailable(f"no other manager has a session with it, and {managers} did not answer in time")
 
-    async def _answers(self, address: str) -> tuple[str, bool]:
+    async def _probe(self, address: str) -> tuple[str, bool]:
         try:
-            async with self._client.request("GET", address, ALIVE, FIND):
+            async with self._client.request("GET", address, SESSION_ALIVE_PATH, PROBE_TIMEOUTS):
                 return address, True
         except (aiohttp.ClientError, OSError):
             return address, False
 
-    async def _alive(self, address: str, node_id: str, instance: str) -> bool:
+    async def _has_session_at(self, address: str, node_id: str, instance: str) -> bool:
         try:
-            await self._client.ask("GET", address, ALIVE, limit=ASK, node=node_id, instance=instance)
+            await self._client.call(
+                "GET", address, SESSION_ALIVE_PATH, limit=QUERY_TIMEOUTS, node=node_id, instance=instance
+            )
         except ShoalError:
             return False
         return True
 
 
-def framed(chunk: wire.LogChunk) -> bytes:
+def encode_log_frame(chunk: wire.LogChunk) -> bytes:
     data = wire.encode(chunk)
-    return len(data).to_bytes(SIZE, "big") + data
+    return len(data).to_bytes(LENGTH_PREFIX_BYTES, "big") + data
 
 
-async def chunks(stream: aiohttp.StreamReader) -> AsyncGenerator[wire.LogChunk, None]:
+async def read_log_frames(stream: aiohttp.StreamReader) -> AsyncGenerator[wire.LogChunk, None]:
     """What `framed` made, up to and with the one that ends the log; an answer that was cut ends with a word about it."""
     try:
         while True:
-            size = int.from_bytes(await stream.readexactly(SIZE), "big")
-            if size > LARGEST:
+            size = int.from_bytes(await stream.readexactly(LENGTH_PREFIX_BYTES), "big")
+            if size > MAX_CHUNK_BYTES:
                 raise aiohttp.ClientPayloadError("a chunk is too large")
             chunk = msgspec.msgpack.decode(await stream.readexactly(size), type=wire.LogChunk)
             yield chunk

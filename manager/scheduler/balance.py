@@ -15,20 +15,20 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from common.homes import is_share
+from common.homes import is_shared_storage
 from common.model import Service, ServiceSpec, Task, TaskState, UpdateConfig
 from common.model.service import Reservation
 from common.model.shared import Mount
-from manager.scheduler.filters import filters, takes_tasks
-from manager.scheduler.placement import label_of, preferences
-from manager.scheduler.usage import Load, reservation
-from manager.state.slots import at_once, mode, waiting
+from manager.scheduler.filters import is_schedulable, task_filters
+from manager.scheduler.placement import node_label_value, spread_labels
+from manager.scheduler.usage import NodeLoad, task_reservation
+from manager.state.slots import awaits_dependencies, desired_replicas, service_mode_name
 from manager.store.base import View
 
-_NO_DATA = ("tmpfs", "image")
+_STATELESS_MOUNT_TYPES = ("tmpfs", "image")
 
 
-class Move(NamedTuple):
+class TaskMove(NamedTuple):
     """The task gives way to a new one on the other node."""
 
     service: Service
@@ -36,22 +36,22 @@ class Move(NamedTuple):
     node_id: str
 
 
-def moves(
-    view: View, loads: Iterable[Load], limit: int, but: Collection[str] = (), *, at_once: bool = False
-) -> list[Move]:
+def plan_moves(
+    view: View, loads: Iterable[NodeLoad], limit: int, but: Collection[str] = (), *, at_once: bool = False
+) -> list[TaskMove]:
     """The next ones, up to `limit`. `loads`: of all nodes. `but`: ids of services that stay as they are. `at_once`: they are to be made at
     the same time, of one service no more than an update replaces."""
-    board = Board(loads)
+    board = SimulatedLoads(loads)
     services = sorted(view.all(Service), key=lambda service: service.spec.name)
-    free = [service for service in services if service.id not in but and not why_stays(service)]
-    found: list[Move] = []
+    free = [service for service in services if service.id not in but and not unmovable_reason(service)]
+    found: list[TaskMove] = []
     for evens in (False, True):
         while True:
             before = len(found)
             for service in free:
-                own = _parallel(service) if at_once else 0
+                own = _update_parallelism(service) if at_once else 0
                 moved = {move.task.id for move in found}
-                found += islice(_of_service(view, service, board, moved, evens), own or limit)
+                found += islice(_plan_service_moves(view, service, board, moved, evens), own or limit)
                 if len(found) >= limit:
                     return found[:limit]
             if at_once and found:
@@ -61,26 +61,28 @@ def moves(
     return found
 
 
-def why_stays(service: Service) -> str:
+def unmovable_reason(service: Service) -> str:
     """Why its tasks may not be replaced now, or a second copy of one would do harm beside it; "" where they may move."""
     status, update = service.update_status, service.spec.update_config or UpdateConfig()
-    if mode(service) != "replicated":
+    if service_mode_name(service) != "replicated":
         return "only those of replicated services move"
     if service.stopped or service.pending_delete:
         return "it is stopped"
     if service.spec.one_by_one:
         return "they start one by one"
-    if waiting(service) or service.trial or (status is not None and status.completed_at is None):
+    if awaits_dependencies(service) or service.trial or (status is not None and status.completed_at is None):
         return "its update is not over"
-    is_alone = (at_once(service.spec.mode) or 0) < 2 and update.order != "start-first"
-    return _bond(service.spec) or ("there is one replica, and updates are not start-first" if is_alone else "")
+    is_alone = (desired_replicas(service.spec.mode) or 0) < 2 and update.order != "start-first"
+    return _node_affinity_reason(service.spec) or (
+        "there is one replica, and updates are not start-first" if is_alone else ""
+    )
 
 
-def _bond(spec: ServiceSpec) -> str:
+def _node_affinity_reason(spec: ServiceSpec) -> str:
     """What tasks have on their node that is missed there, or here."""
     container, ports = spec.task_template.container_spec, spec.endpoint_spec.ports if spec.endpoint_spec else ()
     networks = (*spec.task_template.networks, *spec.networks)
-    if any(map(_has_data, container.mounts if container else ())):
+    if any(map(_has_local_data, container.mounts if container else ())):
         return "they have data on their node"
     if any(port.publish_mode == "host" for port in ports):
         return "they have ports of their node"
@@ -89,37 +91,38 @@ def _bond(spec: ServiceSpec) -> str:
     return ""
 
 
-def _has_data(mount: Mount) -> bool:
-    return mount.type not in _NO_DATA and not is_share(mount)
+def _has_local_data(mount: Mount) -> bool:
+    return mount.type not in _STATELESS_MOUNT_TYPES and not is_shared_storage(mount)
 
 
-def _parallel(service: Service) -> int:
+def _update_parallelism(service: Service) -> int:
     return (service.spec.update_config or UpdateConfig()).parallelism
 
 
-class Board:
+class SimulatedLoads:
     """The nodes' loads, as they are once the tasks have moved. What a task leaves is free only when it has ended: nothing counts on it."""
 
-    def __init__(self, loads: Iterable[Load]) -> None:
-        self.loads = {load.node.id: _copy(load) for load in loads}
-        self._ready = [*filter(takes_tasks, self.loads.values())]
+    def __init__(self, loads: Iterable[NodeLoad]) -> None:
+        self.loads = {load.node.id: _copy_load(load) for load in loads}
+        self._schedulable = [*filter(is_schedulable, self.loads.values())]
 
-    def targets(self, service_id: str) -> Iterator[Load]:
+    def targets(self, service_id: str) -> Iterator[NodeLoad]:
         """Nodes that take tasks: those with the fewest of the service first, then those with the fewest at all."""
-        self._ready.sort(key=attrgetter("tasks"))  # nearly sorted already
-        yield from (load for load in self._ready if not load.services[service_id])
+        self._schedulable.sort(key=attrgetter("tasks"))  # nearly sorted already
+        yield from (load for load in self._schedulable if not load.services[service_id])
         yield from sorted(
-            (load for load in self._ready if load.services[service_id]), key=lambda load: load.services[service_id]
+            (load for load in self._schedulable if load.services[service_id]),
+            key=lambda load: load.services[service_id],
         )
 
-    def move(self, task: Task, to: Load, wanted: Reservation) -> None:
+    def move(self, task: Task, to: NodeLoad, wanted: Reservation) -> None:
         source = self.loads[task.node_id]
         source.tasks -= 1
         source.services[task.service_id] -= 1
-        to.place(task, wanted)
+        to.add_task(task, wanted)
 
 
-def _copy(load: Load) -> Load:
+def _copy_load(load: NodeLoad) -> NodeLoad:
     return replace(
         load,
         services=load.services.copy(),
@@ -130,19 +133,19 @@ def _copy(load: Load) -> Load:
     )
 
 
-class Spread:
+class ServiceSpread:
     """How one service is spread over nodes: by the labels that it names, outermost first, then over the nodes themselves."""
 
-    def __init__(self, service: Service, board: Board) -> None:
+    def __init__(self, service: Service, board: SimulatedLoads) -> None:
         self._id = service.id
-        self._labels = preferences(service.spec.task_template)
+        self._labels = spread_labels(service.spec.task_template)
         self._counts: Counter[tuple[str, ...]] = Counter()
         for load in board.loads.values() if self._labels else ():
             branch = self.branch(load)
             for depth in range(1, len(branch) + 1):
                 self._counts[branch[:depth]] += load.services[self._id]
 
-    def gains(self, source: Load, target: Load, evens: bool) -> bool:
+    def improves_balance(self, source: NodeLoad, target: NodeLoad, evens: bool) -> bool:
         """Whether a task is better off on `target`. `evens`: also where only the nodes' numbers of all tasks are more alike then."""
         one, other = self.branch(source), self.branch(target)
         if one != other:
@@ -151,51 +154,53 @@ class Spread:
         difference = source.services[self._id] - target.services[self._id]
         return difference > 1 or (evens and difference == 1 and source.tasks - target.tasks > 1)
 
-    def branch(self, load: Load) -> tuple[str, ...]:
+    def branch(self, load: NodeLoad) -> tuple[str, ...]:
         """The node's values of the labels; () where none is named."""
-        return tuple(label_of(load.node, label) for label in self._labels)
+        return tuple(node_label_value(load.node, label) for label in self._labels)
 
 
-def _of_service(view: View, service: Service, board: Board, moved: Collection[str], evens: bool) -> Iterator[Move]:
-    steady = (task for task in view.find(Task, "service", service.id) if _is_steady(service, task))
+def _plan_service_moves(
+    view: View, service: Service, board: SimulatedLoads, moved: Collection[str], evens: bool
+) -> Iterator[TaskMove]:
+    steady = (task for task in view.find(Task, "service", service.id) if _is_movable(service, task))
     tasks = {task.id: task for task in steady if task.id not in moved}
-    while found := _best(service, board, tasks.values(), evens):
-        board.move(found.task, board.loads[found.node_id], reservation(service.spec.task_template))
+    while found := _best_move(service, board, tasks.values(), evens):
+        board.move(found.task, board.loads[found.node_id], task_reservation(service.spec.task_template))
         del tasks[found.task.id]
         yield found
 
 
-def _is_steady(service: Service, task: Task) -> bool:
+def _is_movable(service: Service, task: Task) -> bool:
     status = task.status
     runs = status.state is TaskState.RUNNING and status.healthy and not status.err
     return runs and task.desired_state is TaskState.RUNNING and task.spec_version == service.spec_version
 
 
-def _best(service: Service, board: Board, tasks: Iterable[Task], evens: bool) -> Move | None:
+def _best_move(service: Service, board: SimulatedLoads, tasks: Iterable[Task], evens: bool) -> TaskMove | None:
     """From the fullest node to the emptiest one that takes the task."""
-    spread, template = Spread(service, board), service.spec.task_template
+    spread, template = ServiceSpread(service, board), service.spec.task_template
     by_node = {task.node_id: task for task in sorted(tasks, key=attrgetter("slot"))}
     sources = sorted(
         (board.loads[id] for id in by_node if id in board.loads),
         key=lambda load: (-load.services[service.id], -load.tasks, load.node.id),
     )
-    for source in _first_of_each(spread, sources):
+    for source in _busiest_per_branch(spread, sources):
         task, done = by_node[source.node.id], set()
         for target in board.targets(service.id):
             if (branch := spread.branch(target)) in done:
                 continue
-            if not spread.gains(source, target, evens):
+            if not spread.improves_balance(source, target, evens):
                 done.add(branch)  # nor is the task better off on those that follow in it
                 if not branch:
                     break
-            elif all(one.check(target) for one in filters(task, template)):
-                return Move(service, task, target.node.id)
+            elif all(one.check(target) for one in task_filters(task, template)):
+                return TaskMove(service, task, target.node.id)
     return None
 
 
-def _first_of_each(spread: Spread, sources: Iterable[Load]) -> Iterable[Load]:
+def _busiest_per_branch(spread: ServiceSpread, sources: Iterable[NodeLoad]) -> Iterable[NodeLoad]:
     """Where no task of the fullest node in a branch is better off elsewhere, none of the others in it is."""
-    found: dict[tuple[str, ...], Load] = {}
+    found: dict[tuple[str, ...], NodeLoad] = {}
     for source in sources:
         found.setdefault(spread.branch(source), source)
     return found.values()

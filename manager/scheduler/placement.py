@@ -9,32 +9,32 @@ import heapq
 from collections.abc import Callable, Sequence
 
 from common.model import Node, TaskSpec
-from manager.scheduler.constraints import ATTRIBUTES
-from manager.scheduler.usage import Load
+from manager.scheduler.constraints import NODE_ATTRIBUTES
+from manager.scheduler.usage import NodeLoad
 
-Fits = Callable[[Load], bool]
+NodePredicate = Callable[[NodeLoad], bool]
 
 
-class Leaf:
+class SpreadLeaf:
     """Nodes, those without a task of the service first: they are taken in the order in which they come, which is by load. Only
     the others, and those on which the service is in trouble, need a heap."""
 
-    def __init__(self, service_id: str, loads: Sequence[Load], troubled: frozenset[str]) -> None:
+    def __init__(self, service_id: str, loads: Sequence[NodeLoad], troubled: frozenset[str]) -> None:
         self._service = service_id
-        self._troubled = troubled
+        self._faulty_nodes = troubled
         apart = [load for load in loads if service_id in load.services or (troubled and load.node.id in troubled)]
-        self._heap = [self._entry(load) for load in apart]
+        self._heap = [self._heap_entry(load) for load in apart]
         self.count = sum(entry[1] for entry in self._heap)
         heapq.heapify(self._heap)
-        self._others = (load for load in loads if not self._is_apart(load))
-        self._free = next(self._others, None)  # the first of these
+        self._unused_nodes = (load for load in loads if not self._belongs_in_heap(load))
+        self._next_unused = next(self._unused_nodes, None)  # the first of these
 
-    def best(self, fits: Fits) -> Load | None:
+    def best_node(self, fits: NodePredicate) -> NodeLoad | None:
         """The best node that fits; those that do not leave for good."""
-        while self._free is not None:
-            if fits(self._free):
-                return self._free
-            self._free = next(self._others, None)
+        while self._next_unused is not None:
+            if fits(self._next_unused):
+                return self._next_unused
+            self._next_unused = next(self._unused_nodes, None)
         while self._heap:
             load = self._heap[0][-1]
             if fits(load):
@@ -42,64 +42,66 @@ class Leaf:
             heapq.heappop(self._heap)
         return None
 
-    def placed(self) -> None:
+    def record_placement(self) -> None:
         """A task was placed on the node that `best` returned."""
         self.count += 1
-        if self._free is not None:
-            heapq.heappush(self._heap, self._entry(self._free))
-            self._free = next(self._others, None)
+        if self._next_unused is not None:
+            heapq.heappush(self._heap, self._heap_entry(self._next_unused))
+            self._next_unused = next(self._unused_nodes, None)
         else:
-            heapq.heapreplace(self._heap, self._entry(self._heap[0][-1]))
+            heapq.heapreplace(self._heap, self._heap_entry(self._heap[0][-1]))
 
-    def _is_apart(self, load: Load) -> bool:
-        return self._service in load.services or load.node.id in self._troubled
+    def _belongs_in_heap(self, load: NodeLoad) -> bool:
+        return self._service in load.services or load.node.id in self._faulty_nodes
 
-    def _entry(self, load: Load) -> tuple[bool, int, int, str, Load]:
-        return load.node.id in self._troubled, load.services.get(self._service, 0), load.tasks, load.node.id, load
+    def _heap_entry(self, load: NodeLoad) -> tuple[bool, int, int, str, NodeLoad]:
+        return load.node.id in self._faulty_nodes, load.services.get(self._service, 0), load.tasks, load.node.id, load
 
 
-class Branch:
+class SpreadBranch:
     """Nodes grouped by the value of one preference; new tasks go where the service has fewest."""
 
-    def __init__(self, children: Sequence[Branch | Leaf]) -> None:
+    def __init__(self, children: Sequence[SpreadBranch | SpreadLeaf]) -> None:
         self._heap = [(child.count, number, child) for number, child in enumerate(children)]
         heapq.heapify(self._heap)
         self.count: int = sum(child.count for child in children)
 
-    def best(self, fits: Fits) -> Load | None:
+    def best_node(self, fits: NodePredicate) -> NodeLoad | None:
         """See Leaf.best."""
         while self._heap:
-            load = self._heap[0][-1].best(fits)
+            load = self._heap[0][-1].best_node(fits)
             if load is not None:
                 return load
             heapq.heappop(self._heap)
         return None
 
-    def placed(self) -> None:
+    def record_placement(self) -> None:
         self.count += 1
         _, number, child = self._heap[0]
-        child.placed()
+        child.record_placement()
         heapq.heapreplace(self._heap, (child.count, number, child))
 
 
-def tree(service_id: str, loads: Sequence[Load], keys: Sequence[str], troubled: frozenset[str]) -> Branch | Leaf:
+def build_spread_tree(
+    service_id: str, loads: Sequence[NodeLoad], keys: Sequence[str], troubled: frozenset[str]
+) -> SpreadBranch | SpreadLeaf:
     """The nodes by the values of the spread descriptors `keys`, outermost first. `loads`: those with the fewest tasks first."""
     if not keys:
-        return Leaf(service_id, loads, troubled)
-    groups: dict[str, list[Load]] = {}
+        return SpreadLeaf(service_id, loads, troubled)
+    groups: dict[str, list[NodeLoad]] = {}
     for load in loads:
-        groups.setdefault(label_of(load.node, keys[0]), []).append(load)
-    return Branch([tree(service_id, group, keys[1:], troubled) for group in groups.values()])
+        groups.setdefault(node_label_value(load.node, keys[0]), []).append(load)
+    return SpreadBranch([build_spread_tree(service_id, group, keys[1:], troubled) for group in groups.values()])
 
 
-def preferences(spec: TaskSpec) -> list[str]:
+def spread_labels(spec: TaskSpec) -> list[str]:
     """The labels to spread over, outermost first."""
     return [descriptor for descriptor in _descriptors(spec) if _is_label(descriptor)]
 
 
-def idle_preferences(spec: TaskSpec) -> list[str]:
+def preference_warnings(spec: TaskSpec) -> list[str]:
     """Warnings about preferences that change nothing, as in Swarm: over the nodes themselves tasks are spread in any case."""
-    idle = [text for text in _descriptors(spec) if not _is_label(text) and text not in ATTRIBUTES]
+    idle = [text for text in _descriptors(spec) if not _is_label(text) and text not in NODE_ATTRIBUTES]
     return [
         f"the placement preference {text!r} has no effect: use node.labels.<key> or engine.labels.<key>"
         for text in idle
@@ -116,7 +118,7 @@ def _is_label(descriptor: str) -> bool:
     return bool(key) and group in ("node", "engine")
 
 
-def label_of(node: Node, descriptor: str) -> str:
+def node_label_value(node: Node, descriptor: str) -> str:
     """The node's value for node.labels.<key> or engine.labels.<key>; "" where it has none, as a branch of its own."""
     group, _, key = descriptor.partition(".labels.")
     labels = node.spec.labels if group == "node" else node.description.engine.labels

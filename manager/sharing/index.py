@@ -15,68 +15,68 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 import msgspec
 from msgspec.structs import astuple
 
-from common.wire import Arriving
+from common.wire import IncomingBlob
 
-SEGMENT = 32  # nodes of a chain, one behind the other, before a new branch begins
-HOLDERS = 64  # nodes that are remembered as holding one blob
-BLOBS = 1_000_000  # blobs that are known; those that were not asked or told of for the longest time go first
-SILENCE = 30.0  # seconds after which a node that does not say so any more is not receiving
-STEPS = 64  # nodes of the chain that are looked at for one question
+SEGMENT_LENGTH = 32  # nodes of a chain, one behind the other, before a new branch begins
+MAX_HOLDERS_PER_BLOB = 64  # nodes that are remembered as holding one blob
+MAX_BLOBS = 1_000_000  # blobs that are known; those that were not asked or told of for the longest time go first
+DOWNLOAD_REPORT_TIMEOUT = 30.0  # seconds after which a node that does not say so any more is not receiving
+MAX_CHAIN_SCAN = 64  # nodes of the chain that are looked at for one question
 
 
-class Choice(msgspec.Struct, frozen=True):
+class SourceChoice(msgspec.Struct, frozen=True):
     """`node`: the parent; `upstream`: fetch it from there; neither: nobody has it, and the upstream is no choice."""
 
     node: str = ""
     upstream: bool = False
 
 
-class _Receiver:
+class _ChainLink:
     """A node's place in a chain."""
 
     __slots__ = ("after", "before", "node", "number", "parent", "public", "seen")
 
-    def __init__(self, node: str, number: int, before: _Receiver | None) -> None:
+    def __init__(self, node: str, number: int, before: _ChainLink | None) -> None:
         self.node = node
         self.number = number
         self.before = before
-        self.after: _Receiver | None = None
+        self.after: _ChainLink | None = None
         self.parent = ""
         self.public = False
         self.seen = 0.0
 
 
-class _Blob:
+class _BlobEntry:
     """One blob: `holders` have all of it (node → whether anybody may have it), `receivers` some of it."""
 
     __slots__ = ("children", "count", "holders", "last", "numbers", "receivers")
 
     def __init__(self) -> None:
         self.holders: dict[str, bool] = {}
-        self.receivers: dict[str, _Receiver] = {}
-        self.numbers: dict[int, _Receiver] = {}
-        self.last: _Receiver | None = None
+        self.receivers: dict[str, _ChainLink] = {}
+        self.numbers: dict[int, _ChainLink] = {}
+        self.last: _ChainLink | None = None
         self.count = 0
         self.children: Counter[str] = Counter()
 
     @property
-    def empty(self) -> bool:
+    def is_empty(self) -> bool:
         return not self.holders and not self.receivers
 
-    def enter(self, node: str) -> _Receiver:
-        receiver = _Receiver(node, self.count, self.last)
+    def add_receiver(self, node: str) -> _ChainLink:
+        receiver = _ChainLink(node, self.count, self.last)
         if self.last is not None:
             self.last.after = receiver
         self.last = self.receivers[node] = self.numbers[self.count] = receiver
         self.count += 1
         return receiver
 
-    def leave(self, node: str) -> None:
+    def remove_receiver(self, node: str) -> None:
         receiver = self.receivers.pop(node, None)
         if receiver is None:
             return
         del self.numbers[receiver.number]
-        self.part(receiver)
+        self.detach_from_parent(receiver)
         if receiver.before is not None:
             receiver.before.after = receiver.after
         if receiver.after is not None:
@@ -86,24 +86,24 @@ class _Blob:
         if not self.receivers:
             self.count = 0
 
-    def follows(self, node: str, other: str) -> bool:
+    def is_descendant(self, node: str, other: str) -> bool:
         """Whether `node` waits for `other`, at once or through more nodes."""
         while self.children[other] and (receiver := self.receivers.get(node)) is not None:
             if (node := receiver.parent) == other:
                 return True
         return False
 
-    def join(self, receiver: _Receiver, parent: str) -> None:
+    def set_parent(self, receiver: _ChainLink, parent: str) -> None:
         receiver.parent = parent
         self.children[parent] += 1
 
-    def orphan(self, parent: str) -> None:
+    def detach_children(self, parent: str) -> None:
         """Nobody fetches from it any more."""
         for receiver in self.receivers.values() if self.children[parent] else ():
             if receiver.parent == parent:
-                self.part(receiver)
+                self.detach_from_parent(receiver)
 
-    def part(self, receiver: _Receiver) -> None:
+    def detach_from_parent(self, receiver: _ChainLink) -> None:
         """It fetches from its parent no more."""
         if receiver.parent:
             self.children[receiver.parent] -= 1
@@ -112,12 +112,12 @@ class _Blob:
             receiver.parent = ""
 
 
-class Index:
+class BlobIndex:
     """`lives` says whether a node can be fetched from at all. Digests are raw bytes; `now` in seconds of any one clock."""
 
     def __init__(self, lives: Callable[[str], bool]) -> None:
-        self._lives = lives
-        self._blobs: dict[bytes, _Blob] = {}
+        self._is_alive = lives
+        self._blobs: dict[bytes, _BlobEntry] = {}
 
     def __len__(self) -> int:
         return len(self._blobs)
@@ -131,40 +131,40 @@ class Index:
     def holders(self, digest: bytes) -> list[str]:
         """The nodes that hold all of a blob and live, those first that were told last."""
         blob = self._blobs.get(digest)
-        return [node for node in reversed(blob.holders) if self._lives(node)] if blob else []
+        return [node for node in reversed(blob.holders) if self._is_alive(node)] if blob else []
 
-    def gained(self, node: str, digest: bytes, *, public: bool) -> None:
+    def add_holder(self, node: str, digest: bytes, *, public: bool) -> None:
         """The node holds all of the blob."""
         blob = self._touch(digest)
-        blob.leave(node)
+        blob.remove_receiver(node)
         blob.holders.pop(node, None)
         blob.holders[node] = public
-        if len(blob.holders) > HOLDERS:
-            gone = next((other for other in blob.holders if not self._lives(other)), next(iter(blob.holders)))
+        if len(blob.holders) > MAX_HOLDERS_PER_BLOB:
+            gone = next((other for other in blob.holders if not self._is_alive(other)), next(iter(blob.holders)))
             del blob.holders[gone]
 
-    def lost(self, node: str, digest: bytes) -> None:
+    def remove_holder(self, node: str, digest: bytes) -> None:
         """The node neither holds nor receives the blob any more."""
         if (blob := self._blobs.get(digest)) is not None:
-            blob.leave(node)
+            blob.remove_receiver(node)
             blob.holders.pop(node, None)
-            self._tidy(digest, blob)
+            self._drop_if_empty(digest, blob)
 
-    def receiving(self, node: str, arriving: Iterable[Arriving], now: float) -> None:
+    def record_downloads(self, node: str, arriving: Iterable[IncomingBlob], now: float) -> None:
         """The node goes on receiving these. What it has from an upstream may be news: another leader sent it there.
 
         Others keep out until they ask: who is before them is not known.
         """
         for digest, public, upstream in map(astuple, arriving):
-            blob = self._blobs.get(digest) or _Blob()
+            blob = self._blobs.get(digest) or _BlobEntry()
             receiver = blob.receivers.get(node)
             if receiver is None and upstream and node not in blob.holders:
-                receiver = self._touch(digest).enter(node)
+                receiver = self._touch(digest).add_receiver(node)
                 receiver.public = public
             if receiver is not None:
                 receiver.seen = now
 
-    def ask(
+    def choose_source(
         self,
         node: str,
         digest: bytes,
@@ -175,7 +175,7 @@ class Index:
         avoid: Collection[str] = (),
         upstream: bool = True,
         joins: bool = True,
-    ) -> Choice:
+    ) -> SourceChoice:
         """From whom `node` is to get the blob.
 
         `proved`: it may have private ones; `public`: it receives it as one that anybody may have. `avoid`: nodes that failed
@@ -186,60 +186,64 @@ class Index:
         receiver = blob.receivers.get(node)
         if receiver is not None:
             if not upstream and not receiver.parent:  # it has just failed there, and has sent its followers away
-                blob.orphan(node)
-            blob.part(receiver)
+                blob.detach_children(node)
+            blob.detach_from_parent(receiver)
             if not upstream:  # others may reach it: they must not wait for this one
-                blob.leave(node)
+                blob.remove_receiver(node)
                 receiver = None
-        parent = self._parent(blob, receiver, node, now, proved, avoid)
+        parent = self._choose_parent(blob, receiver, node, now, proved, avoid)
         if joins and (parent or upstream):
-            receiver = receiver or blob.enter(node)
+            receiver = receiver or blob.add_receiver(node)
             receiver.seen, receiver.public = now, public
             if parent:
-                blob.join(receiver, parent)
-        self._tidy(digest, blob)
-        return Choice(node=parent) if parent else Choice(upstream=upstream)
+                blob.set_parent(receiver, parent)
+        self._drop_if_empty(digest, blob)
+        return SourceChoice(node=parent) if parent else SourceChoice(upstream=upstream)
 
-    def _parent(
-        self, blob: _Blob, receiver: _Receiver | None, node: str, now: float, proved: bool, avoid: Collection[str]
+    def _choose_parent(
+        self, blob: _BlobEntry, receiver: _ChainLink | None, node: str, now: float, proved: bool, avoid: Collection[str]
     ) -> str:
-        def fits(other: str, public: bool) -> bool:
-            return other != node and other not in avoid and (public or proved) and self._lives(other)
+        def is_eligible(other: str, public: bool) -> bool:
+            return other != node and other not in avoid and (public or proved) and self._is_alive(other)
 
-        holders = [other for other, public in blob.holders.items() if fits(other, public)]
+        holders = [other for other, public in blob.holders.items() if is_eligible(other, public)]
         best = min(holders, key=lambda other: blob.children[other], default="")
         if best and not blob.children[best]:
             return best
-        for before in self._before(blob, receiver, now):
-            if fits(before.node, before.public) and not blob.follows(before.node, node):
+        for before in self._parent_candidates(blob, receiver, now):
+            if is_eligible(before.node, before.public) and not blob.is_descendant(before.node, node):
                 busy = blob.children[before.node]
                 return best if best and blob.children[best] < busy else before.node
         return best
 
-    def _before(self, blob: _Blob, receiver: _Receiver | None, now: float) -> Iterator[_Receiver]:
+    def _parent_candidates(self, blob: _BlobEntry, receiver: _ChainLink | None, now: float) -> Iterator[_ChainLink]:
         """Whom a node may follow, best first; who fell silent loses its place."""
         number = receiver.number if receiver else blob.count
-        if number and number % SEGMENT == 0 and (branch := blob.numbers.get(number // SEGMENT - 1)) is not None:
+        if (
+            number
+            and number % SEGMENT_LENGTH == 0
+            and (branch := blob.numbers.get(number // SEGMENT_LENGTH - 1)) is not None
+        ):
             yield branch
         other = receiver.before if receiver else blob.last
-        for _ in range(STEPS):
+        for _ in range(MAX_CHAIN_SCAN):
             if other is None:
                 return
             before = other.before
-            if now - other.seen > SILENCE or not self._lives(other.node):
-                blob.leave(other.node)
+            if now - other.seen > DOWNLOAD_REPORT_TIMEOUT or not self._is_alive(other.node):
+                blob.remove_receiver(other.node)
             else:
                 yield other
             other = before
 
-    def _touch(self, digest: bytes) -> _Blob:
+    def _touch(self, digest: bytes) -> _BlobEntry:
         """The blob, as the one that was of interest last."""
-        blob = self._blobs.pop(digest, None) or _Blob()
+        blob = self._blobs.pop(digest, None) or _BlobEntry()
         self._blobs[digest] = blob
-        if len(self._blobs) > BLOBS:
+        if len(self._blobs) > MAX_BLOBS:
             del self._blobs[next(iter(self._blobs))]
         return blob
 
-    def _tidy(self, digest: bytes, blob: _Blob) -> None:
-        if blob.empty:
+    def _drop_if_empty(self, digest: bytes, blob: _BlobEntry) -> None:
+        if blob.is_empty:
             self._blobs.pop(digest, None)

@@ -14,7 +14,7 @@ from yarl import URL
 
 from common import http, trust
 from common.errors import ShoalError, Unauthorized, Unavailable
-from common.masking import plain
+from common.masking import sanitize_line
 from common.settings import Settings
 from common.textfiles import read_text
 from common.webpages import is_loopback
@@ -23,16 +23,16 @@ from manager.signin import idtoken
 if TYPE_CHECKING:
     from jwt import PyJWKSet
 
-PATIENCE = 10.0  # seconds for each answer
-KNOWN = 3600.0  # seconds for which its description and keys are remembered
-AGAIN = 30.0  # seconds after which keys are fetched again for a token whose key is unknown
-_LARGEST = 1 << 20  # bytes of an answer
-_SAID = 200  # characters of a refusal
+REQUEST_TIMEOUT = 10.0  # seconds for each answer
+CACHE_TTL = 3600.0  # seconds for which its description and keys are remembered
+KEY_REFETCH_INTERVAL = 30.0  # seconds after which keys are fetched again for a token whose key is unknown
+_MAX_RESPONSE_BYTES = 1 << 20  # bytes of an answer
+_MAX_ERROR_LENGTH = 200  # characters of a refusal
 T = TypeVar("T")
 _SCOPES = ("openid", "profile", "email", "groups", "offline_access")
 
 
-class Description(msgspec.Struct, frozen=True):
+class DiscoveryDocument(msgspec.Struct, frozen=True):
     """What of the provider's discovery document is used (OpenID Connect Discovery, 3)."""
 
     issuer: str
@@ -44,13 +44,13 @@ class Description(msgspec.Struct, frozen=True):
     token_endpoint_auth_methods_supported: tuple[str, ...] = ("client_secret_basic",)
 
 
-class _Tokens(msgspec.Struct, frozen=True):
+class _TokenResponse(msgspec.Struct, frozen=True):
     access_token: str = ""
     id_token: str = ""
     refresh_token: str = ""
 
 
-class Person(NamedTuple):
+class OidcIdentity(NamedTuple):
     """`refresh` is the token by which the provider can be asked again; "" where it gives none."""
 
     subject: str
@@ -59,93 +59,95 @@ class Person(NamedTuple):
     refresh: str
 
 
-class Provider:
+class OidcProvider:
     """`settings.oidc_issuer` is not empty."""
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
         self.issuer = settings.oidc_issuer
-        self._turn = asyncio.Lock()
-        self._description: Description | None = None
+        self._lock = asyncio.Lock()
+        self._discovery: DiscoveryDocument | None = None
         self._keys: PyJWKSet | None = None
-        self._read = self._read_keys = 0.0  # when, on the monotonic clock
+        self._discovery_fetched_at = self._keys_fetched_at = 0.0  # when, on the monotonic clock
 
-    async def address(self) -> str:
+    async def authorization_url(self) -> str:
         """Where a browser signs in; what is of one sign-in alone has to be added. Raises Unavailable."""
-        known = await self._known()
+        known = await self._get_discovery()
         scopes = self._settings.oidc_scopes or [name for name in _SCOPES if name in known.scopes_supported]
         scope = " ".join(dict.fromkeys(["openid", *scopes]))
         about = {"response_type": "code", "client_id": self._settings.oidc_client, "scope": scope}
         return str(URL(known.authorization_endpoint).update_query(about))
 
-    async def redeem(self, code: str, verifier: str, redirect: str, nonce: str) -> Person:
+    async def redeem_code(self, code: str, verifier: str, redirect: str, nonce: str) -> OidcIdentity:
         """Who has signed in. Raises Unauthorized, Unavailable."""
-        tokens = await self._tokens(
+        tokens = await self._request_tokens(
             grant_type="authorization_code", code=code, code_verifier=verifier, redirect_uri=redirect
         )
         if not tokens.id_token:
             raise Unauthorized("the provider gave no ID token: its client has to be one for OpenID Connect")
-        return await self._person(tokens, await self._claims(tokens.id_token, nonce))
+        return await self._build_identity(tokens, await self._verify_claims(tokens.id_token, nonce))
 
-    async def again(self, refresh: str, subject: str) -> Person:
+    async def refresh_identity(self, refresh: str, subject: str) -> OidcIdentity:
         """What the provider says now of who signed in before. Raises Unauthorized where it does not know him any more, Unavailable."""
-        tokens = await self._tokens(grant_type="refresh_token", refresh_token=refresh)
-        found = await self._claims(tokens.id_token) if tokens.id_token else {"sub": subject}
+        tokens = await self._request_tokens(grant_type="refresh_token", refresh_token=refresh)
+        found = await self._verify_claims(tokens.id_token) if tokens.id_token else {"sub": subject}
         if found["sub"] != subject:
             raise Unauthorized("the provider's token is about somebody else")
-        person = await self._person(tokens, found)
+        person = await self._build_identity(tokens, found)
         return person if person.refresh else person._replace(refresh=refresh)
 
-    async def _person(self, tokens: _Tokens, found: dict[str, Any]) -> Person:
+    async def _build_identity(self, tokens: _TokenResponse, found: dict[str, Any]) -> OidcIdentity:
         """Providers may tell the rest where they are asked for it, and not in the ID token."""
         wanted = {self._settings.oidc_groups_claim, self._settings.oidc_name_claim}
-        known = await self._known()
+        known = await self._get_discovery()
         if not wanted <= found.keys() and known.userinfo_endpoint and tokens.access_token:
             headers = {"Authorization": f"Bearer {tokens.access_token}"}
-            told = _read(await self._ask("GET", known.userinfo_endpoint, headers=headers), dict[str, Any])
+            told = _decode_response(
+                await self._request("GET", known.userinfo_endpoint, headers=headers), dict[str, Any]
+            )
             if told.get("sub") != found["sub"]:
                 raise Unauthorized("the provider's answers are about different people")
             found = {**told, **found}
         groups = found.get(self._settings.oidc_groups_claim) or []
         name = found.get(self._settings.oidc_name_claim) or found.get("email") or found["sub"]
-        return Person(
+        return OidcIdentity(
             found["sub"], str(name), [groups] if isinstance(groups, str) else [*map(str, groups)], tokens.refresh_token
         )
 
-    async def _claims(self, token: str, nonce: str | None = None) -> dict[str, Any]:
-        keys = await self._known_keys(idtoken.key_id(token))
-        return idtoken.claims(token, keys, self.issuer, self._settings.oidc_client, nonce)
+    async def _verify_claims(self, token: str, nonce: str | None = None) -> dict[str, Any]:
+        keys = await self._get_signing_keys(idtoken.signing_key_id(token))
+        return idtoken.verify_id_token(token, keys, self.issuer, self._settings.oidc_client, nonce)
 
-    async def _known(self) -> Description:
-        async with self._turn:
-            if self._description is None or time.monotonic() - self._read > KNOWN:
-                text = await self._ask("GET", f"{self.issuer.rstrip('/')}/.well-known/openid-configuration")
-                found = _read(text, Description)
+    async def _get_discovery(self) -> DiscoveryDocument:
+        async with self._lock:
+            if self._discovery is None or time.monotonic() - self._discovery_fetched_at > CACHE_TTL:
+                text = await self._request("GET", f"{self.issuer.rstrip('/')}/.well-known/openid-configuration")
+                found = _decode_response(text, DiscoveryDocument)
                 if found.issuer != self.issuer:
                     raise Unavailable(f"the provider calls itself {found.issuer}, and not {self.issuer}: set it so")
-                self._description, self._read = found, time.monotonic()
-            return self._description
+                self._discovery, self._discovery_fetched_at = found, time.monotonic()
+            return self._discovery
 
-    async def _known_keys(self, wanted: str | None) -> PyJWKSet:
+    async def _get_signing_keys(self, wanted: str | None) -> PyJWKSet:
         """Providers change their keys: those are fetched again for a token that names another one, but not each time."""
         from jwt import PyJWKSet, PyJWTError
 
-        known = await self._known()
-        async with self._turn:
-            age = time.monotonic() - self._read_keys
+        known = await self._get_discovery()
+        async with self._lock:
+            age = time.monotonic() - self._keys_fetched_at
             is_there = self._keys is not None and any(wanted in (None, key.key_id) for key in self._keys)
-            if self._keys is None or age > (KNOWN if is_there else AGAIN):
+            if self._keys is None or age > (CACHE_TTL if is_there else KEY_REFETCH_INTERVAL):
                 try:
-                    self._keys = PyJWKSet.from_json((await self._ask("GET", known.jwks_uri)).decode())
+                    self._keys = PyJWKSet.from_json((await self._request("GET", known.jwks_uri)).decode())
                 except (PyJWTError, AttributeError) as error:
                     raise Unavailable(f"the provider's keys cannot be used: {error}") from None
-                self._read_keys = time.monotonic()
+                self._keys_fetched_at = time.monotonic()
             return self._keys
 
-    async def _tokens(self, **form: str) -> _Tokens:
-        known, client = await self._known(), self._settings.oidc_client
+    async def _request_tokens(self, **form: str) -> _TokenResponse:
+        known, client = await self._get_discovery(), self._settings.oidc_client
         headers = {}
-        if secret := await asyncio.to_thread(_secret, self._settings.oidc_secret):
+        if secret := await asyncio.to_thread(_read_client_secret, self._settings.oidc_secret):
             if "client_secret_basic" in known.token_endpoint_auth_methods_supported:
                 account = f"{quote_plus(client)}:{quote_plus(secret)}".encode()
                 headers["Authorization"] = f"Basic {b64encode(account).decode()}"
@@ -153,9 +155,11 @@ class Provider:
                 form |= {"client_id": client, "client_secret": secret}
         else:
             form["client_id"] = client
-        return _read(await self._ask("POST", known.token_endpoint, data=form, headers=headers), _Tokens)
+        return _decode_response(
+            await self._request("POST", known.token_endpoint, data=form, headers=headers), _TokenResponse
+        )
 
-    async def _ask(self, method: str, address: str, **options: Any) -> bytes:
+    async def _request(self, method: str, address: str, **options: Any) -> bytes:
         """JSON. Raises Unauthorized where the provider refuses a code or a token, Unavailable."""
         try:
             url = URL(address)
@@ -163,21 +167,21 @@ class Provider:
                 raise Unavailable(
                     f"the provider's address {url.with_query(None)} has no TLS: it has to begin with https://"
                 )
-            connector = aiohttp.TCPConnector(ssl=trust.system())
-            limit = aiohttp.ClientTimeout(total=PATIENCE)
+            connector = aiohttp.TCPConnector(ssl=trust.system_client_context())
+            limit = aiohttp.ClientTimeout(total=REQUEST_TIMEOUT)
             async with (
                 aiohttp.ClientSession(connector=connector, timeout=limit) as session,
                 session.request(method, url, allow_redirects=False, **options) as answer,
             ):
-                text = await http.bounded(answer.content, _LARGEST, "the provider's answer")
+                text = await http.read_bounded(answer.content, _MAX_RESPONSE_BYTES, "the provider's answer")
         except (aiohttp.ClientError, OSError, ValueError) as error:
             raise Unavailable(f"the provider {self.issuer} does not answer: {error or type(error).__name__}") from None
         if answer.status == 200:
             return text
-        raise _refusal(answer.status, text)
+        raise _parse_error(answer.status, text)
 
 
-def _read(text: bytes, kind: type[T]) -> T:
+def _decode_response(text: bytes, kind: type[T]) -> T:
     """Raises Unavailable."""
     try:
         return msgspec.json.decode(text, type=kind)
@@ -185,7 +189,7 @@ def _read(text: bytes, kind: type[T]) -> T:
         raise Unavailable(f"the provider's answer cannot be read: {error}") from None
 
 
-def _refusal(status: int, text: bytes) -> ShoalError:
+def _parse_error(status: int, text: bytes) -> ShoalError:
     """RFC 6749, 5.2. Only a refused grant is the user's matter; all else is between this cluster and the provider."""
     try:
         said = msgspec.json.decode(text, type=dict[str, Any])
@@ -193,12 +197,12 @@ def _refusal(status: int, text: bytes) -> ShoalError:
         said = {}
     code = str(said.get("error", f"status {status}"))
     words = f"{code}: {said['error_description']}" if said.get("error_description") else code
-    shown = plain(words)[:_SAID]
+    shown = sanitize_line(words)[:_MAX_ERROR_LENGTH]
     kind = Unauthorized if code == "invalid_grant" else Unavailable
     return kind(f"the provider refuses ({shown})")
 
 
-def _secret(file: str) -> str:
+def _read_client_secret(file: str) -> str:
     """Raises Unavailable."""
     try:
         return read_text(file).strip() if file else ""

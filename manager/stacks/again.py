@@ -7,31 +7,31 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from common.model import Service, Task, Version
-from manager.state.slots import Ids, by_slot, finished, is_job, live, new_task
+from manager.state.slots import IdGenerator, group_by_slot, is_job, is_slot_finished, new_task, should_run
 from manager.state.specs import task_spec
 from manager.store.base import Put, View
-from manager.validation.accepted import next_iteration
+from manager.validation.accepted import advance_job_iteration
 
 
-def started(view: View, service: Service, ids: Ids) -> Sequence[Put]:
+def start_service(view: View, service: Service, ids: IdGenerator) -> Sequence[Put]:
     """A service that was stopped has tasks again, and one whose tasks have ended for good has new ones. They wait for what the service
     depends on."""
     if service.stopped:
         return (Put(replace(service, stopped=False, cleared=(0, 0))),)
     if is_job(service):
-        over = not any(map(live, view.find(Task, "service", service.id)))
-        return (Put(next_iteration(view, service, service)),) if over and not service.spec.schedule else ()
+        over = not any(map(should_run, view.find(Task, "service", service.id)))
+        return (Put(advance_job_iteration(view, service, service)),) if over and not service.spec.schedule else ()
     tasks = finished_tasks(view, service)
-    return run_again(view, service, tasks, ids) if tasks else ()
+    return rerun_tasks(view, service, tasks, ids) if tasks else ()
 
 
 def finished_tasks(view: View, service: Service) -> list[Task]:
     """The last one of each slot that is left at that."""
-    slots = by_slot(view.find(Task, "service", service.id)).values()
-    return [tasks[-1] for tasks in slots if not any(map(live, tasks)) and finished(service, tasks)]
+    slots = group_by_slot(view.find(Task, "service", service.id)).values()
+    return [tasks[-1] for tasks in slots if not any(map(should_run, tasks)) and is_slot_finished(service, tasks)]
 
 
-def run_again(view: View, service: Service, tasks: list[Task], ids: Ids) -> tuple[Put, ...]:
+def rerun_tasks(view: View, service: Service, tasks: list[Task], ids: IdGenerator) -> tuple[Put, ...]:
     """Successors, which wait for what the service depends on as those before them did. Those belong to no version any more: they would
     count as done."""
     service = replace(service, cleared=(0, 0))

@@ -10,31 +10,39 @@ from typing import Any
 from msgspec.structs import replace
 
 from common.compose.keys import check_map
-from common.compose.values import labels
-from manager.stacks.prepared import Prepared, prepare
+from common.compose.values import as_labels
+from manager.stacks.prepared import PreparedDeployment, prepare_deployment
 from manager.stacks.revisions import find_stack
 from manager.store.base import View
 
-STACK_DEPLOY = "stack deploy"  # the note of a revision that was read in that way by intent
+STACK_DEPLOY_NOTE = "stack deploy"  # the note of a revision that was read in that way by intent
 
 
-def as_deployed(view: View, prepared: Prepared) -> Prepared:
+def keep_legacy_services(view: View, prepared: PreparedDeployment) -> PreparedDeployment:
     """With those services as they are. Raises Conflict, InvalidArgument."""
     name, wanted = prepared.name, prepared.deployment
     stack = find_stack(view, name)
-    present = stack.present.project.get("services", {}) if stack and stack.present.note != STACK_DEPLOY else {}
-    same = {key: old for key, old in wanted.before.items() if key in present and _core(old) == _core(present[key])}
+    present = (
+        stack.current_revision.project.get("services", {})
+        if stack and stack.current_revision.note != STACK_DEPLOY_NOTE
+        else {}
+    )
+    same = {
+        key: old
+        for key, old in wanted.before.items()
+        if key in present and _comparable_service(old) == _comparable_service(present[key])
+    }
     if not same or prepared.found.faults:
         return prepared
     services = wanted.project["services"]
     wanted = replace(wanted, project={**wanted.project, "services": {**services, **same}}, before={})
-    prepared = prepare(name, wanted)._replace(spared=prepared.spared)
+    prepared = prepare_deployment(name, wanted)._replace(spared=prepared.spared)
     told = "kept as an earlier release read them, until they change in the file"
     prepared.found.notes.append(f"services {', '.join(sorted(same))}: {told}")
     return prepared
 
 
-def _core(service: dict[str, Any]) -> dict[str, Any]:
+def _comparable_service(service: dict[str, Any]) -> dict[str, Any]:
     """Without the number of tasks, which command lines change, too."""
     deploy = check_map(service.get("deploy"), "deploy")
-    return {**service, "deploy": {**deploy, "labels": labels(deploy.get("labels"), "deploy"), "replicas": None}}
+    return {**service, "deploy": {**deploy, "labels": as_labels(deploy.get("labels"), "deploy"), "replicas": None}}

@@ -8,40 +8,40 @@ from typing import Any
 import msgspec
 
 from common.compose import schedule
-from common.compose.beyond import PLAIN
-from common.compose.names import AS_PROJECT, IMAGE, RENEWED
+from common.compose.beyond import SIMPLE_FIELDS
+from common.compose.names import COMPOSE_MODE_LABEL, IMAGE_LABEL, VOLUMES_RENEWED_LABEL
 from common.model import Network, ServiceSpec
 from common.model.base import Spec
 from common.notation import autoscale
 from common.notation.units import duration_text
 from manager.store.base import View
 
-_CONTAINER, _TASK = "TaskTemplate.ContainerSpec.", "TaskTemplate."
-_WORDS = {
-    f"{_CONTAINER}Image": "image",
-    f"{_CONTAINER}Env": "environment",
-    f"{_CONTAINER}Command": "entrypoint",
-    f"{_CONTAINER}Args": "command",
-    f"{_CONTAINER}Labels": "labels",
-    f"{_CONTAINER}Mounts": "volumes",
-    f"{_CONTAINER}Hosts": "extra_hosts",
-    f"{_CONTAINER}Dir": "working_dir",
-    f"{_CONTAINER}Healthcheck": "healthcheck",
-    f"{_CONTAINER}Secrets": "secrets",
-    f"{_CONTAINER}Configs": "configs",
-    **{f"{_CONTAINER}{field}": key for key, (field, _) in PLAIN.items()},
-    f"{_CONTAINER}OnChange": "x-shoal.on_change",
-    f"{_CONTAINER}OnUnhealthy": "x-shoal.on_unhealthy",
-    f"{_CONTAINER}Devices": "devices",
-    f"{_CONTAINER}DeviceRequests": "devices",
-    f"{_CONTAINER}Links": "links",
-    f"{_TASK}Networks": "networks",
-    f"{_TASK}LogDriver": "logging",
-    f"{_TASK}Resources.Limits": "deploy.resources.limits",
-    f"{_TASK}Resources.Reservations": "deploy.resources.reservations",
-    f"{_TASK}RestartPolicy": "deploy.restart_policy",
-    f"{_TASK}Placement": "deploy.placement",
-    f"{_TASK}Placement.Pinned": "node",
+_CONTAINER_PREFIX, _TASK_PREFIX = "TaskTemplate.ContainerSpec.", "TaskTemplate."
+_COMPOSE_NAMES = {
+    f"{_CONTAINER_PREFIX}Image": "image",
+    f"{_CONTAINER_PREFIX}Env": "environment",
+    f"{_CONTAINER_PREFIX}Command": "entrypoint",
+    f"{_CONTAINER_PREFIX}Args": "command",
+    f"{_CONTAINER_PREFIX}Labels": "labels",
+    f"{_CONTAINER_PREFIX}Mounts": "volumes",
+    f"{_CONTAINER_PREFIX}Hosts": "extra_hosts",
+    f"{_CONTAINER_PREFIX}Dir": "working_dir",
+    f"{_CONTAINER_PREFIX}Healthcheck": "healthcheck",
+    f"{_CONTAINER_PREFIX}Secrets": "secrets",
+    f"{_CONTAINER_PREFIX}Configs": "configs",
+    **{f"{_CONTAINER_PREFIX}{field}": key for key, (field, _) in SIMPLE_FIELDS.items()},
+    f"{_CONTAINER_PREFIX}OnChange": "x-shoal.on_change",
+    f"{_CONTAINER_PREFIX}OnUnhealthy": "x-shoal.on_unhealthy",
+    f"{_CONTAINER_PREFIX}Devices": "devices",
+    f"{_CONTAINER_PREFIX}DeviceRequests": "devices",
+    f"{_CONTAINER_PREFIX}Links": "links",
+    f"{_TASK_PREFIX}Networks": "networks",
+    f"{_TASK_PREFIX}LogDriver": "logging",
+    f"{_TASK_PREFIX}Resources.Limits": "deploy.resources.limits",
+    f"{_TASK_PREFIX}Resources.Reservations": "deploy.resources.reservations",
+    f"{_TASK_PREFIX}RestartPolicy": "deploy.restart_policy",
+    f"{_TASK_PREFIX}Placement": "deploy.placement",
+    f"{_TASK_PREFIX}Placement.Pinned": "node",
     "DependsOn": "depends_on",
     "Web": "x-shoal.web",
     "Autoscale": "deploy.autoscale",
@@ -58,10 +58,14 @@ _WORDS = {
     "RollbackConfig": "deploy.rollback_config",
     "Labels": "deploy.labels",
 }
-_UNTOLD = {"Confined", "Traefik", *(f"deploy.labels.{label}" for label in (AS_PROJECT, IMAGE, RENEWED))}
-_ABSENT = {f"{_TASK}RestartPolicy.Condition": "any"}  # what holds where a field is left out
-_DURATIONS = ("Autoscale.DownAfter", "Schedule.StartDeadline", "Canary.Quiet")
-_KNOWN_BY = (
+_HIDDEN_FIELDS = {
+    "Confined",
+    "Traefik",
+    *(f"deploy.labels.{label}" for label in (COMPOSE_MODE_LABEL, IMAGE_LABEL, VOLUMES_RENEWED_LABEL)),
+}
+_IMPLICIT_DEFAULTS = {f"{_TASK_PREFIX}RestartPolicy.Condition": "any"}  # what holds where a field is left out
+_DURATION_FIELDS = ("Autoscale.DownAfter", "Schedule.StartDeadline", "Canary.Quiet")
+_LIST_ENTRY_KEYS = (
     "Service",
     "SecretName",
     "ConfigName",
@@ -73,7 +77,7 @@ _KNOWN_BY = (
 )  # of entries in lists
 
 
-class Field(Spec, frozen=True, kw_only=True):
+class FieldChange(Spec, frozen=True, kw_only=True):
     """`old` and `new` are as text, "" where there is nothing."""
 
     name: str
@@ -81,16 +85,16 @@ class Field(Spec, frozen=True, kw_only=True):
     new: str = ""
 
 
-def service_fields(view: View, old: ServiceSpec, new: ServiceSpec) -> list[Field]:
-    found = _differences(_named(view, old), _named(view, new))
-    return [field for field in found if field.name not in _UNTOLD]
+def diff_service_specs(view: View, old: ServiceSpec, new: ServiceSpec) -> list[FieldChange]:
+    found = _diff_values(_with_network_names(view, old), _with_network_names(view, new))
+    return [field for field in found if field.name not in _HIDDEN_FIELDS]
 
 
-def differences(old: msgspec.Struct, new: msgspec.Struct) -> list[Field]:
-    return _differences(msgspec.to_builtins(old), msgspec.to_builtins(new))
+def diff_structs(old: msgspec.Struct, new: msgspec.Struct) -> list[FieldChange]:
+    return _diff_values(msgspec.to_builtins(old), msgspec.to_builtins(new))
 
 
-def _named(view: View, spec: ServiceSpec) -> dict[str, Any]:
+def _with_network_names(view: View, spec: ServiceSpec) -> dict[str, Any]:
     """The spec with its networks' names instead of their ids."""
     raw: dict[str, Any] = msgspec.to_builtins(spec)
     for attachment in raw.get("TaskTemplate", {}).get("Networks", ()):
@@ -99,40 +103,43 @@ def _named(view: View, spec: ServiceSpec) -> dict[str, Any]:
     return raw
 
 
-def _differences(old: Any, new: Any) -> list[Field]:
-    before, after = dict(_leaves(old, "")), dict(_leaves(new, ""))
-    pairs = {path: [side.get(path, _ABSENT.get(path, "")) for side in (before, after)] for path in {**before, **after}}
-    return [_field(path, old, new) for path, (old, new) in pairs.items() if old != new]
+def _diff_values(old: Any, new: Any) -> list[FieldChange]:
+    before, after = dict(_flatten(old, "")), dict(_flatten(new, ""))
+    pairs = {
+        path: [side.get(path, _IMPLICIT_DEFAULTS.get(path, "")) for side in (before, after)]
+        for path in {**before, **after}
+    }
+    return [_field_change(path, old, new) for path, (old, new) in pairs.items() if old != new]
 
 
-def _field(path: str, old: str, new: str) -> Field:
+def _field_change(path: str, old: str, new: str) -> FieldChange:
     for id in (".SecretID", ".ConfigID"):
         if path.endswith(id) and old and new:
-            return Field(name=_words(path.removesuffix(id)), old="old content", new="new content")
-    return Field(name=_words(path), old=old, new=new)
+            return FieldChange(name=_compose_name(path.removesuffix(id)), old="old content", new="new content")
+    return FieldChange(name=_compose_name(path), old=old, new=new)
 
 
-def _words(path: str) -> str:
-    known = max((name for name in _WORDS if path == name or path.startswith(f"{name}.")), key=len, default="")
+def _compose_name(path: str) -> str:
+    known = max((name for name in _COMPOSE_NAMES if path == name or path.startswith(f"{name}.")), key=len, default="")
     if known:
-        return _WORDS[known] + path[len(known) :]
-    return path.removeprefix(_CONTAINER).removeprefix(_TASK)
+        return _COMPOSE_NAMES[known] + path[len(known) :]
+    return path.removeprefix(_CONTAINER_PREFIX).removeprefix(_TASK_PREFIX)
 
 
-def _leaves(value: Any, path: str) -> Iterator[tuple[str, str]]:
+def _flatten(value: Any, path: str) -> Iterator[tuple[str, str]]:
     """(path, text) of every single value; entries of lists go by what they are known by."""
     if isinstance(value, dict):
         for key, item in value.items():
-            yield from _leaves(item, f"{path}.{key}" if path else key)
+            yield from _flatten(item, f"{path}.{key}" if path else key)
     elif isinstance(value, list) and value and all(isinstance(item, dict) for item in value):
         for number, item in enumerate(value):
-            known_by = next((str(item[key]) for key in _KNOWN_BY if key in item), str(number))
-            yield from _leaves(item, f"{path}.{known_by}")
-    elif path == f"{_CONTAINER}Env":
+            known_by = next((str(item[key]) for key in _LIST_ENTRY_KEYS if key in item), str(number))
+            yield from _flatten(item, f"{path}.{known_by}")
+    elif path == f"{_CONTAINER_PREFIX}Env":
         for setting in value:
             name, _, text = setting.partition("=")
             yield f"{path}.{name}", text
-    elif path in _DURATIONS:
+    elif path in _DURATION_FIELDS:
         yield path, duration_text(value)
     elif isinstance(value, str):
         yield path, value

@@ -7,43 +7,43 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from common.errors import InvalidArgument, NotFound
-from common.gitsource import repository
+from common.gitsource import normalize_git_url
 from common.ids import object_id
-from common.model import SECOND, Follow, Secret, Stack, StackSpec
-from common.repository import Found
-from manager.stacks.deploying import deploy
-from manager.stacks.prepared import Prepared
+from common.model import SECOND, GitOpsSource, Secret, Stack, StackSpec
+from common.repository import FetchProjectResponse
+from manager.stacks.deploying import plan_deploy
+from manager.stacks.prepared import PreparedDeployment
 from manager.stacks.revisions import find_stack
 from manager.state import accounts
 from manager.state.vault import Vault
 from manager.store.base import Change, Delete, Put, View
 
-_NOT_IN_BRANCHES = frozenset(" ~^:?*[\\")
+_INVALID_BRANCH_CHARS = frozenset(" ~^:?*[\\")
 
 
-def checked(wanted: Follow) -> Follow:
+def validate_gitops_settings(wanted: GitOpsSource) -> GitOpsSource:
     """Raises InvalidArgument."""
-    if not wanted.branch.isprintable() or _NOT_IN_BRANCHES & {*wanted.branch}:
+    if not wanted.branch.isprintable() or _INVALID_BRANCH_CHARS & {*wanted.branch}:
         raise InvalidArgument(f"invalid branch {wanted.branch!r}: give the name of a branch, as main")
     if not wanted.path.strip("/") or "\0" in wanted.path:
         raise InvalidArgument(f"invalid path {wanted.path!r}: give that of the compose file in the repository")
     if wanted.every < SECOND:
         raise InvalidArgument("a repository can be asked once a second at most")
-    return replace(wanted, url=repository(wanted.url))
+    return replace(wanted, url=normalize_git_url(wanted.url))
 
 
-def follow(
-    view: View, name: str, wanted: Follow, vault: Vault, given: str = "", ids: Callable[[], str] = object_id
+def enable_sync(
+    view: View, name: str, wanted: GitOpsSource, vault: Vault, given: str = "", ids: Callable[[], str] = object_id
 ) -> list[Change]:
     """The stack begins anew with what the repository says. `given`: accounts for its images. Raises Conflict, NotFound."""
     if wanted.secret:
-        secret_of(view, wanted)
+        repository_secret(view, wanted)
     stack = find_stack(view, name) or Stack(id=ids(), spec=StackSpec(name=name))
-    sealed = accounts.seal_all(vault, stack.id, given)
+    sealed = accounts.seal_stack_credentials(vault, stack.id, given)
     return [Put(replace(stack, follow=wanted, commit="", trouble="", hosts="", accounts=sealed))]
 
 
-def unfollow(view: View, name: str) -> list[Change]:
+def disable_sync(view: View, name: str) -> list[Change]:
     """Raises NotFound."""
     stack = find_stack(view, name)
     if stack is None or stack.follow is None:
@@ -52,7 +52,7 @@ def unfollow(view: View, name: str) -> list[Change]:
     return [Put(alone) if stack.revisions else Delete(stack)]
 
 
-def secret_of(view: View, wanted: Follow) -> Secret:
+def repository_secret(view: View, wanted: GitOpsSource) -> Secret:
     """Raises NotFound."""
     found = next(iter(view.find(Secret, "name", wanted.secret.lower())), None)
     if found is None:
@@ -60,19 +60,21 @@ def secret_of(view: View, wanted: Follow) -> Secret:
     return found
 
 
-def present(view: View, asked: Stack) -> Stack | None:
+def stack_if_unchanged(view: View, asked: Stack) -> Stack | None:
     """The stack as it is now, if nobody changed what it follows, or deployed a commit, since the repository was asked."""
     stack = view.get(Stack, asked.id)
     same = stack is not None and (stack.follow, stack.commit) == (asked.follow, asked.commit)
     return stack if same else None
 
 
-def deploy_commit(view: View, asked: Stack, found: Found, prepared: Prepared, vault: Vault) -> list[Change]:
+def deploy_commit(
+    view: View, asked: Stack, found: FetchProjectResponse, prepared: PreparedDeployment, vault: Vault
+) -> list[Change]:
     """One transaction with the commit's name in it, so that no other manager deploys it again. Raises Refused."""
-    stack = present(view, asked)
+    stack = stack_if_unchanged(view, asked)
     if stack is None:
         return []
-    changes = deploy(view, prepared, vault, note=f"commit {found.commit[:12]}").changes
+    changes = plan_deploy(view, prepared, vault, note=f"commit {found.commit[:12]}").changes
     revised = next((change.object for change in changes if isinstance(change.object, Stack)), stack)
     others = [change for change in changes if not isinstance(change.object, Stack)]
     return [*others, Put(replace(revised, commit=found.commit, trouble="", hosts=found.hosts))]

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from typing import Any
 
-from manager.store.base import Stored, T, View
+from manager.store.base import StoredObject, T, View
 from manager.store.indices import indices_of
 from manager.store.tables import Table
 
@@ -15,69 +15,69 @@ class OverlayView:
     """A View over another one, with the objects that were put or deleted since."""
 
     def __init__(self, view: View) -> None:
-        self._view = view
+        self._base = view
         self._tables: dict[type, Table] = {}
-        self._hidden: dict[type, set[str]] = {}
+        self._shadowed_ids: dict[type, set[str]] = {}
 
-    def put(self, object: Stored) -> None:
+    def put(self, object: StoredObject) -> None:
         table = self._table(type(object))
         table.set(table.objects.get(object.id), object)
-        self._hidden[type(object)].add(object.id)
+        self._shadowed_ids[type(object)].add(object.id)
 
-    def delete(self, object: Stored) -> None:
+    def delete(self, object: StoredObject) -> None:
         table = self._table(type(object))
         if (known := table.objects.get(object.id)) is not None:
             table.set(known, None)
-        self._hidden[type(object)].add(object.id)
+        self._shadowed_ids[type(object)].add(object.id)
 
     @property
     def revision(self) -> int:
-        return self._view.revision
+        return self._base.revision
 
     @property
     def now(self) -> datetime:
-        return self._view.now
+        return self._base.now
 
     def get(self, kind: type[T], id: str) -> T | None:
-        if id not in self._hidden.get(kind, ()):
-            return self._view.get(kind, id)
+        if id not in self._shadowed_ids.get(kind, ()):
+            return self._base.get(kind, id)
         found: T | None = self._tables[kind].objects.get(id)
         return found
 
     def all(self, kind: type[T]) -> Sequence[T]:
-        found: list[T] = [*self._left(kind, self._view.all(kind)), *self._own(kind)]
+        found: list[T] = [*self._without_shadowed(kind, self._base.all(kind)), *self._overlay_objects(kind)]
         return found
 
     def find(self, kind: type[T], index: str, key: str) -> Sequence[T]:
         table: Any = self._tables.get(kind)
         if table is None:
-            return self._view.find(kind, index, key)
-        found: list[T] = [*self._left(kind, self._view.find(kind, index, key)), *table.find(index, key)]
+            return self._base.find(kind, index, key)
+        found: list[T] = [*self._without_shadowed(kind, self._base.find(kind, index, key)), *table.find(index, key)]
         return found
 
     def latest(self, kind: type[T], index: str, key: str) -> Iterator[T]:
         return reversed(self.find(kind, index, key))
 
     def count(self, kind: type[T]) -> int:
-        hidden = sum(self._view.get(kind, id) is not None for id in self._hidden.get(kind, ()))
-        return self._view.count(kind) - hidden + len(self._own(kind))
+        hidden = sum(self._base.get(kind, id) is not None for id in self._shadowed_ids.get(kind, ()))
+        return self._base.count(kind) - hidden + len(self._overlay_objects(kind))
 
     def size(self, kind: type[T], index: str, key: str) -> int:
         return len(self.find(kind, index, key))
 
     def sizes(self, kind: type[T], index: str) -> Mapping[str, int]:
         own = self._tables[kind].sizes(index) if kind in self._tables else {}
-        keys = {**self._view.sizes(kind, index), **own}
+        keys = {**self._base.sizes(kind, index), **own}
         return {key: size for key in keys if (size := len(self.find(kind, index, key)))}
 
     def _table(self, kind: type) -> Table:
         if kind not in self._tables:
-            self._tables[kind], self._hidden[kind] = Table(indices_of(kind)), set()
+            self._tables[kind], self._shadowed_ids[kind] = Table(indices_of(kind)), set()
         return self._tables[kind]
 
-    def _own(self, kind: type) -> list[Any]:
+    def _overlay_objects(self, kind: type) -> list[Any]:
         return [*self._tables[kind].objects.values()] if kind in self._tables else []
 
-    def _left(self, kind: type, found: Iterable[Any]) -> list[Any]:
-        hidden = self._hidden.get(kind, ())
+    def _without_shadowed(self, kind: type, found: Iterable[Any]) -> list[Any]:
+        hidden = self._shadowed_ids.get(kind, ())
         return [object for object in found if object.id not in hidden]

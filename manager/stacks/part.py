@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from manager.stacks.plan import Step
+from manager.stacks.plan import PlanStep
 from manager.store.base import Change
 
 
-class Part(NamedTuple):
-    step: Step
+class ObjectPlan(NamedTuple):
+    step: PlanStep
     changes: tuple[Change, ...] = ()

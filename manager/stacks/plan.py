@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from common.compose.faults import Fault
+from common.compose.faults import ComposeError
 from common.errors import InvalidArgument
 from common.model.base import Spec
-from manager.stacks.fields import Field
+from manager.stacks.fields import FieldChange
 
 
-class Step(Spec, frozen=True, kw_only=True):
+class PlanStep(Spec, frozen=True, kw_only=True):
     """What becomes of one object. `key`: where the compose file has it, "services.web"; `action`: create, update, remove or keep.
 
     `restarts`: how many running tasks are replaced, because of the fields in `why`; of a service that is kept, how many run again that had
@@ -21,8 +21,8 @@ class Step(Spec, frozen=True, kw_only=True):
     name: str
     action: str
     key: str = ""
-    fields: list[Field] = []
-    shown: list[Field] = []
+    fields: list[FieldChange] = []
+    shown: list[FieldChange] = []
     restarts: int = 0
     first: int = 0
     why: list[str] = []
@@ -35,13 +35,13 @@ class Plan(Spec, frozen=True, kw_only=True, omit_defaults=False):
     name: str
     revision: int
     changed: bool
-    steps: list[Step] = []
+    steps: list[PlanStep] = []
     notes: list[str] = []
 
 
-class Refused(InvalidArgument):
+class DeployRejected(InvalidArgument):
     """Everything that is wrong with a project."""
 
-    def __init__(self, faults: Sequence[Fault]) -> None:
+    def __init__(self, faults: Sequence[ComposeError]) -> None:
         super().__init__("\n".join(fault.message for fault in faults))
-        self.faults = faults
+        self.errors = faults

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from common.errors import Conflict, NotFound
 from common.model import Deployment, PinnedImage, Revision, Service, Stack
-from common.model.stack import KEPT, SPACE
-from manager.state.contents import name_of, place_of
+from common.model.stack import MAX_REVISIONS, MAX_REVISIONS_SIZE
+from manager.state.contents import content_hmac, content_seal_id
 from manager.state.vault import Vault
 from manager.store.base import View
 
@@ -23,11 +23,11 @@ def find_stack(view: View, name: str) -> Stack | None:
     return found
 
 
-def with_revision(view: View, stack: Stack, wanted: Deployment, vault: Vault, note: str) -> Stack:
+def append_revision(view: View, stack: Stack, wanted: Deployment, vault: Vault, note: str) -> Stack:
     """`stack` with what is deployed now as its last revision; the same one where that is in it already."""
-    present = stack.present
-    keys = {place: name_of(vault.key, stack, data) for place, data in wanted.contents.items()}
-    images = {name: _image(present, wanted, name) for name in wanted.project.get("services", {})}
+    present = stack.current_revision
+    keys = {place: content_hmac(vault.key, stack, data) for place, data in wanted.contents.items()}
+    images = {name: _pinned_image(present, wanted, name) for name in wanted.project.get("services", {})}
     revision = Revision(
         number=present.number + 1,
         project=wanted.project,
@@ -37,24 +37,24 @@ def with_revision(view: View, stack: Stack, wanted: Deployment, vault: Vault, no
         at=view.now,
         note=note,
     )
-    if present.number and _deployed(present) == _deployed(revision):
+    if present.number and _without_metadata(present) == _without_metadata(revision):
         return stack
     new = {key: wanted.contents[place] for place, key in keys.items() if key not in stack.contents}
-    contents = {**stack.contents, **{key: vault.seal(place_of(stack, key), data) for key, data in new.items()}}
-    return _bounded(replace(stack, revisions=[*stack.revisions, revision][-KEPT:], contents=contents))
+    contents = {**stack.contents, **{key: vault.seal(content_seal_id(stack, key), data) for key, data in new.items()}}
+    return _trim_history(replace(stack, revisions=[*stack.revisions, revision][-MAX_REVISIONS:], contents=contents))
 
 
-def _bounded(stack: Stack) -> Stack:
+def _trim_history(stack: Stack) -> Stack:
     """Without contents that no revision names, and without the oldest revisions where all together are too large."""
     while True:
         used = {key for revision in stack.revisions for key in revision.contents.values()}
         stack = replace(stack, contents={key: data for key, data in stack.contents.items() if key in used})
-        if len(stack.revisions) == 1 or len(msgspec.msgpack.encode(stack)) <= SPACE:
+        if len(stack.revisions) == 1 or len(msgspec.msgpack.encode(stack)) <= MAX_REVISIONS_SIZE:
             return stack
         stack = replace(stack, revisions=stack.revisions[1:])
 
 
-def revision_of(stack: Stack, number: int) -> Revision:
+def get_revision(stack: Stack, number: int) -> Revision:
     """Raises NotFound."""
     found = next((revision for revision in stack.revisions if revision.number == number), None)
     if found is None:
@@ -64,27 +64,28 @@ def revision_of(stack: Stack, number: int) -> Revision:
     return found
 
 
-def deployment(stack: Stack, revision: Revision, vault: Vault, by: str) -> Deployment:
+def deployment_from_revision(stack: Stack, revision: Revision, vault: Vault, by: str) -> Deployment:
     """What makes the revision again."""
     contents: Mapping[str, bytes] = {
-        place: vault.unseal(place_of(stack, key), stack.contents[key]) for place, key in revision.contents.items()
+        place: vault.unseal(content_seal_id(stack, key), stack.contents[key])
+        for place, key in revision.contents.items()
     }
     return Deployment(
         project=revision.project, images=revision.images, contents=dict(contents), by=by, keep_networks=True
     )
 
 
-def strangers(view: View, stack: Stack) -> set[str]:
+def untracked_services(view: View, stack: Stack) -> set[str]:
     """Services that are in the stack, but not in its present revision: another client made them."""
-    known = {f"{stack.spec.name}_{key}" for key in stack.present.project.get("services", {})}
+    known = {f"{stack.spec.name}_{key}" for key in stack.current_revision.project.get("services", {})}
     return {service.spec.name for service in view.find(Service, "stack", stack.spec.name)} - known
 
 
-def _deployed(revision: Revision) -> Revision:
+def _without_metadata(revision: Revision) -> Revision:
     return Revision(number=0, project=revision.project, images=revision.images, contents=revision.contents)
 
 
-def _image(present: Revision, wanted: Deployment, service: str) -> PinnedImage:
+def _pinned_image(present: Revision, wanted: Deployment, service: str) -> PinnedImage:
     """What could not be asked for now is what it was."""
     given = wanted.images.get(service, PinnedImage())
     before, after = (

@@ -7,43 +7,54 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from common import caller
-from common.compose.faults import Fault
-from common.compose.names import AS_PROJECT, NAMESPACE, RENEWED
+from common.compose.faults import ComposeError
+from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL, VOLUMES_RENEWED_LABEL
 from common.errors import InvalidArgument
-from common.givenup import reason
-from common.ids import mark
+from common.givenup import summarize_update_failure
+from common.ids import options_fingerprint
 from common.model import Config, Node, PinnedImage, Secret, Service, ServiceSpec, Task
 from common.model.service import ContainerSpec, Placement
 from common.reference import parse_reference
-from manager.scheduler.filters import Volumes, external_volumes, node_allows
-from manager.scheduler.usage import Load
-from manager.stacks.again import finished_tasks, run_again, started
-from manager.stacks.fields import Field, service_fields
-from manager.stacks.part import Part
-from manager.stacks.plan import Step
-from manager.stacks.shown import entries, of_accounts, of_changed, of_new
-from manager.stacks.volumes import driver_options
+from manager.scheduler.filters import ExternalVolumeFilter, external_volumes, node_allows
+from manager.scheduler.usage import NodeLoad
+from manager.stacks.again import finished_tasks, rerun_tasks, start_service
+from manager.stacks.fields import FieldChange, diff_service_specs
+from manager.stacks.part import ObjectPlan
+from manager.stacks.plan import PlanStep
+from manager.stacks.shown import (
+    collapse_volume_fields,
+    describe_changed_service,
+    describe_new_service,
+    describe_registry_credentials,
+)
+from manager.stacks.volumes import volume_driver_options
 from manager.state import accounts
 from manager.state.lookup import node_name
-from manager.state.seen import is_called_own, seen
-from manager.state.slots import Ids, is_job, live
-from manager.state.specs import completed, host_ports, same_service, same_work, without_placement
-from manager.state.trials import asked, is_paused
+from manager.state.seen import caller_owns_name, view_for_caller
+from manager.state.slots import IdGenerator, is_job, should_run
+from manager.state.specs import (
+    host_ports,
+    is_same_service_spec,
+    is_same_template,
+    normalize_service_spec,
+    without_placement,
+)
+from manager.state.trials import awaits_approval, is_update_paused
 from manager.state.vault import Vault
 from manager.store.base import Put, View
-from manager.validation.accepted import created, updated
-from manager.validation.references import references
+from manager.validation.accepted import admit_new_service, admit_service_update
+from manager.validation.references import referenced_ids
 
 
-class Missing(Fault):
+class MissingReference(ComposeError):
     """Something that the service names is not there."""
 
 
-class WrongVolume(Fault):
+class VolumeMismatch(ComposeError):
     """It is not as the service needs it, by what nodes told. They may not have told of a change yet."""
 
 
-class Wish(NamedTuple):
+class DesiredService(NamedTuple):
     """A service as the file has it. `spec` has names for ids; `account` is a header, or "". `renews`: see Deployment.renew_volumes."""
 
     key: str
@@ -53,133 +64,149 @@ class Wish(NamedTuple):
     renews: bool = False
 
 
-def service_part(view: View, wish: Wish, stack: str, known: Service | None, vault: Vault, ids: Ids) -> Part:
+def plan_service(
+    view: View, wish: DesiredService, stack: str, known: Service | None, vault: Vault, ids: IdGenerator
+) -> ObjectPlan:
     """`known`: the service of that name as it is now. Raises InvalidArgument, NotFound, Conflict."""
-    given = references(known.spec) if known else ()
-    spec = _referring(seen(view, caller.present(), given), wish, wish.spec)
-    _check_volumes(view, wish)
-    _check_options(view, wish, known)
+    given = referenced_ids(known.spec) if known else ()
+    spec = _resolve_file_references(view_for_caller(view, caller.current(), given), wish, wish.spec)
+    _check_external_volumes(view, wish)
+    _check_driver_options(view, wish, known)
     try:
-        spec = _pinned(spec, wish.image, known)
+        spec = _pin_image(spec, wish.image, known)
     except InvalidArgument as error:
-        raise Fault(f"services.{wish.key}.image", error.message) from None
-    step = Step(kind="service", name=spec.name, key=f"services.{wish.key}", action="keep")
-    header = accounts.meant(wish.account, spec)
+        raise ComposeError(f"services.{wish.key}.image", error.message) from None
+    step = PlanStep(kind="service", name=spec.name, key=f"services.{wish.key}", action="keep")
+    header = accounts.normalize_auth_header(wish.account, spec)
     if known is None:
         id = ids()
-        service = replace(created(view, id, spec), account=accounts.sealed(vault, id, header))
-        fields = service_fields(view, ServiceSpec(), service.spec)
-        shown = [*of_new(service.spec, fields), *of_accounts(view, None, service)]
-        return Part(replace(step, action="create", fields=fields, shown=shown), (Put(service),))
-    if known.spec.labels.get(NAMESPACE) != stack:
-        raise Fault(step.key, f"service {spec.name} is there already, and is not this stack's")
+        service = replace(
+            admit_new_service(view, id, spec), account=accounts.seal_service_credentials(vault, id, header)
+        )
+        fields = diff_service_specs(view, ServiceSpec(), service.spec)
+        shown = [*describe_new_service(service.spec, fields), *describe_registry_credentials(view, None, service)]
+        return ObjectPlan(replace(step, action="create", fields=fields, shown=shown), (Put(service),))
+    if known.spec.labels.get(STACK_LABEL) != stack:
+        raise ComposeError(step.key, f"service {spec.name} is there already, and is not this stack's")
     if known.pending_delete:
-        raise Fault(step.key, f"service {spec.name} is still being removed: try again in a moment")
+        raise ComposeError(step.key, f"service {spec.name} is still being removed: try again in a moment")
     forced = known.spec.task_template.force_update
-    renewed = {name: version for name, version in known.spec.labels.items() if name == RENEWED}
+    renewed = {name: version for name, version in known.spec.labels.items() if name == VOLUMES_RENEWED_LABEL}
     spec = replace(spec, labels=spec.labels | renewed, task_template=replace(spec.task_template, force_update=forced))
-    changed = updated(view, known, spec)
-    account, before = accounts.changed(vault, known, header)
-    stuck = is_paused(known) and not asked(known)
-    stopped = [Field(name="state", old="stopped", new="running")] if known.stopped else []
-    if same_service(_unmarked(known.spec), _unmarked(changed.spec)) and not stuck:
+    changed = admit_service_update(view, known, spec)
+    account, before = accounts.credentials_after_update(vault, known, header)
+    stuck = is_update_paused(known) and not awaits_approval(known)
+    stopped = [FieldChange(name="state", old="stopped", new="running")] if known.stopped else []
+    if is_same_service_spec(_without_markers(known.spec), _without_markers(changed.spec)) and not stuck:
         kept = replace(known if known.spec.labels == changed.spec.labels else changed, account=account)
         if stopped:
-            again = started(view, replace(kept, stopped=True), ids)
-            return Part(replace(step, action="update", fields=stopped), tuple(again))
-        if AS_PROJECT in known.spec.labels.keys() & spec.labels.keys() and (tasks := finished_tasks(view, known)):
-            return Part(replace(step, restarts=len(tasks)), run_again(view, kept, tasks, ids))
-        return Part(step, () if kept == known else (Put(kept),))
-    fields = [*service_fields(view, completed(known.spec), completed(changed.spec)), *stopped]
+            again = start_service(view, replace(kept, stopped=True), ids)
+            return ObjectPlan(replace(step, action="update", fields=stopped), tuple(again))
+        if COMPOSE_MODE_LABEL in known.spec.labels.keys() & spec.labels.keys() and (
+            tasks := finished_tasks(view, known)
+        ):
+            return ObjectPlan(replace(step, restarts=len(tasks)), rerun_tasks(view, kept, tasks, ids))
+        return ObjectPlan(step, () if kept == known else (Put(kept),))
+    fields = [
+        *diff_service_specs(view, normalize_service_spec(known.spec), normalize_service_spec(changed.spec)),
+        *stopped,
+    ]
     if stuck and known.update_status:
-        fields.append(Field(name="update", old=reason(known.update_status.message), new="goes on"))
-    shown = [*of_changed(known.spec, changed.spec, fields), *of_accounts(view, known, changed)]
+        fields.append(
+            FieldChange(name="update", old=summarize_update_failure(known.update_status.message), new="goes on")
+        )
+    shown = [
+        *describe_changed_service(known.spec, changed.spec, fields),
+        *describe_registry_credentials(view, known, changed),
+    ]
     step = replace(step, action="update", fields=fields, shown=shown)
     changed = replace(changed, account=account, previous_account=before)
     step = _with_restarts(view, step, known, changed)
     if wish.renews and step.restarts:
-        labels = {**changed.spec.labels, RENEWED: str(changed.spec_version.index)}
+        labels = {**changed.spec.labels, VOLUMES_RENEWED_LABEL: str(changed.spec_version.index)}
         changed = replace(changed, spec=replace(changed.spec, labels=labels))
-    runs_again = AS_PROJECT in known.spec.labels.keys() & spec.labels.keys() and not (stuck or stopped)
+    runs_again = COMPOSE_MODE_LABEL in known.spec.labels.keys() & spec.labels.keys() and not (stuck or stopped)
     tasks = finished_tasks(view, changed) if runs_again else []  # none of an earlier version
-    return Part(step, run_again(view, changed, tasks, ids) if tasks else (Put(changed),))
+    return ObjectPlan(step, rerun_tasks(view, changed, tasks, ids) if tasks else (Put(changed),))
 
 
-def updating(view: View, old: Service, new: Service) -> Step:
+def plan_service_update(view: View, old: Service, new: Service) -> PlanStep:
     """What it changes that the service becomes `new`, where no file is deployed."""
-    fields = service_fields(view, completed(old.spec), completed(new.spec))
-    return _with_restarts(view, Step(kind="service", name=new.spec.name, action="update", fields=fields), old, new)
+    fields = diff_service_specs(view, normalize_service_spec(old.spec), normalize_service_spec(new.spec))
+    return _with_restarts(view, PlanStep(kind="service", name=new.spec.name, action="update", fields=fields), old, new)
 
 
-def _unmarked(spec: ServiceSpec) -> ServiceSpec:
-    labels = {name: value for name, value in spec.labels.items() if name != AS_PROJECT}
+def _without_markers(spec: ServiceSpec) -> ServiceSpec:
+    labels = {name: value for name, value in spec.labels.items() if name != COMPOSE_MODE_LABEL}
     return replace(spec, labels=labels, confined=False)
 
 
-def _referring(view: View, wish: Wish, spec: ServiceSpec) -> ServiceSpec:
+def _resolve_file_references(view: View, wish: DesiredService, spec: ServiceSpec) -> ServiceSpec:
     """`spec` with the ids of its secrets and configs."""
     container = spec.task_template.container_spec or ContainerSpec()
-    secrets = [replace(r, secret_id=_id(view, Secret, r.secret_name, wish.key)) for r in container.secrets]
-    configs = [replace(r, config_id=_id(view, Config, r.config_name, wish.key)) for r in container.configs]
+    secrets = [replace(r, secret_id=_resolve_id(view, Secret, r.secret_name, wish.key)) for r in container.secrets]
+    configs = [replace(r, config_id=_resolve_id(view, Config, r.config_name, wish.key)) for r in container.configs]
     container = replace(container, secrets=secrets, configs=configs)
     return replace(spec, task_template=replace(spec.task_template, container_spec=container))
 
 
-def _id(view: View, kind: type[Any], name: str, service: str) -> str:
+def _resolve_id(view: View, kind: type[Any], name: str, service: str) -> str:
     found = next(iter(view.find(kind, "name", name.lower())), None)
     if found is None:
         what = kind.__name__.lower()
-        raise Missing(
+        raise MissingReference(
             f"services.{service}.{what}s", f"{what} {name} is not there: create it by `shoal {what} create {name} FILE`"
         )
     return str(found.id)
 
 
-def _check_volumes(view: View, wish: Wish) -> None:
+def _check_external_volumes(view: View, wish: DesiredService) -> None:
     """Each external volume has to be on a node where the service may run; those of others are refused, wherever they are. Raises
     WrongVolume."""
-    template, asker = wish.spec.task_template, caller.present()
-    for name in (name for name in external_volumes(template) if is_called_own(view, asker, name)):
-        there = [node for node in view.all(Node) if Volumes([name]).check(Load(node))]
+    template, asker = wish.spec.task_template, caller.current()
+    for name in (name for name in external_volumes(template) if caller_owns_name(view, asker, name)):
+        there = [node for node in view.all(Node) if ExternalVolumeFilter([name]).check(NodeLoad(node))]
         if not any(node_allows(node, template) for node in there):
             where = ", ".join(map(node_name, there))
             told = f" where the service may run: it is on {where}" if there else ""
-            raise WrongVolume(f"services.{wish.key}.volumes", f'external volume "{name}" not found{told}')
+            raise VolumeMismatch(f"services.{wish.key}.volumes", f'external volume "{name}" not found{told}')
 
 
-def _check_options(view: View, wish: Wish, known: Service | None) -> None:
+def _check_driver_options(view: View, wish: DesiredService, known: Service | None) -> None:
     """A volume keeps the driver options that it was made with: nodes would refuse the new tasks, once the old ones have stopped. Raises
     WrongVolume."""
     template = wish.spec.task_template
-    before = driver_options(known.spec.task_template) if known else {}
-    for name, options in driver_options(template).items():
+    before = volume_driver_options(known.spec.task_template) if known else {}
+    for name, options in volume_driver_options(template).items():
         if not options or before.get(name) == options:
             continue
-        others = (node for node in view.all(Node) if _has_other(node, name, mark(options)))
+        others = (node for node in view.all(Node) if _has_different_options(node, name, options_fingerprint(options)))
         if there := [node_name(node) for node in others if node_allows(node, template)]:
-            raise WrongVolume(
+            raise VolumeMismatch(
                 f"services.{wish.key}.volumes",
                 f"volume {name} is there with other driver_opts (on {', '.join(there)}), which cannot change: "
                 f"give it another name, or remove it first, with what is in it (`shoal down`, `docker volume rm {name}`)",
             )
 
 
-def _has_other(node: Node, volume: str, wanted: str) -> bool:
+def _has_different_options(node: Node, volume: str, wanted: str) -> bool:
     """Whether the node has the volume with other options than those of this mark."""
     marks, there = node.description.volume_marks, node.description.volumes
     return marks is not None and volume in (there or ()) and marks.get(volume, "") != wanted
 
 
-def _pinned(spec: ServiceSpec, image: PinnedImage, known: Service | None) -> ServiceSpec:
+def _pin_image(spec: ServiceSpec, image: PinnedImage, known: Service | None) -> ServiceSpec:
     """`spec` with its image's digest. Where nobody could tell that, an image that the file named before stays what it was."""
     template = spec.task_template
     container, placement = template.container_spec or ContainerSpec(), template.placement
-    name = parse_reference(container.image).tagged().familiar
+    name = parse_reference(container.image).with_default_tag().familiar
     if image.digest and "@" not in name:
         name = f"{name}@{image.digest}"
         if image.platforms:
             placement = replace(placement or Placement(), platforms=image.platforms)
-    elif known and "@" not in name and (before := known.spec.task_template).container_spec and _names(known) == name:
+    elif (
+        known and "@" not in name and (before := known.spec.task_template).container_spec and _image_name(known) == name
+    ):
         name = before.container_spec.image
         if before.placement and before.placement.platforms:
             placement = replace(placement or Placement(), platforms=before.placement.platforms)
@@ -187,24 +214,28 @@ def _pinned(spec: ServiceSpec, image: PinnedImage, known: Service | None) -> Ser
     return replace(spec, task_template=replace(template, container_spec=container, placement=placement))
 
 
-def _names(service: Service) -> str:
+def _image_name(service: Service) -> str:
     """What its image is called, whatever digest that had."""
     container = service.spec.task_template.container_spec or ContainerSpec()
-    return parse_reference(container.image)._replace(digest="").tagged().familiar
+    return parse_reference(container.image)._replace(digest="").with_default_tag().familiar
 
 
-def _with_restarts(view: View, step: Step, old: Service, new: Service) -> Step:
+def _with_restarts(view: View, step: PlanStep, old: Service, new: Service) -> PlanStep:
     """How many tasks are replaced, and for what."""
-    tasks = sum(map(live, view.find(Task, "service", old.id)))
+    tasks = sum(map(should_run, view.find(Task, "service", old.id)))
     if is_job(new):
         return step if new.spec.schedule else replace(step, restarts=tasks, why=["a changed job runs again"])
     before, after = (without_placement(service.spec.task_template) for service in (old, new))
     why = [
         field.name
-        for field in service_fields(view, ServiceSpec(task_template=before), ServiceSpec(task_template=after))
+        for field in diff_service_specs(view, ServiceSpec(task_template=before), ServiceSpec(task_template=after))
     ]
     if host_ports(old.spec) != host_ports(new.spec):
         why.append("ports")
-    restarts = new.spec_version != old.spec_version and (not same_work(before, after) or "ports" in why)
+    restarts = new.spec_version != old.spec_version and (not is_same_template(before, after) or "ports" in why)
     first = new.spec.canary.tasks if new.trial and new.spec.canary else 0
-    return replace(step, restarts=tasks, first=first if first < tasks else 0, why=entries(why)) if restarts else step
+    return (
+        replace(step, restarts=tasks, first=first if first < tasks else 0, why=collapse_volume_fields(why))
+        if restarts
+        else step
+    )

@@ -4,23 +4,23 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from common.compose.names import NAMESPACE
+from common.compose.names import STACK_LABEL
 from common.model import Service, ServiceSpec
 from common.model.service import TaskSpec
-from manager.stacks.plan import Step
-from manager.stacks.prepared import Prepared
+from manager.stacks.plan import PlanStep
+from manager.stacks.prepared import PreparedDeployment
 from manager.store.base import View
 
 
-def own_volumes(specs: Iterable[ServiceSpec], stack: str) -> set[str]:
+def stack_volume_names(specs: Iterable[ServiceSpec], stack: str) -> set[str]:
     """Names of those that the services mount and that are the stack's own, by their label."""
     containers = (spec.task_template.container_spec for spec in specs)
     mounts = [mount for container in containers if container for mount in container.mounts if mount.type == "volume"]
-    found = {m.source for m in mounts if m.volume_options and m.volume_options.labels.get(NAMESPACE) == stack}
+    found = {m.source for m in mounts if m.volume_options and m.volume_options.labels.get(STACK_LABEL) == stack}
     return found - {""}
 
 
-def driver_options(template: TaskSpec) -> dict[str, dict[str, str]]:
+def volume_driver_options(template: TaskSpec) -> dict[str, dict[str, str]]:
     """Name → options with which a node makes the volume, where they do not follow from the task."""
     mounts = template.container_spec.mounts if template.container_spec else ()
     drivers = {m.source: m.volume_options and m.volume_options.driver_config for m in mounts if m.type == "volume"}
@@ -28,8 +28,10 @@ def driver_options(template: TaskSpec) -> dict[str, dict[str, str]]:
     return {name: options for name, options in found.items() if "{{" not in "".join((name, *options.values()))}
 
 
-def new_volumes(view: View, prepared: Prepared) -> list[Step]:
+def plan_new_volumes(view: View, prepared: PreparedDeployment) -> list[PlanStep]:
     """Those that no service of the stack has mounted yet, and that the asked node does not have."""
-    present = own_volumes((service.spec for service in view.find(Service, "stack", prepared.name)), prepared.name)
-    wanted = own_volumes(prepared.services.values(), prepared.name) - present - {*prepared.deployment.volumes}
-    return [Step(kind="volume", name=name, action="create") for name in sorted(wanted)]
+    present = stack_volume_names(
+        (service.spec for service in view.find(Service, "stack", prepared.name)), prepared.name
+    )
+    wanted = stack_volume_names(prepared.services.values(), prepared.name) - present - {*prepared.deployment.volumes}
+    return [PlanStep(kind="volume", name=name, action="create") for name in sorted(wanted)]

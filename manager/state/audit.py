@@ -27,14 +27,14 @@ from common.model import (
     VolumeHome,
 )
 from manager.state.lookup import node_name
-from manager.store.base import Change, Delete, Stored, View
-from manager.store.indices import secrets_of, shown_name
-from manager.store.trail import Kept
+from manager.store.base import Change, Delete, StoredObject, View
+from manager.store.indices import object_name, referenced_secret_ids
+from manager.store.trail import AuditEntry
 
-OBJECTS = 50  # that one record names
-FIELDS = 20  # of each
-TEXT = 200  # characters of a name or an action
-_WATCHED: dict[type, tuple[str, ...]] = {  # what people change; the rest is the cluster's own record
+MAX_OBJECTS = 50  # that one record names
+MAX_FIELDS = 20  # of each
+MAX_TEXT_LENGTH = 200  # characters of a name or an action
+_AUDITED_FIELDS: dict[type, tuple[str, ...]] = {  # what people change; the rest is the cluster's own record
     Service: ("spec",),
     Node: ("spec",),
     Secret: ("spec",),
@@ -63,7 +63,7 @@ _WATCHED: dict[type, tuple[str, ...]] = {  # what people change; the rest is the
 _action: ContextVar[str] = ContextVar("action", default="")
 
 
-class Touched(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class AuditedObject(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """`action`: create, update, remove, or use of a secret that was there; `fields` of an update, as the API spells them."""
 
     kind: str
@@ -73,7 +73,7 @@ class Touched(msgspec.Struct, frozen=True, array_like=True, gc=False):
     fields: Sequence[str] = ()
 
 
-class Record(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class AuditRecord(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """`user` and `address` as common.caller has them, `node` the manager's that was asked, and `host` its name: it may be removed later.
     `more`: objects that are not named. An earlier release passes over what follows."""
 
@@ -82,34 +82,39 @@ class Record(msgspec.Struct, frozen=True, array_like=True, gc=False):
     address: str
     node: str
     action: str
-    objects: Sequence[Touched] = ()
+    objects: Sequence[AuditedObject] = ()
     more: int = 0
     host: str = ""
 
 
-_decode = msgspec.msgpack.Decoder(Record).decode
+_decode = msgspec.msgpack.Decoder(AuditRecord).decode
 
 
-def begin(action: str) -> None:
+def set_audit_action(action: str) -> None:
     """What the request that is served from now on asks for."""
     _action.set(action)
 
 
-def record(view: View, changes: Iterable[Change], node_id: str) -> bytes:
+def encode_audit_record(view: View, changes: Iterable[Change], node_id: str) -> bytes:
     """What is kept of the changes that a request makes; b"" of those that daemons make by themselves, and where nothing changes."""
-    asker = caller.present()
+    asker = caller.current()
     if asker == caller.DAEMON:
         return b""
-    touched = [found for change in changes for found in (_touched(view, change), *_opened(view, change)) if found]
+    touched = [
+        found
+        for change in changes
+        for found in (_describe_change(view, change), *_newly_used_secrets(view, change))
+        if found
+    ]
     if not touched:
         return b""
-    who = asker.name[:TEXT], asker.role, asker.address, node_id, _action.get()[:TEXT]
+    who = asker.name[:MAX_TEXT_LENGTH], asker.role, asker.address, node_id, _action.get()[:MAX_TEXT_LENGTH]
     node = view.get(Node, node_id)
-    host = node_name(node)[:TEXT] if node else ""
-    return msgspec.msgpack.encode(Record(*who, touched[:OBJECTS], max(len(touched) - OBJECTS, 0), host))
+    host = node_name(node)[:MAX_TEXT_LENGTH] if node else ""
+    return msgspec.msgpack.encode(AuditRecord(*who, touched[:MAX_OBJECTS], max(len(touched) - MAX_OBJECTS, 0), host))
 
 
-def shown(view: View, kept: Kept) -> dict[str, Any]:
+def format_audit_entry(view: View, kept: AuditEntry) -> dict[str, Any]:
     """A record as users see it."""
     said = _decode(kept.record)
     node = view.get(Node, said.node)
@@ -119,7 +124,7 @@ def shown(view: View, kept: Kept) -> dict[str, Any]:
     ]
     return {
         "Revision": kept.revision,
-        "Time": _written(kept.at),
+        "Time": _format_time(kept.at),
         "User": said.user,
         "Role": said.role,
         "Address": said.address,
@@ -130,75 +135,79 @@ def shown(view: View, kept: Kept) -> dict[str, Any]:
     }
 
 
-def _written(at: datetime) -> str:
+def _format_time(at: datetime) -> str:
     return at.isoformat(timespec="microseconds").replace("+00:00", "Z")
 
 
-def _touched(view: View, change: Change) -> Touched | None:
+def _describe_change(view: View, change: Change) -> AuditedObject | None:
     after: Any = change.object
     kind: type[Any] = type(after)
-    if kind not in _WATCHED:
+    if kind not in _AUDITED_FIELDS:
         return None
     before = view.get(kind, after.id)
     what, fields = "update", []
-    if isinstance(change, Delete) or _leaves(before, after):
+    if isinstance(change, Delete) or _is_marked_for_deletion(before, after):
         what = "remove"
     elif before is None:
         what = "create"
-    elif not (fields := [*_fields(before, after, _WATCHED[kind])]):
+    elif not (fields := [*_changed_fields(before, after, _AUDITED_FIELDS[kind])]):
         return None
-    name = _name(after)[:TEXT]
-    return Touched(
-        "image" if kind is RegistryTag else kind.__name__.lower(), after.id[:TEXT], name, what, fields[:FIELDS]
+    name = _display_name(after)[:MAX_TEXT_LENGTH]
+    return AuditedObject(
+        "image" if kind is RegistryTag else kind.__name__.lower(),
+        after.id[:MAX_TEXT_LENGTH],
+        name,
+        what,
+        fields[:MAX_FIELDS],
     )
 
 
-def _opened(view: View, change: Change) -> Iterator[Touched]:
+def _newly_used_secrets(view: View, change: Change) -> Iterator[AuditedObject]:
     """The secrets that a service reads from now on, of those that were there."""
     if not isinstance(change.object, Service) or isinstance(change, Delete):
         return
     before = view.get(Service, change.object.id)
-    known = {*secrets_of(before.spec.task_template)} if before else set()
-    for id in secrets_of(change.object.spec.task_template):
+    known = {*referenced_secret_ids(before.spec.task_template)} if before else set()
+    for id in referenced_secret_ids(change.object.spec.task_template):
         if id not in known and (secret := view.get(Secret, id)):
-            yield Touched("secret", id, secret.spec.name[:TEXT], "use")
+            yield AuditedObject("secret", id, secret.spec.name[:MAX_TEXT_LENGTH], "use")
 
 
-def _leaves(before: Stored | None, after: Stored) -> bool:
+def _is_marked_for_deletion(before: StoredObject | None, after: StoredObject) -> bool:
     """Removed as soon as nothing needs it any more. The store has volumes only while they go."""
-    return isinstance(after, Volume) or (getattr(after, "pending_delete", False) and not _going(before))
+    return isinstance(after, Volume) or (getattr(after, "pending_delete", False) and not _is_pending_delete(before))
 
 
-def _going(object: Stored | None) -> bool:
+def _is_pending_delete(object: StoredObject | None) -> bool:
     return bool(getattr(object, "pending_delete", False))
 
 
-def _name(object: Any) -> str:
+def _display_name(object: Any) -> str:
     match object:
         case Node():
             return node_name(object)
         case RegistryTag():
             return f"{object.repository}:{object.tag}"
-    return shown_name(object)
+    return object_name(object)
 
 
-def _fields(before: object, after: object, names: Iterable[str]) -> Iterator[str]:
+def _changed_fields(before: object, after: object, names: Iterable[str]) -> Iterator[str]:
     """What differs, by the names below `spec` where it is there."""
     for name in names:
-        yield from _differences(
-            getattr(before, name), getattr(after, name), "" if name == "spec" else _spelled(after, name)
+        yield from _diff_paths(
+            getattr(before, name), getattr(after, name), "" if name == "spec" else _api_field_name(after, name)
         )
 
 
-def _spelled(object: Any, name: str) -> str:
+def _api_field_name(object: Any, name: str) -> str:
     return str(object.__struct_encode_fields__[object.__struct_fields__.index(name)])
 
 
-def _differences(before: Any, after: Any, path: str) -> Iterator[str]:
+def _diff_paths(before: Any, after: Any, path: str) -> Iterator[str]:
     if before == after:
         return
     if not isinstance(after, msgspec.Struct) or type(before) is not type(after):
         yield path
         return
     for name, shown in zip(after.__struct_fields__, after.__struct_encode_fields__, strict=True):
-        yield from _differences(getattr(before, name), getattr(after, name), f"{path}.{shown}" if path else shown)
+        yield from _diff_paths(getattr(before, name), getattr(after, name), f"{path}.{shown}" if path else shown)

@@ -14,35 +14,37 @@ from common.errors import Conflict
 from common.ids import object_id
 from common.model import Cluster, Network, NetworkSpec, Node, NodeDescription, NodeSpec, NodeStatus
 from common.model.node import ManagerStatus
-from common.nearby import nearby
+from common.nearby import connected_subnets
 from manager.store.base import Change, Put, View
 
-PREDEFINED = {"com.docker.swarm.predefined": "true"}
+PREDEFINED_LABELS = {"com.docker.swarm.predefined": "true"}
 
 
-def this_machine() -> NodeDescription:
+def describe_local_node() -> NodeDescription:
     """What is known of this node before its worker tells the rest."""
-    return NodeDescription(hostname=platform.node(), subnets=nearby())
+    return NodeDescription(hostname=platform.node(), subnets=connected_subnets())
 
 
-def seed(view: View, node_id: str, pools: Sequence[str], described: NodeDescription | None = None) -> list[Change]:
+def bootstrap_changes(
+    view: View, node_id: str, pools: Sequence[str], described: NodeDescription | None = None
+) -> list[Change]:
     """What is missing in `view`: the cluster with its address pools, this node as its manager, the networks that always exist.
     Raises Conflict where the view is another cluster's."""
-    check_ours(view, node_id)
+    check_cluster_membership(view, node_id)
     changes: list[Change] = []
     if not view.count(Cluster):
         cluster = Cluster(id=object_id(), implicit=True, default_addr_pool=[*pools])
-        changes += [Put(cluster), Put(ingress_network())]
+        changes += [Put(cluster), Put(new_ingress_network())]
     if view.get(Node, node_id) is None:
-        changes.append(Put(replace(manager_node(node_id), description=described or NodeDescription())))
+        changes.append(Put(replace(new_manager_node(node_id), description=described or NodeDescription())))
     for name, driver in (("bridge", "bridge"), ("host", "host"), ("none", "null")):
         if not view.find(Network, "name", name):
-            spec = NetworkSpec(name=name, driver=driver, scope="swarm", labels=PREDEFINED)
+            spec = NetworkSpec(name=name, driver=driver, scope="swarm", labels=PREDEFINED_LABELS)
             changes.append(Put(Network(id=object_id(), spec=spec)))
     return changes
 
 
-def check_ours(view: View, node_id: str) -> None:
+def check_cluster_membership(view: View, node_id: str) -> None:
     """Raises Conflict where the store holds a cluster of which this node is no part: somebody's who uses the same etcd."""
     if view.count(Cluster) and view.get(Node, node_id) is None:
         raise Conflict(
@@ -51,7 +53,7 @@ def check_ours(view: View, node_id: str) -> None:
         )
 
 
-def manager_node(node_id: str) -> Node:
+def new_manager_node(node_id: str) -> Node:
     return Node(
         id=node_id,
         spec=NodeSpec(role="manager"),
@@ -61,10 +63,10 @@ def manager_node(node_id: str) -> Node:
     )
 
 
-def ingress_network() -> Network:
+def new_ingress_network() -> Network:
     return Network(id=object_id(), spec=NetworkSpec(name="ingress", driver="overlay", scope="swarm", ingress=True))
 
 
-def predefined(network: Network) -> bool:
+def is_predefined_network(network: Network) -> bool:
     """A node's own network that services may name; it is not listed among the cluster's."""
     return network.spec.driver != "overlay"

@@ -6,32 +6,45 @@ from datetime import timedelta
 
 import msgspec
 
-from common.givenup import reason as reason_of
+from common.givenup import summarize_update_failure as reason_of
 from common.model import EPOCH, Service, Task, TaskState
 from common.model.service import Dependency
-from common.model.task import AGAIN, UNHEALTHY
-from manager.state.dependencies import circle, other, settled, started, unmet
-from manager.state.members import is_stuck, stays_for, waiting_for
-from manager.state.ports import unreached
-from manager.state.runs import failure_of_runs, going
-from manager.state.slots import ENDED_BADLY, in_all, is_job, live, starts_again_promptly, waiting
-from manager.state.tally import Tally, ended, latest, tally
-from manager.state.trials import asked, is_paused, rests
+from common.model.task import RESTARTING_MESSAGE, UNHEALTHY_ERROR
+from manager.state.dependencies import (
+    find_dependency_cycle,
+    first_unmet_dependency,
+    has_service_started,
+    is_rollout_settled,
+    resolve_dependency,
+)
+from manager.state.members import describe_peer_wait, find_disruption_blocker, is_stuck
+from manager.state.ports import check_port_reachability
+from manager.state.runs import active_runs, last_run_error
+from manager.state.slots import (
+    FAILURE_STATES,
+    awaits_dependencies,
+    is_job,
+    restarts_promptly,
+    should_run,
+    total_completions,
+)
+from manager.state.tally import TaskCounts, count_service_tasks, final_tasks, tasks_in_phase
+from manager.state.trials import awaits_approval, is_canary_holding, is_update_paused
 from manager.store.base import View
 from manager.store.indices import slot_key
 
-WELL, CHANGING, TROUBLED, FAILING, FAILED = "well", "changing", "troubled", "failing", "failed"
-MANY = 3  # tasks that failed in a row: the next one will hardly do better
-MANY_PROMPT = 11  # of those that follow at once: it takes as long
-UP = timedelta(seconds=10)  # a task that ran for so long got up
-UNKNOWN = "no reason is known"
-_ROW = 20  # services that wait for one another: the first of more does not say what is wrong with the last
+HEALTHY, CONVERGING, DEGRADED, FAILING, FAILED = "well", "changing", "troubled", "failing", "failed"
+FAILING_THRESHOLD = 3  # tasks that failed in a row: the next one will hardly do better
+PROMPT_FAILING_THRESHOLD = 11  # of those that follow at once: it takes as long
+STABLE_UPTIME = timedelta(seconds=10)  # a task that ran for so long got up
+UNKNOWN_REASON = "no reason is known"
+_MAX_CHAIN_LENGTH = 20  # services that wait for one another: the first of more does not say what is wrong with the last
 
-_WAITED_FOR = {"started": "to start", "healthy": "to be healthy", "completed": "to complete"}
-_DOING = {TaskState.PENDING: "looking for a node", TaskState.PREPARING: "fetching the image"}
+_CONDITION_PHRASES = {"started": "to start", "healthy": "to be healthy", "completed": "to complete"}
+_PROGRESS_MESSAGES = {TaskState.PENDING: "looking for a node", TaskState.PREPARING: "fetching the image"}
 
 
-class Health(msgspec.Struct, frozen=True, gc=False):
+class ServiceHealth(msgspec.Struct, frozen=True, gc=False):
     """`state`: well (as its spec wants it), changing (on its way there), troubled (something is in the way), failing (again and again,
     while the cluster goes on trying) or failed (nothing more happens by itself). `why`: what is in the way, or what it waits for; of one
     that is well, that some nodes do not lead to it, that its update waits for approval, or that its last run failed. The numbers are those
@@ -46,120 +59,135 @@ class Health(msgspec.Struct, frozen=True, gc=False):
     started: bool = False
 
 
-def health(view: View, service: Service) -> Health:
-    now, update = tally(view, service), service.update_status
+def assess_health(view: View, service: Service) -> ServiceHealth:
+    now, update = count_service_tasks(view, service), service.update_status
     if service.stopped:
         stops = any(not task.status.state.terminal for task in view.find(Task, "service", service.id))
-        state, why = (CHANGING, "stopping") if stops else (WELL, "")
+        state, why = (CONVERGING, "stopping") if stops else (HEALTHY, "")
     elif service.spec.schedule:
-        state, why = _by_runs(view, service)
-    elif update and is_paused(service) and not asked(service):
+        state, why = _assess_scheduled_job(view, service)
+    elif update and is_update_paused(service) and not awaits_approval(service):
         state, why = FAILED, reason_of(update.message)
     else:
         state, why = (
-            _waits(view, service) or _members(view, service) or _trouble(view, service) or _way(view, service, now)
+            _assess_dependencies(view, service)
+            or _assess_disruption(view, service)
+            or _assess_task_errors(view, service)
+            or _assess_progress(view, service, now)
         )
-        if state == WELL and service.endpoint.ports:
-            unreachable, nowhere = unreached(view, service)
+        if state == HEALTHY and service.endpoint.ports:
+            unreachable, nowhere = check_port_reachability(view, service)
             why, state = unreachable or why, FAILING if nowhere else state
-    return Health(state, why, now.wanted, now.running, now.ready, now.done, started(view, service))
+    return ServiceHealth(state, why, now.wanted, now.running, now.ready, now.done, has_service_started(view, service))
 
 
-def _by_runs(view: View, service: Service) -> Judged:
+def _assess_scheduled_job(view: View, service: Service) -> Assessment:
     """A job with a schedule is well as long as its next runs will come, whatever became of the last one."""
-    found = (_waits(view, service) or _trouble(view, service)) if going(service) else None
-    return found if found and found[0] != CHANGING else (WELL, failure_of_runs(service))
+    found = (
+        (_assess_dependencies(view, service) or _assess_task_errors(view, service)) if active_runs(service) else None
+    )
+    return found if found and found[0] != CONVERGING else (HEALTHY, last_run_error(service))
 
 
-def reason(view: View, service: Service) -> str:
+def describe_service_wait(view: View, service: Service) -> str:
     """What the service waits for, as a user reads it; "" where it does not."""
-    return (_waits(view, service) or _members(view, service) or ("", ""))[1]
+    return (_assess_dependencies(view, service) or _assess_disruption(view, service) or ("", ""))[1]
 
 
-def failure(view: View, task: Task) -> str:
+def previous_task_error(view: View, task: Task) -> str:
     """The error of the task before this one in its slot."""
-    before = (found for found in view.find(Task, "slot", slot_key(task)) if not live(found))
+    before = (found for found in view.find(Task, "slot", slot_key(task)) if not should_run(found))
     last = max(before, key=lambda found: found.created_at, default=None)
-    return last.status.err or UNKNOWN if last and last.status.state in ENDED_BADLY else ""
+    return last.status.err or UNKNOWN_REASON if last and last.status.state in FAILURE_STATES else ""
 
 
-Judged = tuple[str, str]  # state and why
+Assessment = tuple[str, str]  # state and why
 
 
-def _waits(view: View, service: Service) -> Judged | None:
+def _assess_dependencies(view: View, service: Service) -> Assessment | None:
     """Where services wait for one another in a row, the last one says what is in the way of them all."""
-    if not waiting(service) or unmet(view, service) is None:
+    if not awaits_dependencies(service) or first_unmet_dependency(view, service) is None:
         return None
-    if judged := _circles(view, service):
+    if judged := _assess_cycle(view, service):
         return judged
     said: dict[str, str] = {}  # by the ids of those that wait
-    while service.id not in said and len(said) < _ROW and (dependency := _awaits(view, service)):
-        found = other(view, service, dependency)
+    while (
+        service.id not in said and len(said) < _MAX_CHAIN_LENGTH and (dependency := _blocking_dependency(view, service))
+    ):
+        found = resolve_dependency(view, service, dependency)
         if found is None:
-            return TROUBLED, ": ".join(
+            return DEGRADED, ": ".join(
                 [*said.values(), f"waits for {dependency.service}, which does not exist: create it"]
             )
-        said[service.id] = f"waits for {dependency.service} {_WAITED_FOR[dependency.condition]}"
+        said[service.id] = f"waits for {dependency.service} {_CONDITION_PHRASES[dependency.condition]}"
         if found.stopped:
-            return TROUBLED, f"{': '.join(said.values())}, which is stopped: start it"
+            return DEGRADED, f"{': '.join(said.values())}, which is stopped: start it"
         service = found
     if service.id in said:
         before = [*said.values()][: [*said].index(service.id)]
-        state, why = _circles(view, service) or (CHANGING, "")
+        state, why = _assess_cycle(view, service) or (CONVERGING, "")
     else:
-        before, there = [*said.values()], None if len(said) == _ROW else health(view, service)
-        state, why = (there.state, there.why) if there else (CHANGING, "")
-    return (CHANGING, next(iter(said.values()))) if state in (WELL, CHANGING) else (TROUBLED, ": ".join([*before, why]))
+        before, there = [*said.values()], None if len(said) == _MAX_CHAIN_LENGTH else assess_health(view, service)
+        state, why = (there.state, there.why) if there else (CONVERGING, "")
+    return (
+        (CONVERGING, next(iter(said.values())))
+        if state in (HEALTHY, CONVERGING)
+        else (DEGRADED, ": ".join([*before, why]))
+    )
 
 
-def _members(view: View, service: Service) -> Judged | None:
+def _assess_disruption(view: View, service: Service) -> Assessment | None:
     """Of replicas that go one by one: one that stays until another one is up, where that takes more than its start."""
     for task in view.find(Task, "service", service.id) if service.spec.one_by_one else ():
-        if (other := stays_for(view, service, task)) and is_stuck(view, other):
-            return TROUBLED, waiting_for(view, service, other)
+        if (other := find_disruption_blocker(view, service, task)) and is_stuck(view, other):
+            return DEGRADED, describe_peer_wait(view, service, other)
     return None
 
 
-def _awaits(view: View, service: Service) -> Dependency | None:
-    return unmet(view, service) if waiting(service) and not is_paused(service) else None
+def _blocking_dependency(view: View, service: Service) -> Dependency | None:
+    return (
+        first_unmet_dependency(view, service)
+        if awaits_dependencies(service) and not is_update_paused(service)
+        else None
+    )
 
 
-def _circles(view: View, service: Service) -> Judged | None:
-    names = ", which depends on ".join(circle(view, service.spec))
-    return (TROUBLED, f"waits for itself: it depends on {names}. Take one of them out of depends_on") if names else None
+def _assess_cycle(view: View, service: Service) -> Assessment | None:
+    names = ", which depends on ".join(find_dependency_cycle(view, service.spec))
+    return (DEGRADED, f"waits for itself: it depends on {names}. Take one of them out of depends_on") if names else None
 
 
-def _trouble(view: View, service: Service) -> Judged | None:
+def _assess_task_errors(view: View, service: Service) -> Assessment | None:
     """Of a task that is not up, or only since a moment after another one that ended."""
     for phase in ("late", "again", "unhealthy"):
-        task = next(latest(view, service, phase), None)
-        if task is None or (phase == "again" and view.now - (task.status.up_since or EPOCH) >= UP):
+        task = next(tasks_in_phase(view, service, phase), None)
+        if task is None or (phase == "again" and view.now - (task.status.up_since or EPOCH) >= STABLE_UPTIME):
             continue
-        if task.status.message == AGAIN:
-            return CHANGING, "a program starts again in its container"
-        why = task.status.err or (failure(view, task) if task.tries else "its health check fails")
+        if task.status.message == RESTARTING_MESSAGE:
+            return CONVERGING, "a program starts again in its container"
+        why = task.status.err or (previous_task_error(view, task) if task.tries else "its health check fails")
         if phase == "again" and task.tries == 1 and not why:
             continue  # the one before had ended well
-        if UNHEALTHY in why and phase == "unhealthy":
+        if UNHEALTHY_ERROR in why and phase == "unhealthy":
             return FAILED, why  # it goes on like that
-        if task.tries >= (MANY_PROMPT if starts_again_promptly(service) else MANY):
-            return FAILING, f"its tasks keep failing: {why or UNKNOWN}"
-        return (TROUBLED, why) if why else (CHANGING, "its last task ended, and another one follows")
+        if task.tries >= (PROMPT_FAILING_THRESHOLD if restarts_promptly(service) else FAILING_THRESHOLD):
+            return FAILING, f"its tasks keep failing: {why or UNKNOWN_REASON}"
+        return (DEGRADED, why) if why else (CONVERGING, "its last task ended, and another one follows")
     return None
 
 
-def _way(view: View, service: Service, now: Tally) -> Judged:
+def _assess_progress(view: View, service: Service, now: TaskCounts) -> Assessment:
     """Where nothing is wrong but what failed for good."""
     if now.coming:
-        task = next(latest(view, service, "coming"), None)
-        return CHANGING, _DOING.get(task.status.state, "") if task else ""
+        task = next(tasks_in_phase(view, service, "coming"), None)
+        return CONVERGING, _PROGRESS_MESSAGES.get(task.status.state, "") if task else ""
     if now.starting:
-        return CHANGING, "waiting for its health check"
-    if service.update_status and rests(service):
-        return WELL if asked(service) else CHANGING, service.update_status.message
-    if not settled(service):
-        return CHANGING, "watched for a moment" if now.ready == now.wanted else ""
-    if now.ready == now.wanted and (now.wanted or in_all(service.spec.mode) == 0):
-        return WELL, ""
-    over = None if now.running and is_job(service) else next(ended(view, service, "failed"), None)
-    return (FAILED, over.status.err or UNKNOWN) if over else (CHANGING, "")
+        return CONVERGING, "waiting for its health check"
+    if service.update_status and is_canary_holding(service):
+        return HEALTHY if awaits_approval(service) else CONVERGING, service.update_status.message
+    if not is_rollout_settled(service):
+        return CONVERGING, "watched for a moment" if now.ready == now.wanted else ""
+    if now.ready == now.wanted and (now.wanted or total_completions(service.spec.mode) == 0):
+        return HEALTHY, ""
+    over = None if now.running and is_job(service) else next(final_tasks(view, service, "failed"), None)
+    return (FAILED, over.status.err or UNKNOWN_REASON) if over else (CONVERGING, "")

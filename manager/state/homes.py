@@ -12,58 +12,62 @@ from functools import lru_cache
 
 from msgspec.structs import replace
 
-from common.compose.names import AS_PROJECT
-from common.homes import contested, has_home, is_followed
+from common.compose.names import COMPOSE_MODE_LABEL
+from common.homes import has_volume_affinity, is_placeable, single_writer_mounts
 from common.ids import object_id
 from common.model import Cluster, Node, Service, Task, TaskSpec, TaskState, VolumeHome, VolumeHomeSpec, VolumeState
 from common.model.base import EPOCH
 from common.model.shared import Mount
-from common.volumelabels import SLOT, home_spec, wishes
+from common.volumelabels import SLOT_TEMPLATE, parse_placement_spec, placement_labels
 from manager.state.lookup import node_name
-from manager.state.slots import live
+from manager.state.slots import should_run
 from manager.state.specs import task_spec
 from manager.store.base import View
-from manager.store.indices import TEMPLATE, place_key
+from manager.store.indices import TEMPLATE_KEY, base_slot_key
 
-NOWHERE = frozenset(("",))  # no task may use the volume now
+NO_ELIGIBLE_NODE = frozenset(("",))  # no task may use the volume now
 
 
-def homed_volumes(view: View, service: Service, task: Task, spec: TaskSpec) -> list[str]:
+def pinned_volume_names(view: View, service: Service, task: Task, spec: TaskSpec) -> list[str]:
     """Names of the task's volumes that have a home."""
     mounts = spec.container_spec.mounts if spec.container_spec else ()
-    return _names(task, (mount for mount in mounts if _is_homed(view, service, mount)))
+    return _resolve_names(task, (mount for mount in mounts if _is_pinned(view, service, mount)))
 
 
-def written(view: View, service: Service) -> str:
+def single_writer_volume(view: View, service: Service) -> str:
     """A volume with a home that the service's tasks write to, so that a new one must not start beside the old one; else ""."""
     container = service.spec.task_template.container_spec
-    found = contested(service.spec.mode, container.mounts if container else ())
-    return next((mount.source for mount in found if _is_homed(view, service, mount)), "")
+    found = single_writer_mounts(service.spec.mode, container.mounts if container else ())
+    return next((mount.source for mount in found if _is_pinned(view, service, mount)), "")
 
 
-def local_volumes(task: Task, spec: TaskSpec) -> list[str]:
+def local_volume_names(task: Task, spec: TaskSpec) -> list[str]:
     """Names of those whose data is on one node, and is missed on others."""
-    return _names(task, filter(has_home, spec.container_spec.mounts if spec.container_spec else ()))
+    return _resolve_names(task, filter(is_placeable, spec.container_spec.mounts if spec.container_spec else ()))
 
 
-def _names(task: Task, mounts: Iterable[Mount]) -> list[str]:
-    names = (SLOT.sub(str(task.slot), mount.source) for mount in mounts)
+def _resolve_names(task: Task, mounts: Iterable[Mount]) -> list[str]:
+    names = (SLOT_TEMPLATE.sub(str(task.slot), mount.source) for mount in mounts)
     return [*dict.fromkeys(name for name in names if "{{" not in name)]  # others are made anew for each node or task
 
 
-def mounts(view: View, task: Task, name: str) -> bool:
+def task_mounts_volume(view: View, task: Task, name: str) -> bool:
     """Whether the task uses the volume that is on its node."""
     spec = task_spec(view, task)
-    return spec is not None and name in _names(task, filter(has_home, _matching_mounts(spec, name)))
+    return spec is not None and name in _resolve_names(task, filter(is_placeable, _matching_mounts(spec, name)))
 
 
 def _matching_mounts(spec: TaskSpec, name: str) -> list[Mount]:
     """Return the mounts through which a task in some slot uses the volume."""
     mounts = spec.container_spec.mounts if spec.container_spec else ()
-    return [mount for mount in mounts if mount.source == name or ("{{" in mount.source and _means(mount.source, name))]
+    return [
+        mount
+        for mount in mounts
+        if mount.source == name or ("{{" in mount.source and _source_matches(mount.source, name))
+    ]
 
 
-def mounted(view: View, service: Service) -> set[str]:
+def mounted_volume_names(view: View, service: Service) -> set[str]:
     """Names of all volumes that the service's tasks mount, as far as they follow from the spec and the slot; none of one that is being
     removed."""
     container = service.spec.task_template.container_spec
@@ -72,181 +76,195 @@ def mounted(view: View, service: Service) -> set[str]:
     slots = (
         {str(task.slot) for task in view.find(Task, "service", service.id)} if any("{{" in s for s in sources) else {""}
     )
-    return {name for source in sources for slot in slots if "{{" not in (name := SLOT.sub(slot, source))} - {""}
+    return {name for source in sources for slot in slots if "{{" not in (name := SLOT_TEMPLATE.sub(slot, source))} - {
+        ""
+    }
 
 
-def by_slot(spec: TaskSpec) -> bool:
+def has_per_slot_volumes(spec: TaskSpec) -> bool:
     """Whether tasks of one service have homes of their own."""
-    return any(SLOT.search(mount.source) for mount in (spec.container_spec.mounts if spec.container_spec else ()))
+    return any(
+        SLOT_TEMPLATE.search(mount.source) for mount in (spec.container_spec.mounts if spec.container_spec else ())
+    )
 
 
-def _is_homed(view: View, service: Service, mount: Mount) -> bool:
+def _is_pinned(view: View, service: Service, mount: Mount) -> bool:
     """Docker's services have no homes, unless they want something of the volume's data, or all services of the cluster have some."""
-    if not is_followed(service.spec.mode, mount):
+    if not has_volume_affinity(service.spec.mode, mount):
         return False
-    wanted = mount.volume_options and wishes(mount.volume_options.labels)
-    return AS_PROJECT in service.spec.labels or bool(wanted) or any(cluster.homes for cluster in view.all(Cluster))
+    wanted = mount.volume_options and placement_labels(mount.volume_options.labels)
+    return (
+        COMPOSE_MODE_LABEL in service.spec.labels or bool(wanted) or any(cluster.homes for cluster in view.all(Cluster))
+    )
 
 
-def users(view: View, name: str) -> Iterator[tuple[Service, Mount]]:
+def pinned_volume_users(view: View, name: str) -> Iterator[tuple[Service, Mount]]:
     """Services whose tasks mount the volume where its home is, in the order of their names."""
-    found = {service.id: service for key in (name, TEMPLATE) for service in view.find(Service, "volume", key)}
+    found = {service.id: service for key in (name, TEMPLATE_KEY) for service in view.find(Service, "volume", key)}
     for service in sorted(found.values(), key=lambda service: service.spec.name):
         for mount in _matching_mounts(service.spec.task_template, name):
-            if not service.pending_delete and _is_homed(view, service, mount):
+            if not service.pending_delete and _is_pinned(view, service, mount):
                 yield service, mount
 
 
-def party(view: View, home: VolumeHome) -> list[VolumeHome]:
+def colocated_volumes(view: View, home: VolumeHome) -> list[VolumeHome]:
     """The homes that have to be on one node with this one, as tasks mount them together, and itself: the same list for each of them."""
     names, left, seen = {home.spec.name}, [home.spec.name], set[tuple[str, str]]()
     while left:
         name = left.pop()
-        for service, mount in users(view, name):
-            found = pattern.fullmatch(name) if (pattern := _pattern(mount.source)) else None
+        for service, mount in pinned_volume_users(view, name):
+            found = pattern.fullmatch(name) if (pattern := _slot_name_pattern(mount.source)) else None
             if (key := (service.id, found[1] if found else "")) not in seen:
                 seen.add(key)
-                new = _together(view, service, key[1]) - names
+                new = _slot_volume_names(view, service, key[1]) - names
                 names |= new
                 left += new
-    return [one for name in sorted(names) if (one := home if name == home.spec.name else home_of(view, name))]
+    return [one for name in sorted(names) if (one := home if name == home.spec.name else find_placement(view, name))]
 
 
-def _together(view: View, service: Service, slot: str) -> set[str]:
+def _slot_volume_names(view: View, service: Service, slot: str) -> set[str]:
     """Names of the volumes with homes that the service's task in this slot mounts; without one, its tasks in all slots."""
     container = service.spec.task_template.container_spec
-    sources = [mount.source for mount in (container.mounts if container else ()) if _is_homed(view, service, mount)]
-    is_all = not slot and any(map(SLOT.search, sources))
-    slots = {str(task.slot) for task in view.find(Task, "service", service.id) if live(task)} if is_all else {slot}
-    return {SLOT.sub(one, source) for source in sources for one in slots}
+    sources = [mount.source for mount in (container.mounts if container else ()) if _is_pinned(view, service, mount)]
+    is_all = not slot and any(map(SLOT_TEMPLATE.search, sources))
+    slots = (
+        {str(task.slot) for task in view.find(Task, "service", service.id) if should_run(task)} if is_all else {slot}
+    )
+    return {SLOT_TEMPLATE.sub(one, source) for source in sources for one in slots}
 
 
-def can_give(view: View, home: VolumeHome) -> bool:
+def is_primary_available(view: View, home: VolumeHome) -> bool:
     """Whether the volume's node is there, and has it."""
-    return is_ready(view, home.node_id) and _is_there(view, home)
+    return is_node_ready(view, home.node_id) and _primary_has_volume(view, home)
 
 
-def _means(source: str, name: str) -> bool:
+def _source_matches(source: str, name: str) -> bool:
     """Whether a task in some slot mounts the volume by this source."""
     if "{{" not in source:
         return source == name
-    pattern = _pattern(source)
+    pattern = _slot_name_pattern(source)
     return pattern is not None and pattern.fullmatch(name) is not None
 
 
-def known_by(view: View, source: str) -> set[str]:
+def volumes_matching_source(view: View, source: str) -> set[str]:
     """Names of the volumes that tasks mount by this source, as far as it tells; those of slots as far as some node had them."""
     if "{{" not in source:
         return {source}
     had = (name for node in view.all(Node) for name in node.description.volumes or ())
-    return {name for name in (*had, *(home.spec.name for home in view.all(VolumeHome))) if _means(source, name)}
+    return {
+        name for name in (*had, *(home.spec.name for home in view.all(VolumeHome))) if _source_matches(source, name)
+    }
 
 
 @lru_cache(maxsize=4096)
-def _pattern(source: str) -> re.Pattern[str] | None:
+def _slot_name_pattern(source: str) -> re.Pattern[str] | None:
     """Names that follow from the slot; None where they follow from something else."""
-    first, *others = (re.escape(part) for part in SLOT.split(source))
-    if not others or "{{" in SLOT.sub("", source):
+    first, *others = (re.escape(part) for part in SLOT_TEMPLATE.split(source))
+    if not others or "{{" in SLOT_TEMPLATE.sub("", source):
         return None
     again = r"\1".join(others)
     return re.compile(rf"{first}(\d+){again}")
 
 
-def wanted_of(view: View, name: str) -> VolumeHomeSpec | None:
+def desired_placement_spec(view: View, name: str) -> VolumeHomeSpec | None:
     """What the services say that mount the volume, the first one where they differ; None where none does."""
     labels: dict[str, str] = {}
-    mounts = [mount for _, mount in users(view, name)]
+    mounts = [mount for _, mount in pinned_volume_users(view, name)]
     for mount in mounts:
-        labels = (wishes(mount.volume_options.labels) if mount.volume_options else {}) | labels
+        labels = (placement_labels(mount.volume_options.labels) if mount.volume_options else {}) | labels
     try:
-        return home_spec(name, labels) if mounts else None
+        return parse_placement_spec(name, labels) if mounts else None
     except ValueError:  # of a service from before these labels had a meaning
         return VolumeHomeSpec(name=name)
 
 
-def places(view: View, name: str, service_id: str) -> frozenset[str]:
+def nodes_with_volume(view: View, name: str, service_id: str) -> frozenset[str]:
     """Ids of the nodes that have the volume's data; none where it is still to come. Where several have one of that name and nobody noted
     its home, it is where the service ran last."""
-    home = home_of(view, name)
+    home = find_placement(view, name)
     if home is not None and home.closed:
-        return NOWHERE
+        return NO_ELIGIBLE_NODE
     if home is not None and home.released:
         return frozenset()
-    if home is not None and (has_copy(view, home) or _is_there(view, home)):
+    if home is not None and (has_replica(view, home) or _primary_has_volume(view, home)):
         return frozenset((home.node_id,))
     found = frozenset(node.id for node in view.find(Node, "volume", name))
     last = (task.node_id for task in view.latest(Task, "service", service_id) if task.node_id in found)
     return frozenset((one,)) if len(found) > 1 and (one := next(last, "")) else found
 
 
-def has_data(view: View, service: Service, task: Task) -> bool:
+def slot_has_data(view: View, service: Service, task: Task) -> bool:
     """Whether the task's slot had volumes before."""
-    return any(places(view, name, service.id) for name in local_volumes(task, service.spec.task_template))
+    return any(
+        nodes_with_volume(view, name, service.id) for name in local_volume_names(task, service.spec.task_template)
+    )
 
 
-def has_copy(view: View, home: VolumeHome) -> bool:
+def has_replica(view: View, home: VolumeHome) -> bool:
     """Whether another node has the data: then nobody begins anew."""
     return any(state.taken != EPOCH and view.get(Node, id) for id, state in home.states.items() if id != home.node_id)
 
 
-def _is_there(view: View, home: VolumeHome) -> bool:
+def _primary_has_volume(view: View, home: VolumeHome) -> bool:
     node, name = view.get(Node, home.node_id), home.spec.name
     told = home.states.get(home.node_id)  # a copy that is to become the volume is none yet
-    return node is not None and (bool(told and told.number) or _has(node, name) or _is_coming(view, node, name))
+    return node is not None and (
+        bool(told and told.number) or _may_have_volume(node, name) or _has_task_using_volume(view, node, name)
+    )
 
 
-def why_there(view: View, name: str, ids: Iterable[str]) -> str:
+def explain_volume_pinning(view: View, name: str, ids: Iterable[str]) -> str:
     """Why no other node does: "volume data is on node db1, which is down"."""
-    home = home_of(view, name)
+    home = find_placement(view, name)
     if home is not None and home.closed:
-        return f"volume {name} moves to {described(view, (home.moving,))}"
-    if home is not None and has_copy(view, home) and view.get(Node, home.node_id) is None:
+        return f"volume {name} moves to {describe_nodes(view, (home.moving,))}"
+    if home is not None and has_replica(view, home) and view.get(Node, home.node_id) is None:
         return f"volume {name} was on a node that was removed, and a copy takes its place soon"
-    return f"volume {name} is on {described(view, ids)}{_next(view, home) if home else ''}"
+    return f"volume {name} is on {describe_nodes(view, ids)}{_describe_failover(view, home) if home else ''}"
 
 
-def _next(view: View, home: VolumeHome) -> str:
+def _describe_failover(view: View, home: VolumeHome) -> str:
     """What becomes of a home that stays silent."""
-    what = "a copy" if has_copy(view, home) else "an empty one" if home.spec.anew else ""
+    what = "a copy" if has_replica(view, home) else "an empty one" if home.spec.anew else ""
     return (
         f", and {what} takes its place after {home.spec.after // 10**9}s"
-        if what and not is_ready(view, home.node_id)
+        if what and not is_node_ready(view, home.node_id)
         else ""
     )
 
 
-def is_ready(view: View, id: str) -> bool:
+def is_node_ready(view: View, id: str) -> bool:
     node = view.get(Node, id)
     return node is not None and node.status.state == "ready"
 
 
-def last_place(view: View, task: Task, spec: TaskSpec) -> tuple[str, str]:
+def previous_volume_location(view: View, task: Task, spec: TaskSpec) -> tuple[str, str]:
     """Where the slot's task before this one had its data, if that is still there and free: a volume's name and the node's id; else ""."""
     before = [
         other
-        for other in view.find(Task, "slot", place_key(task))
+        for other in view.find(Task, "slot", base_slot_key(task))
         if other.node_id and other.created_at < task.created_at
     ]
     node = view.get(Node, max(before, key=lambda other: other.created_at).node_id) if before else None
-    there = (node.description.volumes or ()) if node and not any(map(live, before)) else ()
-    return next(((name, node.id) for name in local_volumes(task, spec) if node and name in there), ("", ""))
+    there = (node.description.volumes or ()) if node and not any(map(should_run, before)) else ()
+    return next(((name, node.id) for name in local_volume_names(task, spec) if node and name in there), ("", ""))
 
 
-def left_behind(view: View, service: Service) -> Iterator[tuple[Task, str, Node]]:
+def find_stranded_volumes(view: View, service: Service) -> Iterator[tuple[Task, str, Node]]:
     """Running tasks whose volume is on the node where their slot ran before, with the volume's name."""
     container = service.spec.task_template.container_spec
-    if not any(has_home(mount) for mount in (container.mounts if container else ())):
+    if not any(is_placeable(mount) for mount in (container.mounts if container else ())):
         return
     for task in view.find(Task, "service", service.id):
         spec = task_spec(view, task)
-        if spec and task.slot and live(task) and task.status.state is TaskState.RUNNING:
-            name, node_id = last_place(view, task, spec)
+        if spec and task.slot and should_run(task) and task.status.state is TaskState.RUNNING:
+            name, node_id = previous_volume_location(view, task, spec)
             node = view.get(Node, node_id) if node_id != task.node_id else None
-            if node is not None and name not in homed_volumes(view, service, task, spec):
+            if node is not None and name not in pinned_volume_names(view, service, task, spec):
                 yield task, name, node
 
 
-def described(view: View, ids: Iterable[str]) -> str:
+def describe_nodes(view: View, ids: Iterable[str]) -> str:
     """ "node db1, which is down"."""
     nodes = sorted(filter(None, (view.get(Node, id) for id in ids)), key=node_name)
     states = {node.status.state: None for node in nodes if node.status.state != "ready"}
@@ -254,38 +272,40 @@ def described(view: View, ids: Iterable[str]) -> str:
     return f"node{'s' if len(nodes) > 1 else ''} {', '.join(map(node_name, nodes))}{which}"
 
 
-def home_of(view: View, name: str) -> VolumeHome | None:
+def find_placement(view: View, name: str) -> VolumeHome | None:
     return next(iter(view.find(VolumeHome, "name", name)), None)
 
 
-def settled(view: View, name: str, node_id: str) -> VolumeHome | None:
+def assign_primary(view: View, name: str, node_id: str) -> VolumeHome | None:
     """The volume's home as soon as a task with it goes to the node; None where that is known."""
-    before = home_of(view, name)
+    before = find_placement(view, name)
     if before is None:
-        return VolumeHome(id=object_id(), spec=wanted_of(view, name) or VolumeHomeSpec(name=name), node_id=node_id)
+        return VolumeHome(
+            id=object_id(), spec=desired_placement_spec(view, name) or VolumeHomeSpec(name=name), node_id=node_id
+        )
     if before.node_id == node_id:
         return None
     states = {before.node_id: VolumeState(number=before.number), **before.states} if before.released else before.states
     return replace(before, node_id=node_id, number=before.number + 1, released=False, states=states)
 
 
-def goes_along(view: View, service: Service, task: Task) -> bool:
+def awaits_volume_move(view: View, service: Service, task: Task) -> bool:
     """Whether the task stays on its drained node as long as its data is on the way to another one."""
     spec = task_spec(view, task)
-    found = (home_of(view, name) for name in (homed_volumes(view, service, task, spec) if spec else ()))
+    found = (find_placement(view, name) for name in (pinned_volume_names(view, service, task, spec) if spec else ()))
     return any(home.moving and home.node_id == task.node_id for home in found if home)
 
 
-def _has(node: Node, name: str) -> bool:
+def _may_have_volume(node: Node, name: str) -> bool:
     return node.description.volumes is None or name in node.description.volumes
 
 
-def _is_coming(view: View, node: Node, name: str) -> bool:
+def _has_task_using_volume(view: View, node: Node, name: str) -> bool:
     """Whether a task is there that makes it, or is about to; or one that ran when the node was heard last."""
     there = view.find(Task, "node", node.id)
-    for task in (task for task in there if live(task) or task.status.state is TaskState.RUNNING):
+    for task in (task for task in there if should_run(task) or task.status.state is TaskState.RUNNING):
         service, spec = view.get(Service, task.service_id), task_spec(view, task)
         matching = _matching_mounts(spec, name) if spec else ()
-        if service and name in _names(task, (mount for mount in matching if _is_homed(view, service, mount))):
+        if service and name in _resolve_names(task, (mount for mount in matching if _is_pinned(view, service, mount))):
             return True
     return False

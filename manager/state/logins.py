@@ -16,48 +16,48 @@ from manager.store.base import View
 Unseal = Callable[[str, bytes], bytes]
 
 
-class Login(msgspec.Struct, frozen=True, kw_only=True):
+class RegistryLogin(msgspec.Struct, frozen=True, kw_only=True):
     """In the clear. `header`: the account as clients send it (X-Registry-Auth). `environment` is the helper's."""
 
     header: str = ""
     environment: dict[str, str] = {}
 
 
-def sealed(vault: Vault, id: str, login: Login) -> bytes:
+def seal_registry_login(vault: Vault, id: str, login: RegistryLogin) -> bytes:
     return vault.seal(id, msgspec.msgpack.encode(login))
 
 
-def opened(unseal: Unseal, account: RegistryAccount) -> Login:
+def unseal_registry_login(unseal: Unseal, account: RegistryAccount) -> RegistryLogin:
     """Raises Unavailable."""
-    return msgspec.msgpack.decode(unseal(account.id, account.sealed), type=Login)
+    return msgspec.msgpack.decode(unseal(account.id, account.sealed), type=RegistryLogin)
 
 
-def headers(unseal: Unseal, accounts: Sequence[RegistryAccount]) -> dict[str, str]:
+def auth_headers_by_registry(unseal: Unseal, accounts: Sequence[RegistryAccount]) -> dict[str, str]:
     """By registry. Raises Unavailable."""
-    return {account.spec.name: opened(unseal, account).header for account in accounts}
+    return {account.spec.name: unseal_registry_login(unseal, account).header for account in accounts}
 
 
-def account_of(view: View, registry: str) -> RegistryAccount | None:
+def find_registry_credentials(view: View, registry: str) -> RegistryAccount | None:
     return next(iter(view.find(RegistryAccount, "name", registry)), None)
 
 
-def of_service(view: View, service: Service) -> list[RegistryAccount]:
+def credentials_for_service(view: View, service: Service) -> list[RegistryAccount]:
     """Those for the registries of its images, also of the spec that it may return to."""
     if not view.count(RegistryAccount):
         return []
     specs = (service.spec, service.previous_spec)
-    names = dict.fromkeys(name for spec in specs if spec for name in registries(spec))
-    found = (account_of(view, name) for name in names)
+    names = dict.fromkeys(name for spec in specs if spec for name in image_registries(spec))
+    found = (find_registry_credentials(view, name) for name in names)
     return [account for account in found if account and (account.spec.shared or not service.spec.confined)]
 
 
-def in_words(account: RegistryAccount) -> str:
+def describe_credentials(account: RegistryAccount) -> str:
     """For whoever may see a service that uses it. Why it fails is for admins."""
     fails = " (it fails: `shoal registry accounts` says why)" if account.trouble else ""
     return f"the cluster's for {account.spec.name}{fails}"
 
 
-def registries(spec: ServiceSpec) -> Iterator[str]:
+def image_registries(spec: ServiceSpec) -> Iterator[str]:
     """Of the container's image first, then of those mounted in it."""
     if container := spec.task_template.container_spec:
         for image in (container.image, *(mount.source for mount in container.mounts if mount.type == "image")):

@@ -10,46 +10,46 @@ from collections.abc import Sequence
 from common import caller
 from common.errors import InvalidArgument, NotFound
 from common.model import Node, Service, Task
-from manager.state.seen import seen
+from manager.state.seen import view_for_caller
 from manager.store.base import T, View
 
-_NAMED = 5  # of several names
+_MAX_LISTED_NAMES = 5  # of several names
 
 
-def find(view: View, kind: type[T], text: str) -> T:
+def require_object(view: View, kind: type[T], text: str) -> T:
     """Raises NotFound, and InvalidArgument where `text` fits several objects."""
-    found = search(view, kind, text)
+    found = find_object(view, kind, text)
     if found is None:
         raise NotFound(f"{kind.__name__.lower()} {text} not found", (kind.__name__.lower(), text))
     return found
 
 
-def search(view: View, kind: type[T], text: str) -> T | None:
+def find_object(view: View, kind: type[T], text: str) -> T | None:
     """The same with None where there is no such object."""
-    view = seen(view, caller.present())
+    view = view_for_caller(view, caller.current())
     exact = view.get(kind, text)
     if exact is not None or not text:
         return exact
-    candidates = _named(view, kind, text) or [object for object in view.all(kind) if object.id.startswith(text)]
+    candidates = _find_by_name(view, kind, text) or [object for object in view.all(kind) if object.id.startswith(text)]
     if len(candidates) > 1:
         raise InvalidArgument(f"{kind.__name__.lower()} {text} is ambiguous ({len(candidates)} matches found)")
     return candidates[0] if candidates else None
 
 
-def _named(view: View, kind: type[T], text: str) -> list[T]:
+def _find_by_name(view: View, kind: type[T], text: str) -> list[T]:
     if kind is Task:
         return []
     index = "hostname" if kind is Node else "name"
-    return [object for object in view.find(kind, index, text.lower()) if text in names(object)]
+    return [object for object in view.find(kind, index, text.lower()) if text in object_names(object)]
 
 
-def told(view: View, object: T, text: str) -> str:
+def redact_if_hidden(view: View, object: T, text: str) -> str:
     """`text`, which names the object, for whoever sees it: others only hear that there is one."""
-    shown = seen(view, caller.present()).get(type(object), object.id)
+    shown = view_for_caller(view, caller.current()).get(type(object), object.id)
     return text if shown else f"a {type(object).__name__.lower()} of another stack"
 
 
-def names(object: object) -> tuple[str, ...]:
+def object_names(object: object) -> tuple[str, ...]:
     """What the object is called, beside its id."""
     if isinstance(object, Node):
         return object.description.hostname, object.spec.name
@@ -63,15 +63,17 @@ def node_name(node: Node) -> str:
     return node.description.hostname or node.id
 
 
-def reference(view: View, node: Node) -> str:
+def unique_node_name(view: View, node: Node) -> str:
     """By what commands find this node and no other one: its name, or its id where others have the name too."""
     name = node_name(node)
-    return name if len(_named(view, Node, name)) == 1 else node.id
+    return name if len(_find_by_name(view, Node, name)) == 1 else node.id
 
 
-def several(names: Sequence[str]) -> str:
+def summarize_names(names: Sequence[str]) -> str:
     """The first ones, and how many more."""
-    return ", ".join(names[:_NAMED]) + (f" and {len(names) - _NAMED} more" if len(names) > _NAMED else "")
+    return ", ".join(names[:_MAX_LISTED_NAMES]) + (
+        f" and {len(names) - _MAX_LISTED_NAMES} more" if len(names) > _MAX_LISTED_NAMES else ""
+    )
 
 
 def service_name(view: View, id: str) -> str:

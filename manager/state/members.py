@@ -6,54 +6,56 @@ None that is up ends for an update, a drained node or its volume's move while an
 from __future__ import annotations
 
 from common.model import Node, Service, Task, TaskState
-from manager.state.dependencies import UPDATING
+from manager.state.dependencies import UPDATING_STATES
 from manager.state.lookup import node_name
-from manager.state.slots import by_slot, finished, holds_tasks, live, lost
-from manager.state.specs import outdated
+from manager.state.slots import can_keep_tasks, group_by_slot, is_on_lost_node, is_slot_finished, should_run
+from manager.state.specs import is_version_outdated
 from manager.store.base import View
 
 
-def is_up(task: Task) -> bool:
+def is_running_healthy(task: Task) -> bool:
     return task.status.state is TaskState.RUNNING and task.status.healthy
 
 
-def awaited(view: View, service: Service, slot: int) -> Task | None:
+def find_unhealthy_peer(view: View, service: Service, slot: int) -> Task | None:
     """The newest task of another replica that is not up, for which the one in `slot` has to wait; None where it may end."""
     if not service.spec.one_by_one:
         return None
     tasks = (task for task in view.find(Task, "service", service.id) if task.desired_state is not TaskState.REMOVE)
-    others = (found for found in by_slot(tasks).values() if found[0].slot != slot)
-    return next((found[-1] for found in others if not _serves(view, service, found)), None)
+    others = (found for found in group_by_slot(tasks).values() if found[0].slot != slot)
+    return next((found[-1] for found in others if not _is_slot_healthy(view, service, found)), None)
 
 
-def _serves(view: View, service: Service, tasks: list[Task]) -> bool:
-    return any(live(task) and is_up(task) and not lost(view, task) for task in tasks) or finished(service, tasks)
+def _is_slot_healthy(view: View, service: Service, tasks: list[Task]) -> bool:
+    return any(
+        should_run(task) and is_running_healthy(task) and not is_on_lost_node(view, task) for task in tasks
+    ) or is_slot_finished(service, tasks)
 
 
-def stays_for(view: View, service: Service, task: Task) -> Task | None:
+def find_disruption_blocker(view: View, service: Service, task: Task) -> Task | None:
     """What keeps a task that is up, but would have to go, where it is: another replica's task."""
-    if not service.spec.one_by_one or not (live(task) and is_up(task)):
+    if not service.spec.one_by_one or not (should_run(task) and is_running_healthy(task)):
         return None
     update, version = service.update_status, task.spec_version
-    is_old = bool(update and update.state in UPDATING) and version != service.spec_version
-    if (is_old and outdated(service, version.index)) or not holds_tasks(view.get(Node, task.node_id)):
-        return awaited(view, service, task.slot)
+    is_old = bool(update and update.state in UPDATING_STATES) and version != service.spec_version
+    if (is_old and is_version_outdated(service, version.index)) or not can_keep_tasks(view.get(Node, task.node_id)):
+        return find_unhealthy_peer(view, service, task.slot)
     return None
 
 
 def is_stuck(view: View, task: Task) -> bool:
     """Whether it takes more than a start until the task is up."""
-    return bool(task.tries or _trouble(view, task))
+    return bool(task.tries or _task_error(view, task))
 
 
-def waiting_for(view: View, service: Service, task: Task) -> str:
+def describe_peer_wait(view: View, service: Service, task: Task) -> str:
     """ "waits for db.2 to be healthy: node db2 is down"."""
-    trouble = _trouble(view, task)
+    trouble = _task_error(view, task)
     return f"waits for {service.spec.name}.{task.slot} to be healthy{trouble and f': {trouble}'}"
 
 
-def _trouble(view: View, task: Task) -> str:
+def _task_error(view: View, task: Task) -> str:
     node = view.get(Node, task.node_id)
-    if node is not None and lost(view, task):
+    if node is not None and is_on_lost_node(view, task):
         return f"node {node_name(node)} is down"
     return task.status.err or ("its health check fails" if task.status.state is TaskState.RUNNING else "")

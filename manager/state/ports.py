@@ -4,47 +4,47 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from common.heldports import REGISTRY, is_container
+from common.heldports import REGISTRY_OWNER, is_container_owner
 from common.model import Node, PortConfig, Service
 from manager.state.lookup import node_name
 from manager.store.base import View
 from manager.store.indices import port_key
 
-PROGRAM = "another program"
+UNKNOWN_HOLDER = "another program"
 
 
-def is_alone(view: View) -> bool:
+def has_single_live_node(view: View) -> bool:
     """Whether no second node could lead to a service."""
     return view.count(Node) - view.size(Node, "state", "down") <= 1
 
 
-def taken(view: View, node: Node, ports: Iterable[str], who: str = PROGRAM) -> str:
+def describe_port_conflict(view: View, node: Node, ports: Iterable[str], who: str = UNKNOWN_HOLDER) -> str:
     """A sentence with what to do. `ports`: as "22/tcp"."""
     has = f"{who} uses port {', '.join(ports)} on node {node_name(node)}"
-    if is_alone(view):
-        return f"{has}, the only one: publish another port, or {_way_out(who)}"
-    if is_container(who):
+    if has_single_live_node(view):
+        return f"{has}, the only one: publish another port, or {_suggest_remedy(who)}"
+    if is_container_owner(who):
         return f"{has}: from now on it leads to the service there"
     return f"{has}: the other nodes lead to the service"
 
 
-def _way_out(who: str) -> str:
-    if who == REGISTRY:
+def _suggest_remedy(who: str) -> str:
+    if who == REGISTRY_OWNER:
         return "start the daemon with --registry localhost:5001"
-    return "remove it" if is_container(who) else "end it"
+    return "remove it" if is_container_owner(who) else "end it"
 
 
-def clashes(view: View, ports: Iterable[PortConfig], held: Mapping[str, str]) -> Iterator[tuple[str, str]]:
+def find_port_conflicts(view: View, ports: Iterable[PortConfig], held: Mapping[str, str]) -> Iterator[tuple[str, str]]:
     """Of ports that no service has published yet, those that are `held` on this node, and by whom."""
     for port in ports:
         if port.publish_mode == "ingress" and (key := port_key(port)) in held and not view.find(Service, "port", key):
             yield key, held[key]
 
 
-def unreached(view: View, service: Service) -> tuple[str, bool]:
+def check_port_reachability(view: View, service: Service) -> tuple[str, bool]:
     """Which of the service's ports other programs have on some nodes, and whether that is so on all of them."""
     for port in service.endpoint.ports:
         if port.publish_mode == "ingress" and (nodes := view.find(Node, "taken", port_key(port))):
             others = view.count(Node) - view.size(Node, "state", "down") - len(nodes)
-            return taken(view, nodes[0], [port_key(port)]), others <= 0
+            return describe_port_conflict(view, nodes[0], [port_key(port)]), others <= 0
     return "", False

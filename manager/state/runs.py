@@ -11,85 +11,97 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from common.model import Service, Task, TaskState, Version
-from common.model.service import FORBID, REPLACE_RUN, JobStatus, Run
-from manager.state.slots import by_slot, finished, in_all, is_job, iteration, live, lost
-from manager.state.timetable import following
+from common.model.service import FORBID, REPLACE_RUN, JobRun, JobStatus
+from manager.state.slots import (
+    current_iteration,
+    group_by_slot,
+    is_job,
+    is_on_lost_node,
+    is_slot_finished,
+    should_run,
+    total_completions,
+)
+from manager.state.timetable import next_scheduled_time
 from manager.store.base import View
 
 RUNNING, COMPLETE, FAILED, STOPPED, SKIPPED = "running", "complete", "failed", "stopped", "skipped"
-AT_ONCE = 20  # runs of one job: more will hardly ever end
-MOST = 100  # runs that are kept, whatever the cluster's limit is
+MAX_CONCURRENT_RUNS = 20  # runs of one job: more will hardly ever end
+MAX_RUN_HISTORY = 100  # runs that are kept, whatever the cluster's limit is
 
 
-def runs(service: Service) -> list[Run]:
+def list_runs(service: Service) -> list[JobRun]:
     """Oldest first."""
     status = service.job_status or JobStatus()
     if status.runs or service.spec.schedule or not is_job(service):
         return status.runs
     version = service.spec_version.index
-    return [Run(number=iteration(service), state=RUNNING, started_at=status.last_execution, spec_version=version)]
+    return [
+        JobRun(number=current_iteration(service), state=RUNNING, started_at=status.last_execution, spec_version=version)
+    ]
 
 
-def recorded(service: Service) -> bool:
+def has_run_history(service: Service) -> bool:
     return service.spec.schedule is not None or bool(service.job_status and service.job_status.runs)
 
 
-def planned(before: Service, after: Service, now: datetime) -> Service:
+def reschedule_job(before: Service, after: Service, now: datetime) -> Service:
     """After an update: runs that go on stay as they are, and a changed schedule counts from now on."""
     schedule, status = after.spec.schedule, before.job_status or JobStatus()
     at = status.next_run if schedule == before.spec.schedule else None
-    at = at or (following(schedule, now) if schedule else None)
-    return replace(after, job_status=replace(status, runs=runs(before), next_run=at))
+    at = at or (next_scheduled_time(schedule, now) if schedule else None)
+    return replace(after, job_status=replace(status, runs=list_runs(before), next_run=at))
 
 
-def is_idle(service: Service) -> bool:
+def awaits_first_run(service: Service) -> bool:
     """Whether its schedule has brought no run yet."""
-    return service.spec.schedule is not None and not runs(service)
+    return service.spec.schedule is not None and not list_runs(service)
 
 
-def going(service: Service) -> list[Run]:
-    return [run for run in runs(service) if run.state == RUNNING]
+def active_runs(service: Service) -> list[JobRun]:
+    return [run for run in list_runs(service) if run.state == RUNNING]
 
 
-def failure_of_runs(service: Service) -> str:
+def last_run_error(service: Service) -> str:
     """Why the last run failed that was not stopped; "" where it went well."""
-    ended = (run for run in reversed(runs(service)) if run.state in (COMPLETE, FAILED))
+    ended = (run for run in reversed(list_runs(service)) if run.state in (COMPLETE, FAILED))
     last = next(ended, None)
     return f"run {last.number} failed: {last.err or 'no reason is known'}" if last and last.state == FAILED else ""
 
 
-def hindrance(service: Service) -> str:
+def run_blocked_reason(service: Service) -> str:
     """Why no other run may begin now; "" where it may."""
-    present, schedule = going(service), service.spec.schedule
+    present, schedule = active_runs(service), service.spec.schedule
     if present and schedule and schedule.overlap == FORBID:
         return f"still busy with run {present[-1].number}"
-    return f"still busy with {len(present)} runs" if len(present) >= AT_ONCE else ""
+    return f"still busy with {len(present)} runs" if len(present) >= MAX_CONCURRENT_RUNS else ""
 
 
-def begun(service: Service, now: datetime, due: datetime | None = None, args: list[str] | None = None) -> Service:
+def start_run(service: Service, now: datetime, due: datetime | None = None, args: list[str] | None = None) -> Service:
     """With another run, in place of the present ones where the schedule says so."""
-    known, number, schedule = runs(service), iteration(service) + 1, service.spec.schedule
+    known, number, schedule = list_runs(service), current_iteration(service) + 1, service.spec.schedule
     if schedule and schedule.overlap == REPLACE_RUN:
-        known = stopped(known, now, f"run {number} took its place")
-    run = Run(number=number, state=RUNNING, due=due, started_at=now, args=args, spec_version=service.spec_version.index)
+        known = stop_active_runs(known, now, f"run {number} took its place")
+    run = JobRun(
+        number=number, state=RUNNING, due=due, started_at=now, args=args, spec_version=service.spec_version.index
+    )
     status = service.job_status or JobStatus()
     status = replace(status, job_iteration=Version(index=number), last_execution=now, runs=[*known, run])
     return replace(service, job_status=status)
 
 
-def skipped(known: list[Run], due: datetime, why: str) -> list[Run]:
+def record_skipped_run(known: list[JobRun], due: datetime, why: str) -> list[JobRun]:
     """With the note that no run began. Of several in a row only the last one stays."""
     before = known[:-1] if known and known[-1].state == SKIPPED else known
-    return [*before, Run(state=SKIPPED, due=due, err=why)]
+    return [*before, JobRun(state=SKIPPED, due=due, err=why)]
 
 
-def stopped(known: list[Run], now: datetime, why: str) -> list[Run]:
+def stop_active_runs(known: list[JobRun], now: datetime, why: str) -> list[JobRun]:
     return [replace(run, state=STOPPED, ended_at=now, err=why) if run.state == RUNNING else run for run in known]
 
 
-def kept(known: list[Run], limit: int) -> list[Run]:
+def prune_runs(known: list[JobRun], limit: int) -> list[JobRun]:
     """Those that go on, the newest `limit` ones and as many that failed. A negative limit keeps all."""
-    limit = MOST if limit < 0 else min(max(limit, 1), MOST)
+    limit = MAX_RUN_HISTORY if limit < 0 else min(max(limit, 1), MAX_RUN_HISTORY)
     over = [run for run in known if run.state not in (RUNNING, SKIPPED)]
     stay = {run.number for run in (*over[-limit:], *[run for run in over if run.state == FAILED][-limit:])}
     begun = [run for run in known if run.state == RUNNING or (run.state != SKIPPED and run.number in stay)]
@@ -97,31 +109,35 @@ def kept(known: list[Run], limit: int) -> list[Run]:
     return [run for run in known if run in begun or run in notes]
 
 
-def tasks_of(view: View, service: Service, run: Run) -> list[Task]:
+def tasks_of_run(view: View, service: Service, run: JobRun) -> list[Task]:
     tasks = view.find(Task, "service", service.id)
     return [task for task in tasks if task.job_iteration and task.job_iteration.index == run.number]
 
 
-def over(service: Service, tasks: list[Task]) -> bool:
+def is_job_slot_done(service: Service, tasks: list[Task]) -> bool:
     """The slot with these tasks has completed, or failed for good."""
-    return _completed(tasks) or (not any(map(live, tasks)) and finished(service, tasks))
+    return _any_completed(tasks) or (not any(map(should_run, tasks)) and is_slot_finished(service, tasks))
 
 
-def judged(view: View, service: Service, run: Run) -> Run:
+def evaluate_run(view: View, service: Service, run: JobRun) -> JobRun:
     """`run` with its end, if all its slots are through. Nobody waits for tasks of a global job on nodes that are down."""
-    total, slots = in_all(service.spec.mode), [*by_slot(tasks_of(view, service, run)).values()]
-    through = [tasks for tasks in slots if over(service, tasks) or (total is None and lost(view, tasks[-1]))]
+    total, slots = total_completions(service.spec.mode), [*group_by_slot(tasks_of_run(view, service, run)).values()]
+    through = [
+        tasks
+        for tasks in slots
+        if is_job_slot_done(service, tasks) or (total is None and is_on_lost_node(view, tasks[-1]))
+    ]
     if len(through) < (max(len(slots), 1) if total is None else total):
         return run
     last = [tasks[-1] for tasks in through]
     ended = max((task.status.timestamp for task in last), default=view.now)
-    bad = next((tasks[-1] for tasks in through if not _completed(tasks)), None)
+    bad = next((tasks[-1] for tasks in through if not _any_completed(tasks)), None)
     if bad is None:
         return replace(run, state=COMPLETE, ended_at=ended)
     container = bad.status.container_status
-    err = bad.status.err or ("its node is down" if lost(view, bad) else "")
+    err = bad.status.err or ("its node is down" if is_on_lost_node(view, bad) else "")
     return replace(run, state=FAILED, ended_at=ended, exit_code=container.exit_code if container else 0, err=err)
 
 
-def _completed(tasks: list[Task]) -> bool:
+def _any_completed(tasks: list[Task]) -> bool:
     return any(task.status.state is TaskState.COMPLETE for task in tasks)

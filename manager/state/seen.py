@@ -7,7 +7,7 @@ from datetime import datetime
 from functools import cached_property
 
 from common.caller import DEPLOY, Caller
-from common.compose.names import NAMESPACE
+from common.compose.names import STACK_LABEL
 from common.model import (
     Cluster,
     Config,
@@ -24,18 +24,18 @@ from common.model import (
     User,
     Volume,
 )
-from manager.state.bootstrap import predefined
-from manager.store.base import Event, Stored, T, View
+from manager.state.bootstrap import is_predefined_network
+from manager.store.base import Event, StoredObject, T, View
 
-SHARED = "shoal.shared"  # the label by which an admin opens a network, a secret or a config to all stacks
+SHARED_LABEL = "shoal.shared"  # the label by which an admin opens a network, a secret or a config to all stacks
 
 
-class Owners:
+class StackOwnership:
     """Which stack things belong to; "" where that is none. `known`: stacks of which there may be nothing yet."""
 
     def __init__(self, view: View, known: Collection[str] = ()) -> None:
         self._view = view
-        self._known = known
+        self._extra_stacks = known
         self._repositories: dict[str, str] = {}
 
     @cached_property
@@ -44,27 +44,27 @@ class Owners:
         view = self._view
         deployed = (stack.spec.name for stack in view.all(Stack))
         return {
-            *self._known,
+            *self._extra_stacks,
             *view.sizes(Service, "stack"),
             *deployed,
             *(name for node in view.all(Node) for name in node.description.volume_stacks),
             *(name for user in view.all(User) for name in user.spec.stacks),
         }
 
-    def of(self, object: Stored) -> str:
+    def owner_of(self, object: StoredObject) -> str:
         match object:
             case Service() | Secret() | Config() | Network() | Volume():
-                return object.spec.labels.get(NAMESPACE, "")
+                return object.spec.labels.get(STACK_LABEL, "")
             case Stack():
                 return object.spec.name
             case Task():
                 service = self._view.get(Service, object.service_id)
-                return self.of(service) if service else ""
+                return self.owner_of(service) if service else ""
             case RegistryTag() | RegistryManifest() | RegistryBlob():
-                return self.of_repository(object.repository)
+                return self.owner_of_repository(object.repository)
         return ""
 
-    def of_name(self, name: str) -> str:
+    def owner_of_name(self, name: str) -> str:
         """What a stack has is called STACK_NAME: volumes are known by that alone on nodes. A template that could name another stack's
         has no owner."""
         fixed, template, _ = name.partition("{{")
@@ -73,7 +73,7 @@ class Owners:
             return ""
         return max(filter(fixed.startswith, begins), key=len, default="")[:-1]
 
-    def of_repository(self, repository: str) -> str:
+    def owner_of_repository(self, repository: str) -> str:
         """STACK, STACK/NAME, or STACK-NAME as `shoal up` calls what it builds."""
         if repository not in self._repositories:
             first = repository.partition("/")[0]
@@ -85,56 +85,59 @@ class Owners:
 
 
 def is_shared(object: Network | Secret | Config) -> bool:
-    return SHARED in object.spec.labels
+    return SHARED_LABEL in object.spec.labels
 
 
-def is_called_own(view: View, asker: Caller, name: str) -> bool:
+def caller_owns_name(view: View, asker: Caller, name: str) -> bool:
     """Whether a thing of that name is the asker's, or would be."""
-    return asker.role != DEPLOY or Owners(view, asker.stacks).of_name(name) in asker.stacks
+    return asker.role != DEPLOY or StackOwnership(view, asker.stacks).owner_of_name(name) in asker.stacks
 
 
-def seen(view: View, asker: Caller, given: Collection[str] = ()) -> View:
+def view_for_caller(view: View, asker: Caller, given: Collection[str] = ()) -> View:
     """`given`: ids of what an object of the asker's has already, from whoever made it."""
-    return Confined(view, asker.stacks, given) if asker.role == DEPLOY and not isinstance(view, Confined) else view
+    return ScopedView(view, asker.stacks, given) if asker.role == DEPLOY and not isinstance(view, ScopedView) else view
 
 
-def changes_seen(view: View, asker: Caller, event: Event) -> Event:
+def event_for_caller(view: View, asker: Caller, event: Event) -> Event:
     """The event with what the asker may know of it. Of a task whose service has gone everybody may see that it has gone, too."""
     if asker.role != DEPLOY:
         return event
-    confined = Confined(view, asker.stacks)
+    confined = ScopedView(view, asker.stacks)
     return Event(
-        event.revision, tuple(c for c in event.changes if confined.has(c.object) or _went(view, c.after, c.object))
+        event.revision,
+        tuple(
+            c for c in event.changes if confined.is_visible(c.object) or _is_orphan_deletion(view, c.after, c.object)
+        ),
     )
 
 
-def _went(view: View, after: Stored | None, object: Stored) -> bool:
+def _is_orphan_deletion(view: View, after: StoredObject | None, object: StoredObject) -> bool:
     return after is None and isinstance(object, Task) and view.get(Service, object.service_id) is None
 
 
-class Confined:
+class ScopedView:
     """A View over another one, for the users of some stacks."""
 
     def __init__(self, view: View, stacks: Collection[str], given: Collection[str] = ()) -> None:
         self._view = view
         self._stacks = stacks
-        self._given = given
-        self._owners = Owners(view)
+        self._extra_ids = given
+        self._owners = StackOwnership(view)
 
-    def has(self, object: Stored) -> bool:
-        if object.id in self._given:
+    def is_visible(self, object: StoredObject) -> bool:
+        if object.id in self._extra_ids:
             return True
         match object:
             case Cluster() | Node() | RegistryContent():
                 return True
-            case Network() if object.spec.ingress or predefined(object):
+            case Network() if object.spec.ingress or is_predefined_network(object):
                 return True
             case Network() | Secret() | Config() if is_shared(object):
                 return True
             case Service() | Task() | Secret() | Config() | Network() | Volume() | Stack():
-                return self._owners.of(object) in self._stacks
+                return self._owners.owner_of(object) in self._stacks
             case RegistryTag() | RegistryManifest() | RegistryBlob():
-                return self._owners.of(object) in ("", *self._stacks)  # images of no stack are for all
+                return self._owners.owner_of(object) in ("", *self._stacks)  # images of no stack are for all
         return False
 
     @property
@@ -147,16 +150,16 @@ class Confined:
 
     def get(self, kind: type[T], id: str) -> T | None:
         found = self._view.get(kind, id)
-        return found if found is not None and self.has(found) else None
+        return found if found is not None and self.is_visible(found) else None
 
     def all(self, kind: type[T]) -> Iterable[T]:
-        return [object for object in self._view.all(kind) if self.has(object)]
+        return [object for object in self._view.all(kind) if self.is_visible(object)]
 
     def find(self, kind: type[T], index: str, key: str) -> Sequence[T]:
-        return [object for object in self._view.find(kind, index, key) if self.has(object)]
+        return [object for object in self._view.find(kind, index, key) if self.is_visible(object)]
 
     def latest(self, kind: type[T], index: str, key: str) -> Iterator[T]:
-        return filter(self.has, self._view.latest(kind, index, key))
+        return filter(self.is_visible, self._view.latest(kind, index, key))
 
     def sizes(self, kind: type[T], index: str) -> Mapping[str, int]:
         keys = self._stacks if index == "stack" else self._view.sizes(kind, index)
@@ -168,4 +171,4 @@ class Confined:
         return len(self.find(kind, index, key))
 
     def count(self, kind: type[T]) -> int:
-        return sum(map(self.has, self._view.all(kind)))
+        return sum(map(self.is_visible, self._view.all(kind)))

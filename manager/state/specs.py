@@ -31,10 +31,10 @@ from common.model.service import (
     ResourceRequirements,
     TaskRestartPolicy,
 )
-from common.model.shared import EMPTY, EXTERNAL, BindOptions, HealthConfig, Mount, VolumeOptions
-from common.volumelabels import LABELS
-from common.webaddresses import addresses
-from manager.state.scale import kept
+from common.model.shared import EMPTY_LABEL, EXTERNAL_LABEL, BindOptions, HealthConfig, Mount, VolumeOptions
+from common.volumelabels import PLACEMENT_LABELS
+from common.webaddresses import all_routes
+from manager.state.scale import preserve_autoscaled_replicas
 from manager.store.base import View
 
 
@@ -43,10 +43,14 @@ def task_spec(view: View, task: Task) -> TaskSpec | None:
     if task.spec is not None:
         return task.spec
     service = view.get(Service, task.service_id)
-    return None if service is None else _of_run(service, task, template(service, task.spec_version.index))
+    return (
+        None
+        if service is None
+        else _with_run_args(service, task, template_at_version(service, task.spec_version.index))
+    )
 
 
-def _of_run(service: Service, task: Task, spec: TaskSpec) -> TaskSpec:
+def _with_run_args(service: Service, task: Task, spec: TaskSpec) -> TaskSpec:
     """With the arguments that the task's run was given instead."""
     if task.job_iteration is None or service.job_status is None or spec.container_spec is None:
         return spec
@@ -54,14 +58,14 @@ def _of_run(service: Service, task: Task, spec: TaskSpec) -> TaskSpec:
     return spec if args is None else replace(spec, container_spec=replace(spec.container_spec, args=args))
 
 
-def template(service: Service, version: int) -> TaskSpec:
+def template_at_version(service: Service, version: int) -> TaskSpec:
     """The task template of that version; the present one where the version is not known any more."""
     if version == service.spec_version.index:
         return service.spec.task_template
     return service.past_templates.get(version, service.spec.task_template)
 
 
-def resolve(view: View, task: Task, **changes: Any) -> Task:
+def resolve_task(view: View, task: Task, **changes: Any) -> Task:
     """`task` as it leaves the store: with its spec, with its networks, and with these `changes`."""
     if task.networks_attachments:
         changes["networks_attachments"] = tuple(
@@ -76,65 +80,67 @@ def host_ports(spec: ServiceSpec) -> list[PortConfig]:
     return [port for port in spec.endpoint_spec.ports if port.publish_mode == "host"] if spec.endpoint_spec else []
 
 
-def led_to(spec: ServiceSpec) -> bool:
+def uses_ingress(spec: ServiceSpec) -> bool:
     """Whether every node leads to the service, by a published port or a web address: its tasks are on the ingress network then."""
     ports = spec.endpoint_spec.ports if spec.endpoint_spec else ()
-    return any(port.publish_mode == "ingress" for port in ports) or bool(addresses(spec))
+    return any(port.publish_mode == "ingress" for port in ports) or bool(all_routes(spec))
 
 
-def same_work(one: TaskSpec, other: TaskSpec) -> bool:
+def is_same_template(one: TaskSpec, other: TaskSpec) -> bool:
     """Whether two templates ask for the same. Where there is nothing to say, some clients leave a part out and others send it empty."""
-    return one == other or _completed(one) == _completed(other)
+    return one == other or _normalize_template(one) == _normalize_template(other)
 
 
-def only_files(one: TaskSpec, other: TaskSpec) -> bool:
+def differs_only_in_files(one: TaskSpec, other: TaskSpec) -> bool:
     """Whether nothing but the content of secrets and configs differs, and running tasks want to hear of that."""
     container = other.container_spec
-    return bool(container and container.on_change) and same_work(_without_ids(one), _without_ids(other))
+    return bool(container and container.on_change) and is_same_template(
+        _without_file_ids(one), _without_file_ids(other)
+    )
 
 
-def _without_ids(spec: TaskSpec) -> TaskSpec:
+def _without_file_ids(spec: TaskSpec) -> TaskSpec:
     container = spec.container_spec or ContainerSpec()
     secrets = [replace(secret, secret_id="") for secret in container.secrets]
     configs = [replace(config, config_id="") for config in container.configs]
     return replace(spec, container_spec=replace(container, secrets=secrets, configs=configs))
 
 
-def same_service(one: ServiceSpec, other: ServiceSpec) -> bool:
+def is_same_service_spec(one: ServiceSpec, other: ServiceSpec) -> bool:
     """The same for all of two services' specs."""
-    return one == other or completed(one) == completed(other)
+    return one == other or normalize_service_spec(one) == normalize_service_spec(other)
 
 
-def completed(spec: ServiceSpec) -> ServiceSpec:
+def normalize_service_spec(spec: ServiceSpec) -> ServiceSpec:
     """With all that may be left out: what is equal then is the same in effect."""
     endpoint = spec.endpoint_spec or EndpointSpec()
     return replace(
         spec,
-        task_template=_completed(spec.task_template),
+        task_template=_normalize_template(spec.task_template),
         networks=[],
         endpoint_spec=replace(endpoint, mode=endpoint.mode or "vip"),
-        update_config=_rollout(spec.update_config),
-        rollback_config=_rollout(spec.rollback_config),
+        update_config=_normalize_update_config(spec.update_config),
+        rollback_config=_normalize_update_config(spec.rollback_config),
     )
 
 
-def _rollout(config: UpdateConfig | None) -> UpdateConfig:
+def _normalize_update_config(config: UpdateConfig | None) -> UpdateConfig:
     given, usual = config or UpdateConfig(), UpdateConfig()
     return replace(given, failure_action=given.failure_action or usual.failure_action, order=given.order or usual.order)
 
 
-def lasting(spec: TaskSpec) -> TaskSpec:
+def without_mutable_fields(spec: TaskSpec) -> TaskSpec:
     """What a task has from its start to its end: not how it is restarted, nor whether what it mounts had to be there or was made, nor what
     else becomes of its data."""
     container = spec.container_spec or ContainerSpec()
-    container = replace(container, mounts=[*map(_of_what_is_there, container.mounts)])
+    container = replace(container, mounts=[*map(_without_creation_options, container.mounts)])
     return replace(spec, restart_policy=None, container_spec=container)
 
 
-def _of_what_is_there(mount: Mount) -> Mount:
+def _without_creation_options(mount: Mount) -> Mount:
     bind = replace(mount.bind_options or BindOptions(), create_mountpoint=False)
     volume = mount.volume_options or VolumeOptions()
-    ours = (EXTERNAL, EMPTY, *LABELS)
+    ours = (EXTERNAL_LABEL, EMPTY_LABEL, *PLACEMENT_LABELS)
     volume = replace(volume, labels={name: value for name, value in volume.labels.items() if name not in ours})
     return replace(
         mount,
@@ -145,17 +151,17 @@ def _of_what_is_there(mount: Mount) -> Mount:
 
 def without_placement(spec: TaskSpec) -> TaskSpec:
     """What a running task cannot change: of the rest, all but where it may run."""
-    return replace(lasting(spec), placement=None)
+    return replace(without_mutable_fields(spec), placement=None)
 
 
-def outdated(service: Service, version: int) -> bool:
+def is_version_outdated(service: Service, version: int) -> bool:
     """Whether all tasks of another version have to make room. They need not where only placement changed; the template is
     equal where ports on the tasks' nodes changed."""
-    ours, wanted = template(service, version), service.spec.task_template
-    return ours == wanted or not same_work(without_placement(ours), without_placement(wanted))
+    ours, wanted = template_at_version(service, version), service.spec.task_template
+    return ours == wanted or not is_same_template(without_placement(ours), without_placement(wanted))
 
 
-def _completed(spec: TaskSpec) -> TaskSpec:
+def _normalize_template(spec: TaskSpec) -> TaskSpec:
     container, resources = spec.container_spec or ContainerSpec(), spec.resources or ResourceRequirements()
     restart = spec.restart_policy or TaskRestartPolicy()
     return replace(
@@ -176,34 +182,38 @@ def _completed(spec: TaskSpec) -> TaskSpec:
     )
 
 
-def pruned(service: Service, used: set[int]) -> Service:
+def prune_past_templates(service: Service, used: set[int]) -> Service:
     """`service` without the past templates that no task runs, nor will run."""
     used = used | ({service.trial.before} if service.trial else set())
     return replace(service, past_templates={n: spec for n, spec in service.past_templates.items() if n in used})
 
 
-def force_updated(service: Service) -> Service:
+def force_new_version(service: Service) -> Service:
     """`service` with the same spec under a new version, so that new tasks take over from all present ones."""
     past = {**service.past_templates, service.spec_version.index: service.spec.task_template}
     return replace(service, spec_version=Version(index=max(past) + 1), past_templates=past, trial=None)
 
 
-def respecified(service: Service, spec: ServiceSpec, *, in_place: bool = False) -> Service:
+def apply_service_spec(service: Service, spec: ServiceSpec, *, in_place: bool = False) -> Service:
     """`service` with `spec`, under a new version only if new tasks are needed, under the old one if a template returns.
 
     `in_place`: where nothing but files changed, running tasks get the new ones and are not replaced.
     """
-    spec = kept(service.spec, spec)
+    spec = preserve_autoscaled_replicas(service.spec, spec)
     service = replace(service, respecified_at=service.version.index, stopped=False)
     service = service if spec.autoscale else replace(service, scaling=None)
     before, after = service.spec.task_template, spec.task_template
-    same = same_work(lasting(after), lasting(before)) or (in_place and only_files(before, after))
-    same_ports = host_ports(spec) == host_ports(service.spec) and led_to(spec) <= led_to(service.spec)
+    same = is_same_template(without_mutable_fields(after), without_mutable_fields(before)) or (
+        in_place and differs_only_in_files(before, after)
+    )
+    same_ports = host_ports(spec) == host_ports(service.spec) and uses_ingress(spec) <= uses_ingress(service.spec)
     if same and same_ports:
         return replace(service, spec=spec)
     past = {**service.past_templates, service.spec_version.index: service.spec.task_template}
     version = max(past) + 1
     if same_ports:
-        version = max((number for number, old in past.items() if same_work(old, spec.task_template)), default=version)
+        version = max(
+            (number for number, old in past.items() if is_same_template(old, spec.task_template)), default=version
+        )
     past.pop(version, None)
     return replace(service, spec=spec, spec_version=Version(index=version), past_templates=past, trial=None)

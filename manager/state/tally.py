@@ -8,15 +8,22 @@ from collections.abc import Iterator
 import msgspec
 
 from common.model import Node, Service, Task
-from manager.state.runs import is_idle
-from manager.state.slots import in_all, is_job, iteration, may_restart, restart_policy, usual
-from manager.state.specs import outdated
-from manager.state.trials import asked
+from manager.state.runs import awaits_first_run
+from manager.state.slots import (
+    current_iteration,
+    is_job,
+    may_restart,
+    restart_policy,
+    stable_version,
+    total_completions,
+)
+from manager.state.specs import is_version_outdated
+from manager.state.trials import awaits_approval
 from manager.store.base import View
 from manager.store.indices import phase_keys, slot_key
 
 
-class Tally(msgspec.Struct, frozen=True, kw_only=True, gc=False):
+class TaskCounts(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """`wanted`: tasks that should run or, of a job, complete; of a global service, as many as its loop made. `coming`: those on their way.
     `starting`: up, but their health is not known yet. `running`: of any version. `healthy`: of these, those whose health check does not
     fail. `done`: ended well for good. `ready`: as the present spec wants them, so healthy or done."""
@@ -30,10 +37,10 @@ class Tally(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     ready: int
 
 
-def tally(view: View, service: Service) -> Tally:
+def count_service_tasks(view: View, service: Service) -> TaskCounts:
     """Tasks on nodes that are down do not count. Only global services keep such ones, until the nodes are back."""
-    total, job, (present, *past) = in_all(service.spec.mode), is_job(service), _turns(service)
-    total = 0 if service.stopped or is_idle(service) else total
+    total, job, (present, *past) = total_completions(service.spec.mode), is_job(service), _generations(service)
+    total = 0 if service.stopped or awaits_first_run(service) else total
     down = view.find(Node, "state", "down") if total is None else ()
     slots = (task for node in down for task in view.find(Task, "slot", f"{service.id}.{node.id}"))
     lost = Counter(key for task in slots if not task.status.state.terminal for key in phase_keys(task))
@@ -45,16 +52,18 @@ def tally(view: View, service: Service) -> Tally:
     coming, starting, healthy, unhealthy = (
         count(phase, present, *past) for phase in ("coming", "starting", "running", "unhealthy")
     )
-    done = count("complete", present) if job else len([*ended(view, service, "complete")])
+    done = count("complete", present) if job else len([*final_tasks(view, service, "complete")])
     if total is None:
-        lasting = sum(_is_last(view, task) for task in ended(view, service, "failed"))
+        lasting = sum(_is_newest_in_slot(view, task) for task in final_tasks(view, service, "failed"))
         total = coming + starting + healthy + unhealthy + done + lasting
 
-    def kept(version: int) -> bool:
-        return not outdated(service, version) or (asked(service) and version == usual(service).index)
+    def is_acceptable(version: int) -> bool:
+        return not is_version_outdated(service, version) or (
+            awaits_approval(service) and version == stable_version(service).index
+        )
 
-    ready = 0 if job else count("running", present, *(version for version in past if kept(version)))
-    return Tally(
+    ready = 0 if job else count("running", present, *(version for version in past if is_acceptable(version)))
+    return TaskCounts(
         wanted=total,
         coming=coming,
         starting=starting,
@@ -65,27 +74,27 @@ def tally(view: View, service: Service) -> Tally:
     )
 
 
-def latest(view: View, service: Service, phase: str) -> Iterator[Task]:
+def tasks_in_phase(view: View, service: Service, phase: str) -> Iterator[Task]:
     """Tasks of the present version, or of a job's present iteration: those first that came into the phase last."""
-    return view.latest(Task, "phase", f"{service.id}.{_turns(service)[0]}.{phase}")
+    return view.latest(Task, "phase", f"{service.id}.{_generations(service)[0]}.{phase}")
 
 
-def ended(view: View, service: Service, phase: str) -> Iterator[Task]:
+def final_tasks(view: View, service: Service, phase: str) -> Iterator[Task]:
     """Of those that are complete or failed, the ones that nothing follows.
 
     A restored version keeps its index, so the slot's history can hold tasks from an earlier deployment of that version.
     """
     policy = restart_policy(service)
     limited = policy.max_attempts or policy.condition in ("none", "on-failure") or is_job(service)
-    final = (task for task in latest(view, service, phase) if limited and not may_restart(service, task))
-    return final if is_job(service) else (task for task in final if _is_last(view, task))
+    final = (task for task in tasks_in_phase(view, service, phase) if limited and not may_restart(service, task))
+    return final if is_job(service) else (task for task in final if _is_newest_in_slot(view, task))
 
 
-def _is_last(view: View, task: Task) -> bool:
+def _is_newest_in_slot(view: View, task: Task) -> bool:
     """Whether nobody had the slot's work done again."""
     return all(other.created_at <= task.created_at for other in view.find(Task, "slot", slot_key(task)))
 
 
-def _turns(service: Service) -> list[int]:
+def _generations(service: Service) -> list[int]:
     """What tasks of the service may belong to, the present one first: older iterations of a job do not count."""
-    return [iteration(service)] if is_job(service) else [service.spec_version.index, *service.past_templates]
+    return [current_iteration(service)] if is_job(service) else [service.spec_version.index, *service.past_templates]

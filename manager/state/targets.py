@@ -9,57 +9,59 @@ from msgspec.structs import replace
 
 from common.errors import InvalidArgument
 from common.ids import object_id
-from common.masking import masked
+from common.masking import mask_credentials
 from common.model import BackupTarget, BackupTargetSpec, Node, Target, VolumeHome
-from common.model.target import NODES
-from common.reach import NodePlace
-from manager.state.lookup import find, node_name
+from common.model.target import NODES_PREFIX
+from common.reach import NodeLocation
+from manager.state.lookup import node_name, require_object
 from manager.state.vault import Vault
 from manager.store.base import View
 
 
-def identified(view: View, target: Target) -> Target:
+def resolve_target_nodes(view: View, target: Target) -> Target:
     """With the ids of nodes in place of what a user calls them. Raises NotFound, InvalidArgument."""
-    if not target.repository.startswith(NODES):
+    if not target.repository.startswith(NODES_PREFIX):
         return target
-    names = [name.strip() for name in target.repository.removeprefix(NODES).split(",")]
+    names = [name.strip() for name in target.repository.removeprefix(NODES_PREFIX).split(",")]
     if not all(names):
-        raise InvalidArgument(f"{target.repository!r} names no nodes: write {NODES}node2,node3")
-    return replace(target, repository=NODES + ",".join(dict.fromkeys(find(view, Node, name).id for name in names)))
+        raise InvalidArgument(f"{target.repository!r} names no nodes: write {NODES_PREFIX}node2,node3")
+    return replace(
+        target, repository=NODES_PREFIX + ",".join(dict.fromkeys(require_object(view, Node, name).id for name in names))
+    )
 
 
-def sealed(vault: Vault, target: Target) -> BackupTarget:
+def seal_backup_target(vault: Vault, target: Target) -> BackupTarget:
     id = object_id()
     spec = BackupTargetSpec(
-        name=target.name, repository=masked(target.repository), variables=sorted(target.environment)
+        name=target.name, repository=mask_credentials(target.repository), variables=sorted(target.environment)
     )
     return BackupTarget(id=id, spec=spec, sealed=vault.seal(id, msgspec.msgpack.encode(target)))
 
 
-def opened(view: View, unseal: Callable[[str, bytes], bytes], target: BackupTarget) -> Target:
+def unseal_backup_target(view: View, unseal: Callable[[str, bytes], bytes], target: BackupTarget) -> Target:
     """Raises Unavailable."""
     found = msgspec.msgpack.decode(unseal(target.id, target.sealed), type=Target)
-    return replace(found, places=places_of(view, target.spec))
+    return replace(found, places=repository_nodes(view, target.spec))
 
 
-def places_of(view: View, spec: BackupTargetSpec) -> list[NodePlace]:
+def repository_nodes(view: View, spec: BackupTargetSpec) -> list[NodeLocation]:
     """The nodes that keep the repository, without those that have left the cluster."""
-    ids = spec.repository.removeprefix(NODES).split(",") if spec.repository.startswith(NODES) else ()
+    ids = spec.repository.removeprefix(NODES_PREFIX).split(",") if spec.repository.startswith(NODES_PREFIX) else ()
     nodes = filter(None, (view.get(Node, id) for id in ids))
-    return [NodePlace(node_id=node.id, host=node_name(node), address=node.description.peers) for node in nodes]
+    return [NodeLocation(node_id=node.id, host=node_name(node), address=node.description.peers) for node in nodes]
 
 
-def shown(view: View, spec: BackupTargetSpec) -> BackupTargetSpec:
+def with_node_names(view: View, spec: BackupTargetSpec) -> BackupTargetSpec:
     """With the names of nodes."""
-    places = places_of(view, spec)
-    return replace(spec, repository=NODES + ",".join(place.host for place in places)) if places else spec
+    places = repository_nodes(view, spec)
+    return replace(spec, repository=NODES_PREFIX + ",".join(place.host for place in places)) if places else spec
 
 
-def target_of(view: View, name: str) -> BackupTarget | None:
+def find_backup_target(view: View, name: str) -> BackupTarget | None:
     return next((one for one in view.find(BackupTarget, "name", name.lower()) if one.spec.name == name), None)
 
 
-def followers(view: View, name: str) -> list[VolumeHome]:
+def volumes_using_target(view: View, name: str) -> list[VolumeHome]:
     """Volumes that are saved there by a plan."""
     homes = (home for home in view.all(VolumeHome) if home.spec.backup and home.spec.backup.to == name)
     return sorted(homes, key=lambda home: home.spec.name)

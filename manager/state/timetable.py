@@ -15,7 +15,7 @@ from common.errors import InvalidArgument
 from common.model import EPOCH
 from common.model.service import Schedule
 
-_NAMED = {
+_CRON_ALIASES = {
     "@yearly": "0 0 1 1 *",
     "@annually": "0 0 1 1 *",
     "@monthly": "0 0 1 * *",
@@ -26,7 +26,7 @@ _NAMED = {
 }
 
 
-def check(schedule: Schedule) -> None:
+def validate_cron_schedule(schedule: Schedule) -> None:
     """Raises InvalidArgument."""
     from cronsim import CronSimError
 
@@ -35,31 +35,33 @@ def check(schedule: Schedule) -> None:
     except (ZoneInfoNotFoundError, ValueError, OSError):
         raise InvalidArgument(f"unknown time zone {schedule.timezone!r}: use a name such as Europe/Berlin") from None
     try:
-        comes = following(schedule, EPOCH)
+        comes = next_scheduled_time(schedule, EPOCH)
     except CronSimError as error:
-        form = f"use cron's five fields, as in '0 3 * * *', or one of {', '.join(_NAMED)}"
+        form = f"use cron's five fields, as in '0 3 * * *', or one of {', '.join(_CRON_ALIASES)}"
         raise InvalidArgument(f"invalid schedule {schedule.cron!r}: {str(error).lower()}; {form}") from None
     if comes is None:
         raise InvalidArgument(f"invalid schedule {schedule.cron!r}: there is no such day")
 
 
 @lru_cache(maxsize=1000)
-def following(schedule: Schedule, after: datetime) -> datetime | None:
+def next_scheduled_time(schedule: Schedule, after: datetime) -> datetime | None:
     """The first time that comes after a moment; None where none does."""
-    return next((moment for moment in _times(schedule, after) if moment > after), None)
+    return next((moment for moment in _iter_scheduled_times(schedule, after) if moment > after), None)
 
 
-def latest(schedule: Schedule, since: datetime, now: datetime) -> datetime:
+def last_scheduled_time(schedule: Schedule, since: datetime, now: datetime) -> datetime:
     """The last time that has come by now. `since` is one of them: others may have come after it."""
-    before = (moment for moment in _times(schedule, now.replace(microsecond=1), reverse=True) if moment <= now)
+    before = (
+        moment for moment in _iter_scheduled_times(schedule, now.replace(microsecond=1), reverse=True) if moment <= now
+    )
     return max(since, next(before, since))
 
 
-def _times(schedule: Schedule, start: datetime, *, reverse: bool = False) -> Iterator[datetime]:
+def _iter_scheduled_times(schedule: Schedule, start: datetime, *, reverse: bool = False) -> Iterator[datetime]:
     """In UTC: times of one zone would be compared by what its clocks show."""
     from cronsim import CronSim  # most clusters have no schedules
 
-    cron = _NAMED.get(schedule.cron.strip().lower(), schedule.cron)
+    cron = _CRON_ALIASES.get(schedule.cron.strip().lower(), schedule.cron)
     return (moment.astimezone(UTC) for moment in CronSim(cron, start.astimezone(_zone(schedule.timezone)), reverse))
 
 

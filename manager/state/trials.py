@@ -9,45 +9,45 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from common.model import Service, ServiceSpec, Task, UpdateStatus
-from common.model.service import Trial
-from manager.state.slots import at_once, by_slot, is_job, live
-from manager.state.specs import outdated
+from common.model.service import CanaryState
+from manager.state.slots import desired_replicas, group_by_slot, is_job, should_run
+from manager.state.specs import is_version_outdated
 from manager.store.base import View
 
-PAUSED = ("paused", "rollback_paused")
-UNDER_WAY = "update in progress"
+PAUSED_STATES = ("paused", "rollback_paused")
+IN_PROGRESS_MESSAGE = "update in progress"
 
 
-def with_trial(view: View, before: Service, after: Service) -> Service:
+def with_canary_state(view: View, before: Service, after: Service) -> Service:
     """`after`, which `before` became by a new spec, with its trial. What a rollback returns to stays the spec before the trial."""
     if before.trial and before.previous_spec:
         after = replace(after, previous_spec=before.previous_spec)
     if after.spec.canary is None:
         return replace(after, trial=None)
     if before.spec_version != after.spec_version:
-        return replace(after, trial=_begun(view, before, after))
-    status = before.update_status if is_tried(before) else after.update_status
+        return replace(after, trial=_start_canary(view, before, after))
+    status = before.update_status if is_canary_active(before) else after.update_status
     return replace(after, trial=before.trial, update_status=status)
 
 
-def proven(service: Service) -> ServiceSpec | None:
+def rollback_target(service: Service) -> ServiceSpec | None:
     """What a rollback returns to: after a trial with as many tasks as there are now."""
     if service.trial is None or service.previous_spec is None:
         return service.previous_spec
     return replace(service.previous_spec, mode=service.spec.mode)
 
 
-def _begun(view: View, before: Service, after: Service) -> Trial | None:
+def _start_canary(view: View, before: Service, after: Service) -> CanaryState | None:
     """Where no task runs, or all may stay, there is nothing to try."""
     number = before.trial.before if before.trial else before.spec_version.index
-    slots = by_slot(filter(live, view.find(Task, "service", before.id)))
-    if is_job(after) or not slots or number == after.spec_version.index or not outdated(after, number):
+    slots = group_by_slot(filter(should_run, view.find(Task, "service", before.id)))
+    if is_job(after) or not slots or number == after.spec_version.index or not is_version_outdated(after, number):
         return None
     # Whether the canary covers the whole service is decided only here, so that scaling down later cannot approve it.
-    replicas = at_once(after.spec.mode)
+    replicas = desired_replicas(after.spec.mode)
     if after.spec.canary and 0 < (len(slots) if replicas is None else replicas) <= after.spec.canary.tasks:
         return None
-    return Trial(before=number, since=view.now)
+    return CanaryState(before=number, since=view.now)
 
 
 def requires_approval(service: Service) -> bool:
@@ -55,47 +55,50 @@ def requires_approval(service: Service) -> bool:
     return service.trial is not None and service.spec.canary is not None and not service.spec.canary.quiet
 
 
-def asked(service: Service) -> bool:
+def awaits_approval(service: Service) -> bool:
     """Whether the update waits for somebody's approval, and for nothing else."""
-    return service.trial is not None and service.trial.asked_at is not None and is_paused(service)
+    return service.trial is not None and service.trial.asked_at is not None and is_update_paused(service)
 
 
-def is_tried(service: Service) -> bool:
+def is_canary_active(service: Service) -> bool:
     """Whether the canary is on its way, or others wait for it. Neither is so after a failure, nor as long as the service has no tasks."""
     status = service.update_status
-    return service.trial is not None and status is not None and (status.state == "updating" or asked(service))
+    return service.trial is not None and status is not None and (status.state == "updating" or awaits_approval(service))
 
 
-def rests(service: Service) -> bool:
+def is_canary_holding(service: Service) -> bool:
     """Whether the canary is up, and the others wait: for approval, or for the end of a quiet while."""
     status = service.update_status
-    return status is not None and is_tried(service) and status.message != UNDER_WAY
+    return status is not None and is_canary_active(service) and status.message != IN_PROGRESS_MESSAGE
 
 
-def is_paused(service: Service) -> bool:
-    return service.update_status is not None and service.update_status.state in PAUSED
+def is_update_paused(service: Service) -> bool:
+    return service.update_status is not None and service.update_status.state in PAUSED_STATES
 
 
-def ask(service: Service, message: str, now: datetime) -> Service:
+def request_approval(service: Service, message: str, now: datetime) -> Service:
     """Docker's clients know of pauses, and show their message."""
     assert service.trial is not None
     assert service.update_status is not None
     status = replace(service.update_status, state="paused", message=message)
-    trial = replace(service.trial, asked_at=service.trial.asked_at if asked(service) else now)
+    trial = replace(service.trial, asked_at=service.trial.asked_at if awaits_approval(service) else now)
     return replace(service, trial=trial, update_status=status)
 
 
-def tried_again(service: Service) -> Service:
+def resume_canary(service: Service) -> Service:
     """The canary has to be completed first, or to become well again."""
     assert service.update_status is not None
-    return replace(unasked(service), update_status=replace(service.update_status, state="updating", message=UNDER_WAY))
+    return replace(
+        clear_approval_request(service),
+        update_status=replace(service.update_status, state="updating", message=IN_PROGRESS_MESSAGE),
+    )
 
 
-def approved(service: Service, now: datetime) -> Service:
+def promote_canary(service: Service, now: datetime) -> Service:
     """All other tasks may follow. What became of the canary does not count any more."""
-    status = UpdateStatus(state="updating", started_at=now, message=UNDER_WAY)
+    status = UpdateStatus(state="updating", started_at=now, message=IN_PROGRESS_MESSAGE)
     return replace(service, trial=None, update_status=status)
 
 
-def unasked(service: Service) -> Service:
+def clear_approval_request(service: Service) -> Service:
     return replace(service, trial=replace(service.trial, asked_at=None)) if service.trial else service

@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from common.errors import Unavailable
-from common.identity.identity import digest_of
+from common.identity.identity import cluster_key_digest
 from common.model import Cluster, Secret
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-NONCE = 12  # bytes before the sealed data
+NONCE_SIZE = 12  # bytes before the sealed data
 
 
 class Vault:
@@ -37,56 +37,58 @@ class Vault:
     ) -> None:
         self._keys = {} if known is None else known
         self._ciphers: dict[bytes, AESGCM] = {}
-        self._present = present
-        self.learn(key, *others)
+        self._current_digest = present
+        self.add_keys(key, *others)
 
-    def beside(self, present: Callable[[], str]) -> Vault:
+    def with_key_selector(self, present: Callable[[], str]) -> Vault:
         """Another one that shares all keys with this one, also those that either learns later."""
         return Vault(b"", present=present, known=self._keys)
 
-    def learn(self, *keys: bytes) -> None:
-        self._keys |= {digest_of(key): key for key in keys if key and digest_of(key) not in self._keys}
+    def add_keys(self, *keys: bytes) -> None:
+        self._keys |= {
+            cluster_key_digest(key): key for key in keys if key and cluster_key_digest(key) not in self._keys
+        }
 
-    def by_digest(self, digest: str) -> bytes | None:
+    def find_key(self, digest: str) -> bytes | None:
         return self._keys.get(digest)
 
     @property
     def key(self) -> bytes:
-        return self._keys.get(self._present()) or next(iter(self._keys.values()), b"")
+        return self._keys.get(self._current_digest()) or next(iter(self._keys.values()), b"")
 
     @property
-    def others(self) -> list[bytes]:
+    def other_keys(self) -> list[bytes]:
         return [key for key in self._keys.values() if key != self.key]
 
     def seal(self, id: str, data: bytes, key: bytes = b"") -> bytes:
-        nonce = os.urandom(NONCE)
+        nonce = os.urandom(NONCE_SIZE)
         return nonce + self._cipher(key or self.key).encrypt(nonce, data, id.encode())
 
     def unseal(self, id: str, sealed: bytes) -> bytes:
         """Raises Unavailable where none of this manager's keys of the cluster is the one it was sealed with."""
-        for key in (self.key, *self.others):
-            if (data := self._opened(key, id, sealed)) is not None:
+        for key in (self.key, *self.other_keys):
+            if (data := self._try_decrypt(key, id, sealed)) is not None:
                 return data
         raise Unavailable(f"what is sealed for {id} cannot be opened with this node's cluster key")
 
-    def resealed(self, id: str, sealed: bytes, key: bytes) -> bytes:
+    def reseal(self, id: str, sealed: bytes, key: bytes) -> bytes:
         """The same by `key`; `sealed` itself where it is so already, is empty, or does not open here: who uses that hears of it."""
-        if not sealed or self._opened(key, id, sealed) is not None:
+        if not sealed or self._try_decrypt(key, id, sealed) is not None:
             return sealed
         try:
             return self.seal(id, self.unseal(id, sealed), key)
         except Unavailable:
             return sealed
 
-    def _opened(self, key: bytes, id: str, sealed: bytes) -> bytes | None:
+    def _try_decrypt(self, key: bytes, id: str, sealed: bytes) -> bytes | None:
         from cryptography.exceptions import InvalidTag
 
         try:
-            return self._cipher(key).decrypt(sealed[:NONCE], sealed[NONCE:], id.encode())
+            return self._cipher(key).decrypt(sealed[:NONCE_SIZE], sealed[NONCE_SIZE:], id.encode())
         except InvalidTag:
             return None
 
-    def open(self, secret: Secret) -> Secret:
+    def unseal_secret(self, secret: Secret) -> Secret:
         """`secret` with its data in the clear. Raises Unavailable."""
         try:
             data = self.unseal(secret.id, secret.spec.data)

@@ -7,9 +7,9 @@ import re
 from fnmatch import fnmatchcase
 
 from common.model import Service
-from common.volumelabels import SLOT
+from common.volumelabels import SLOT_TEMPLATE
 from manager.store.base import View
-from manager.store.indices import TEMPLATE
+from manager.store.indices import TEMPLATE_KEY
 
 _PLACEHOLDER = re.compile(r"\{\{[^{}]*\}\}")
 _SERVICE_NAME = re.compile(r"\{\{\s*\.Service\.Name\s*\}\}")
@@ -18,7 +18,9 @@ _PER_TASK = re.compile(r"\.Task\.(ID|Name)\b")
 
 def find_referencing_services(view: View, volume: str) -> list[Service]:
     """Return the services that mount the volume, including those that are stopped or scaled to zero."""
-    templated = (service for service in view.find(Service, "volume", TEMPLATE) if _matches_template(service, volume))
+    templated = (
+        service for service in view.find(Service, "volume", TEMPLATE_KEY) if _matches_template(service, volume)
+    )
     return [service for service in (*view.find(Service, "volume", volume), *templated) if not service.pending_delete]
 
 
@@ -29,7 +31,7 @@ def _matches_template(service: Service, volume: str) -> bool:
         if mount.type == "volume" and not _PER_TASK.search(mount.source):
             pattern = _SERVICE_NAME.sub(service.spec.name, glob.escape(mount.source))
             if not (mode.global_ or mode.global_job):  # the slot of a global task is its node ID
-                pattern = SLOT.sub("[0-9]*", pattern)
+                pattern = SLOT_TEMPLATE.sub("[0-9]*", pattern)
             if fnmatchcase(volume, _PLACEHOLDER.sub("*", pattern)):
                 return True
     return False

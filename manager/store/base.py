@@ -33,12 +33,12 @@ from common.model import (
     VolumeHome,
     WebCertificate,
 )
-from manager.store.trail import Kept
+from manager.store.trail import AuditEntry
 
-OfRegistry = RegistryTag | RegistryManifest | RegistryBlob | RegistryContent
-OfPeople = Stack | User | Receiver | WebCertificate | VolumeHome | BackupTarget | RegistryAccount
-Stored = Cluster | Node | Service | Task | Network | Volume | Secret | Config | OfPeople | OfRegistry
-KINDS: tuple[type, ...] = get_args(Stored)
+RegistryObject = RegistryTag | RegistryManifest | RegistryBlob | RegistryContent
+ExtensionObject = Stack | User | Receiver | WebCertificate | VolumeHome | BackupTarget | RegistryAccount
+StoredObject = Cluster | Node | Service | Task | Network | Volume | Secret | Config | ExtensionObject | RegistryObject
+KINDS: tuple[type, ...] = get_args(StoredObject)
 T = TypeVar(
     "T",
     Cluster,
@@ -69,26 +69,26 @@ class Put(msgspec.Struct, frozen=True, gc=False):
     The commit stamps the new version and `updated_at` (`created_at` too on creation); a writer leaves them alone.
     """
 
-    object: Stored
+    object: StoredObject
 
 
 class Delete(msgspec.Struct, frozen=True, gc=False):
     """Remove the object, which must be at the version that `object` carries."""
 
-    object: Stored
+    object: StoredObject
 
 
 Change = Put | Delete
 
 
-class Changed(msgspec.Struct, frozen=True, gc=False):
+class ObjectChange(msgspec.Struct, frozen=True, gc=False):
     """One object's part in a commit: `before` None on creation, `after` None on removal."""
 
-    before: Stored | None
-    after: Stored | None
+    before: StoredObject | None
+    after: StoredObject | None
 
     @property
-    def object(self) -> Stored:
+    def object(self) -> StoredObject:
         found = self.before if self.after is None else self.after
         assert found is not None
         return found
@@ -98,7 +98,7 @@ class Event(msgspec.Struct, frozen=True, gc=False):
     """One commit: all that it changed, at one revision."""
 
     revision: int
-    changes: tuple[Changed, ...]
+    changes: tuple[ObjectChange, ...]
 
 
 class View(Protocol):
@@ -160,7 +160,7 @@ class Store(Protocol):
     def watch(self) -> AsyncIterator[Event]:
         """Events of all commits after this call, in order, each exactly once."""
 
-    def trail(self, after: int = 0) -> Sequence[Kept]:
+    def audit_entries(self, after: int = 0) -> Sequence[AuditEntry]:
         """The audit trail's records of commits after a revision, oldest first."""
 
     async def barrier(self) -> None:
@@ -171,8 +171,8 @@ class Store(Protocol):
     def term(self) -> int:
         """A number that this leadership has alone; 0 where this manager does not lead."""
 
-    async def confirm(self) -> int:
+    async def confirm_leadership(self) -> int:
         """The term in which this manager surely led at some moment after the call, as a quorum says. Raises Unavailable."""
 
-    async def leadership(self, wanted: bool) -> None:
+    async def wait_for_leadership(self, wanted: bool) -> None:
         """Return once `is_leader()` is `wanted`."""

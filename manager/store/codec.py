@@ -11,17 +11,17 @@ from typing import NamedTuple, TypeVar
 
 import msgspec
 
-from common.backup import Outline
+from common.backup import SnapshotOutline
 from common.errors import ShoalError
-from manager.store.base import KINDS, Change, Put, Stored
-from manager.store.foreign import Foreign
-from manager.store.move import Move
-from manager.store.trail import Kept
+from manager.store.base import KINDS, Change, Put, StoredObject
+from manager.store.foreign import UnknownFields
+from manager.store.move import StoreMove
+from manager.store.trail import AuditEntry
 from manager.store.transaction import Edit, Transaction
 
 T = TypeVar("T")
 _KINDS: dict[str, type] = {kind.__name__: kind for kind in KINDS}
-_DECODE: dict[str, Callable[[msgspec.Raw], Stored]] = {
+_DECODERS: dict[str, Callable[[msgspec.Raw], StoredObject]] = {
     name: msgspec.msgpack.Decoder(kind).decode for name, kind in _KINDS.items()
 }
 
@@ -38,13 +38,13 @@ class _Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     at: datetime
     changes: list[_Change]
-    move: Move | None = None
+    move: StoreMove | None = None
     record: bytes = b""
 
 
-class _Snapshot(Outline, frozen=True, array_like=True, gc=False):
-    left: tuple[int, Move] | None = None
-    trail: Sequence[Kept] = ()
+class _Snapshot(SnapshotOutline, frozen=True, array_like=True, gc=False):
+    left: tuple[int, StoreMove] | None = None
+    trail: Sequence[AuditEntry] = ()
 
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -53,66 +53,68 @@ _decode_entry = msgspec.msgpack.Decoder(_Entry).decode
 _decode_snapshot = msgspec.msgpack.Decoder(_Snapshot).decode
 
 
-def encode_transaction(changes: Sequence[Change], at: datetime, foreign: Foreign, record: bytes = b"") -> bytes:
-    return _encode(_Entry(at, [_pack(change, foreign) for change in changes], record=record))
+def encode_transaction(changes: Sequence[Change], at: datetime, foreign: UnknownFields, record: bytes = b"") -> bytes:
+    return _encode(_Entry(at, [_pack_change(change, foreign) for change in changes], record=record))
 
 
-def encode_move(move: Move, at: datetime) -> bytes:
+def encode_move(move: StoreMove, at: datetime) -> bytes:
     """The entry that ends a log."""
     return _encode(_Entry(at, [], move))
 
 
-def decode_transaction(data: bytes) -> Transaction | Move:
+def decode_transaction(data: bytes) -> Transaction | StoreMove:
     """Raises msgspec.ValidationError on bytes that are no transaction, ShoalError on one that only a later version knows."""
     entry = _decode_entry(data)
     if entry.move is not None:
         return entry.move
-    return Transaction(entry.at, tuple(_unpack(change) for change in entry.changes), entry.record)
+    return Transaction(entry.at, tuple(_unpack_change(change) for change in entry.changes), entry.record)
 
 
 def encode_snapshot(
     revision: int,
-    objects: Iterable[Stored],
-    foreign: Foreign,
-    left: tuple[int, Move] | None = None,
-    trail: Sequence[Kept] = (),
+    objects: Iterable[StoredObject],
+    foreign: UnknownFields,
+    left: tuple[int, StoreMove] | None = None,
+    trail: Sequence[AuditEntry] = (),
 ) -> bytes:
-    return _encode(_Snapshot(revision, [_kept(object, foreign) for object in objects], left, trail))
+    return _encode(_Snapshot(revision, [_encode_object(object, foreign) for object in objects], left, trail))
 
 
 class Snapshot(NamedTuple):
     """All `objects` at `revision` with their bytes. `left`: where the log was left, with the index of its last entry that counts."""
 
     revision: int
-    objects: list[tuple[Stored, bytes]]
-    left: tuple[int, Move] | None
-    trail: Sequence[Kept]
+    objects: list[tuple[StoredObject, bytes]]
+    left: tuple[int, StoreMove] | None
+    trail: Sequence[AuditEntry]
 
 
 def decode_snapshot(data: bytes) -> Snapshot:
     snapshot = _decode_snapshot(data)
-    objects = [(_of_kind(_DECODE, kind)(raw), bytes(raw)) for kind, raw in snapshot.objects]
+    objects = [(_lookup_kind(_DECODERS, kind)(raw), bytes(raw)) for kind, raw in snapshot.objects]
     return Snapshot(snapshot.revision, objects, snapshot.left, snapshot.trail)
 
 
-def _kept(object: Stored, foreign: Foreign) -> tuple[str, msgspec.Raw]:
+def _encode_object(object: StoredObject, foreign: UnknownFields) -> tuple[str, msgspec.Raw]:
     kind = type(object).__name__
     return kind, msgspec.Raw(foreign.encode((kind, object.id), object))
 
 
-def _pack(change: Change, foreign: Foreign) -> _Change:
-    kind, raw = _kept(change.object, foreign) if isinstance(change, Put) else (type(change.object).__name__, _NIL)
+def _pack_change(change: Change, foreign: UnknownFields) -> _Change:
+    kind, raw = (
+        _encode_object(change.object, foreign) if isinstance(change, Put) else (type(change.object).__name__, _NIL)
+    )
     return _Change(kind, change.object.id, change.object.version.index, raw)
 
 
-def _unpack(change: _Change) -> Edit:
-    kind = _of_kind(_KINDS, change.kind)
+def _unpack_change(change: _Change) -> Edit:
+    kind = _lookup_kind(_KINDS, change.kind)
     if change.object == _NIL:
         return Edit(kind, change.id, change.version, None)
-    return Edit(kind, change.id, change.version, _DECODE[change.kind](change.object), bytes(change.object))
+    return Edit(kind, change.id, change.version, _DECODERS[change.kind](change.object), bytes(change.object))
 
 
-def _of_kind(known: Mapping[str, T], kind: str) -> T:
+def _lookup_kind(known: Mapping[str, T], kind: str) -> T:
     if kind not in known:
         raise ShoalError(
             f"the cluster's state has objects of kind {kind}, which this version does not know: upgrade it"

@@ -11,18 +11,18 @@ from typing import Any
 
 import msgspec
 
-Key = tuple[str, str]  # kind and id
+ObjectKey = tuple[str, str]  # kind and id
 _encode = msgspec.msgpack.Encoder().encode
 _decode: Callable[[bytes], Any] = msgspec.msgpack.Decoder().decode
 
 
-class Foreign:
+class UnknownFields:
     """For each object with fields beyond this version: what was received, as plain maps and lists."""
 
     def __init__(self) -> None:
-        self._received: dict[Key, tuple[Any, Any]] = {}  # all of it, and the part that this version knows
+        self._received: dict[ObjectKey, tuple[Any, Any]] = {}  # all of it, and the part that this version knows
 
-    def note(self, key: Key, received: bytes, object: msgspec.Struct | None) -> None:
+    def capture(self, key: ObjectKey, received: bytes, object: msgspec.Struct | None) -> None:
         """`object` is what this version makes of the bytes; None where the object is gone."""
         self._received.pop(key, None)
         if object is None:
@@ -30,39 +30,44 @@ class Foreign:
         known = _encode(object)
         if known != received:
             everything, part = _decode(received), _decode(known)
-            if _exceeds(everything, part):
+            if _has_unknown_fields(everything, part):
                 self._received[key] = everything, part
 
-    def encode(self, key: Key, object: msgspec.Struct) -> bytes:
+    def encode(self, key: ObjectKey, object: msgspec.Struct) -> bytes:
         """The object with the fields that it came with, as far as what they were part of is there still."""
         data = _encode(object)
         if (found := self._received.get(key)) is None:
             return data
-        return _encode(_merged(_decode(data), *found))
+        return _encode(_merge_unknown_fields(_decode(data), *found))
 
-    def copy(self) -> Foreign:
+    def copy(self) -> UnknownFields:
         """As it is now, for a snapshot that is encoded in another thread."""
-        copied = Foreign()
+        copied = UnknownFields()
         copied._received = dict(self._received)
         return copied
 
 
-def _exceeds(everything: Any, part: Any) -> bool:
+def _has_unknown_fields(everything: Any, part: Any) -> bool:
     """Whether there is something in `everything` that its known part has not; a default that was written out is no news."""
     if isinstance(everything, dict) and isinstance(part, dict):
-        return any((value and key not in part) or _exceeds(value, part.get(key)) for key, value in everything.items())
+        return any(
+            (value and key not in part) or _has_unknown_fields(value, part.get(key))
+            for key, value in everything.items()
+        )
     if isinstance(everything, list) and isinstance(part, list):
-        return any(_exceeds(one, other) for one, other in zip(everything, part, strict=True))
+        return any(_has_unknown_fields(one, other) for one, other in zip(everything, part, strict=True))
     return False
 
 
-def _merged(new: Any, everything: Any, part: Any) -> Any:
+def _merge_unknown_fields(new: Any, everything: Any, part: Any) -> Any:
     """`new` with what `everything` has beyond `part`: what did not change comes back whole."""
     if new == part:
         return everything
     if isinstance(new, dict) and isinstance(everything, dict) and isinstance(part, dict):
         kept = {key: value for key, value in everything.items() if key not in part}
-        return kept | {key: _merged(value, everything.get(key), part.get(key)) for key, value in new.items()}
+        return kept | {
+            key: _merge_unknown_fields(value, everything.get(key), part.get(key)) for key, value in new.items()
+        }
     if isinstance(new, list) and isinstance(everything, list) and isinstance(part, list):
         pairs = list(zip(everything, part, strict=True))
         return [next((whole for whole, known in pairs if known == item), item) for item in new]

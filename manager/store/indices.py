@@ -12,7 +12,7 @@ from typing import Any
 
 import msgspec
 
-from common.compose.names import NAMESPACE
+from common.compose.names import STACK_LABEL
 from common.model import (
     Config,
     Network,
@@ -30,62 +30,62 @@ from common.model import (
     TaskState,
     VolumeHome,
 )
-from common.model.registry import in_repository
-from common.webaddresses import files_of, named
+from common.model.registry import repository_object_id
+from common.webaddresses import explicit_routes, route_file_ids
 
-Extract = Callable[[Any], Iterable[str]]
+KeyExtractor = Callable[[Any], Iterable[str]]
 
 
 class Index(msgspec.Struct, frozen=True):
     """The keys of an object are the same as long as what `source` reads of it is equal."""
 
     source: Callable[[Any], Any]
-    keys: Extract
+    keys: KeyExtractor
 
 
-def _of(*fields: str) -> Callable[[Extract], Index]:
+def _index_on(*fields: str) -> Callable[[KeyExtractor], Index]:
     return lambda keys: Index(attrgetter(*fields), keys)
 
 
-TEMPLATE = "{{"
-_NAMELESS = (Task, RegistryTag, RegistryManifest, RegistryBlob, RegistryContent)
+TEMPLATE_KEY = "{{"
+_UNNAMED_KINDS = (Task, RegistryTag, RegistryManifest, RegistryBlob, RegistryContent)
 
 
-def name_of(object: Any) -> str:
+def normalized_name(object: Any) -> str:
     """As names are compared: those of volumes as they are, all others whatever their case."""
-    name = shown_name(object)
+    name = object_name(object)
     return name if isinstance(object, VolumeHome) else name.lower()
 
 
-def shown_name(object: Any) -> str:
+def object_name(object: Any) -> str:
     """The object's own name as it was given; "" where it has none (tasks, unnamed nodes, the registry's)."""
-    return "" if isinstance(object, _NAMELESS) else object.spec.name
+    return "" if isinstance(object, _UNNAMED_KINDS) else object.spec.name
 
 
-def _name(object: Any) -> Iterable[str]:
-    name = name_of(object)
+def _name_keys(object: Any) -> Iterable[str]:
+    name = normalized_name(object)
     return (name,) if name else ()
 
 
-def _pending_delete(object: Service | Network | Secret | Config) -> Iterable[str]:
+def _pending_delete_keys(object: Service | Network | Secret | Config) -> Iterable[str]:
     return ("true",) if object.pending_delete else ()
 
 
-def place_key(task: Task) -> str:
+def base_slot_key(task: Task) -> str:
     """What tasks share whose data stays with them: service and slot, for global services service and node."""
     return f"{task.service_id}.{task.slot or task.node_id}"
 
 
 def slot_key(task: Task) -> str:
     """What tasks that replace one another share: their place and, of a job, the run."""
-    return f"{place_key(task)}.{task.job_iteration.index}" if task.job_iteration else place_key(task)
+    return f"{base_slot_key(task)}.{task.job_iteration.index}" if task.job_iteration else base_slot_key(task)
 
 
-def _some(key: str) -> Iterable[str]:
+def _optional_key(key: str) -> Iterable[str]:
     return (key,) if key else ()
 
 
-def phases(task: Task) -> Iterable[str]:
+def task_phases(task: Task) -> Iterable[str]:
     """What the task is to its service: coming (also where it has ended, and what follows is not decided), starting (up, but its health
     is not known yet), running, unhealthy, complete or failed. Also late, where an error keeps it from running or ended the one
     before it, and again, where it runs after such a one."""
@@ -93,7 +93,9 @@ def phases(task: Task) -> Iterable[str]:
     wanted = wish.order <= TaskState.COMPLETE.order
     if state.terminal:
         over = not wanted or (state is TaskState.COMPLETE and wish is TaskState.COMPLETE)
-        return _ENDED.get(state, ()) if over and wish is not TaskState.REMOVE else ("coming",) if wanted else ()
+        return (
+            _TERMINAL_PHASES.get(state, ()) if over and wish is not TaskState.REMOVE else ("coming",) if wanted else ()
+        )
     if not wanted:
         return ()
     if state is TaskState.RUNNING:
@@ -103,24 +105,24 @@ def phases(task: Task) -> Iterable[str]:
     return (phase, "late") if task.status.err or task.tries else (phase,)
 
 
-_ENDED = {TaskState.COMPLETE: ("complete",), TaskState.FAILED: ("failed",), TaskState.REJECTED: ("failed",)}
+_TERMINAL_PHASES = {TaskState.COMPLETE: ("complete",), TaskState.FAILED: ("failed",), TaskState.REJECTED: ("failed",)}
 
 
 def phase_keys(task: Task) -> list[str]:
     """With the service, and the turn that the task belongs to: its spec's version or, of a job, the iteration."""
     turn = task.job_iteration or task.spec_version
-    return [f"{task.service_id}.{turn.index}.{phase}" for phase in phases(task)] if task.service_id else []
+    return [f"{task.service_id}.{turn.index}.{phase}" for phase in task_phases(task)] if task.service_id else []
 
 
-def full_name(spec: ServiceSpec, name: str) -> str:
+def qualify_service_name(spec: ServiceSpec, name: str) -> str:
     """Of a service that `spec` knows by its name in their stack."""
-    stack = spec.labels.get(NAMESPACE)
+    stack = spec.labels.get(STACK_LABEL)
     return f"{stack}_{name}" if stack else name
 
 
-def _dependencies(service: Service) -> Iterable[str]:
+def _dependency_keys(service: Service) -> Iterable[str]:
     spec = service.spec
-    return [full_name(spec, dependency.service).lower() for dependency in spec.depends_on]
+    return [qualify_service_name(spec, dependency.service).lower() for dependency in spec.depends_on]
 
 
 def networks_of_service(service: Service) -> Iterable[str]:
@@ -129,7 +131,7 @@ def networks_of_service(service: Service) -> Iterable[str]:
     return dict.fromkeys((*(n.target for n in wanted), *(vip.network_id for vip in service.endpoint.virtual_ips)))
 
 
-def claimed(ports: Iterable[PortConfig]) -> Iterator[PortConfig]:
+def claimed_ports(ports: Iterable[PortConfig]) -> Iterator[PortConfig]:
     """The ports of nodes that these take: the published ones, and those at which a node tells of its tasks."""
     for port in ports:
         if port.published_port:
@@ -140,122 +142,136 @@ def claimed(ports: Iterable[PortConfig]) -> Iterator[PortConfig]:
 
 def ports_of_service(service: Service) -> Iterable[PortConfig]:
     """What the service claims: by its endpoint, or by its spec as long as that is not allocated."""
-    return claimed(service.endpoint.ports or (service.spec.endpoint_spec.ports if service.spec.endpoint_spec else ()))
+    return claimed_ports(
+        service.endpoint.ports or (service.spec.endpoint_spec.ports if service.spec.endpoint_spec else ())
+    )
 
 
 def port_key(port: PortConfig) -> str:
     return f"{port.published_port}/{port.protocol}"
 
 
-def secrets_of(spec: TaskSpec | None) -> Iterable[str]:
+def referenced_secret_ids(spec: TaskSpec | None) -> Iterable[str]:
     """Ids of the secrets that a task of this spec reads."""
     if spec is None or spec.container_spec is None or not spec.container_spec.secrets:
         return ()
     return dict.fromkeys(reference.secret_id for reference in spec.container_spec.secrets)
 
 
-def configs_of(spec: TaskSpec | None) -> Iterable[str]:
+def referenced_config_ids(spec: TaskSpec | None) -> Iterable[str]:
     """Ids of the configs that a task of this spec reads."""
     if spec is None or spec.container_spec is None or not spec.container_spec.configs:
         return ()
     return dict.fromkeys(reference.config_id for reference in spec.container_spec.configs)
 
 
-def _volumes(service: Service) -> Iterable[str]:
+def _volume_keys(service: Service) -> Iterable[str]:
     """Names of volumes that its tasks mount; TEMPLATE for those that follow from the task."""
     container = service.spec.task_template.container_spec
     sources = [mount.source for mount in (container.mounts if container else ()) if mount.type == "volume"]
-    return dict.fromkeys(TEMPLATE if TEMPLATE in source else source for source in sources if source)
+    return dict.fromkeys(TEMPLATE_KEY if TEMPLATE_KEY in source else source for source in sources if source)
 
 
-def concerned_by(home: VolumeHome) -> Iterable[str]:
+def placement_node_ids(home: VolumeHome) -> Iterable[str]:
     """Ids of nodes that have the data, had it, or are to have it."""
     return dict.fromkeys(filter(None, (home.node_id, *home.copies, home.moving, *home.states)))
 
 
-def _held(service: Service) -> Iterable[str]:
+def _retained_file_ids(service: Service) -> Iterable[str]:
     """Ids of secrets and configs in the present template, the previous one and those that tasks may still run."""
     previous = service.previous_spec.task_template if service.previous_spec else None
     templates = (service.spec.task_template, previous, *service.past_templates.values())
-    files = (id for template in templates for id in (*secrets_of(template), *configs_of(template)))
+    files = (
+        id for template in templates for id in (*referenced_secret_ids(template), *referenced_config_ids(template))
+    )
     specs = filter(None, (service.spec, service.previous_spec))
-    return dict.fromkeys((*files, *(id for spec in specs for id in files_of(spec))))
+    return dict.fromkeys((*files, *(id for spec in specs for id in route_file_ids(spec))))
 
 
-def _named(manifest: RegistryManifest) -> Iterable[str]:
+def _manifest_reference_keys(manifest: RegistryManifest) -> Iterable[str]:
     names = dict.fromkeys((*manifest.blobs, *manifest.children))
-    return [in_repository(manifest.repository, digest) for digest in names]
+    return [repository_object_id(manifest.repository, digest) for digest in names]
 
 
-_NAME = _of("spec")(_name)
-_REPOSITORY = _of("repository")(lambda object: (object.repository,))
-_DIGEST = _of("digest")(lambda object: (object.digest,))
-_CONTENT = _of("content")(lambda object: (object.content,))
-_PENDING_DELETE = _of("pending_delete")(_pending_delete)
-_FURTHER: Mapping[type, Mapping[str, Index]] = {
+_NAME_INDEX = _index_on("spec")(_name_keys)
+_REPOSITORY_INDEX = _index_on("repository")(lambda object: (object.repository,))
+_DIGEST_INDEX = _index_on("digest")(lambda object: (object.digest,))
+_CONTENT_INDEX = _index_on("content")(lambda object: (object.content,))
+_PENDING_DELETE_INDEX = _index_on("pending_delete")(_pending_delete_keys)
+_INDICES_BY_KIND: Mapping[type, Mapping[str, Index]] = {
     Node: {
-        "hostname": _of("description")(lambda node: _some(node.description.hostname.lower())),
-        "state": _of("status.state")(lambda node: (node.status.state,)),
-        "taken": _of("description.taken_ports")(lambda node: node.description.taken_ports),
-        "volume": _of("description.volumes")(lambda node: node.description.volumes or ()),
-        "network": _of("guests", "attachments")(
+        "hostname": _index_on("description")(lambda node: _optional_key(node.description.hostname.lower())),
+        "state": _index_on("status.state")(lambda node: (node.status.state,)),
+        "taken": _index_on("description.taken_ports")(lambda node: node.description.taken_ports),
+        "volume": _index_on("description.volumes")(lambda node: node.description.volumes or ()),
+        "network": _index_on("guests", "attachments")(
             lambda node: dict.fromkeys(place.network_id for place in (*node.guests, *node.attachments))
         ),
     },
     Service: {
-        "network": _of("spec", "endpoint")(networks_of_service),
-        "secret": _of("spec")(lambda service: (*secrets_of(service.spec.task_template), *files_of(service.spec))),
-        "config": _of("spec")(lambda service: (*configs_of(service.spec.task_template), *files_of(service.spec))),
-        "held": _of("spec", "previous_spec", "past_templates")(_held),
-        "port": _of("spec", "endpoint")(lambda service: dict.fromkeys(map(port_key, ports_of_service(service)))),
-        "stack": _of("spec")(lambda service: _some(service.spec.labels.get(NAMESPACE, ""))),
-        "pending_delete": _PENDING_DELETE,
-        "depends_on": _of("spec")(_dependencies),
-        "volume": _of("spec")(_volumes),
-        "web": _of("spec")(lambda service: dict.fromkeys(address.at for address in named(service.spec))),
+        "network": _index_on("spec", "endpoint")(networks_of_service),
+        "secret": _index_on("spec")(
+            lambda service: (*referenced_secret_ids(service.spec.task_template), *route_file_ids(service.spec))
+        ),
+        "config": _index_on("spec")(
+            lambda service: (*referenced_config_ids(service.spec.task_template), *route_file_ids(service.spec))
+        ),
+        "held": _index_on("spec", "previous_spec", "past_templates")(_retained_file_ids),
+        "port": _index_on("spec", "endpoint")(lambda service: dict.fromkeys(map(port_key, ports_of_service(service)))),
+        "stack": _index_on("spec")(lambda service: _optional_key(service.spec.labels.get(STACK_LABEL, ""))),
+        "pending_delete": _PENDING_DELETE_INDEX,
+        "depends_on": _index_on("spec")(_dependency_keys),
+        "volume": _index_on("spec")(_volume_keys),
+        "web": _index_on("spec")(
+            lambda service: dict.fromkeys(address.host_path for address in explicit_routes(service.spec))
+        ),
     },
     VolumeHome: {
-        "node": _of("node_id", "copies", "moving", "states")(concerned_by),
-        "short": _of("spec.copies", "copies")(lambda home: ("true",) if len(home.copies) < home.spec.copies else ()),
-    },
-    Secret: {"pending_delete": _PENDING_DELETE},
-    Config: {"pending_delete": _PENDING_DELETE},
-    Task: {
-        "service": _of("service_id")(lambda task: _some(task.service_id)),
-        "node": _of("node_id")(lambda task: _some(task.node_id)),
-        "slot": Index(
-            slot_key, lambda task: dict.fromkeys((slot_key(task), place_key(task))) if task.service_id else ()
+        "node": _index_on("node_id", "copies", "moving", "states")(placement_node_ids),
+        "short": _index_on("spec.copies", "copies")(
+            lambda home: ("true",) if len(home.copies) < home.spec.copies else ()
         ),
-        "desired": _of("desired_state")(lambda task: (task.desired_state,)),
-        "state": _of("status.state")(lambda task: (task.status.state,)),
-        "phase": Index(lambda task: (task.spec_version, phases(task)), phase_keys),
-        "network": _of("networks_attachments")(
+    },
+    Secret: {"pending_delete": _PENDING_DELETE_INDEX},
+    Config: {"pending_delete": _PENDING_DELETE_INDEX},
+    Task: {
+        "service": _index_on("service_id")(lambda task: _optional_key(task.service_id)),
+        "node": _index_on("node_id")(lambda task: _optional_key(task.node_id)),
+        "slot": Index(
+            slot_key, lambda task: dict.fromkeys((slot_key(task), base_slot_key(task))) if task.service_id else ()
+        ),
+        "desired": _index_on("desired_state")(lambda task: (task.desired_state,)),
+        "state": _index_on("status.state")(lambda task: (task.status.state,)),
+        "phase": Index(lambda task: (task.spec_version, task_phases(task)), phase_keys),
+        "network": _index_on("networks_attachments")(
             lambda task: dict.fromkeys(a.network_id for a in task.networks_attachments)
         ),
-        "secret": _of("spec")(lambda task: secrets_of(task.spec)),
-        "config": _of("spec")(lambda task: configs_of(task.spec)),
+        "secret": _index_on("spec")(lambda task: referenced_secret_ids(task.spec)),
+        "config": _index_on("spec")(lambda task: referenced_config_ids(task.spec)),
     },
-    Network: {"pending_delete": _PENDING_DELETE},
+    Network: {"pending_delete": _PENDING_DELETE_INDEX},
     RegistryTag: {
-        "repository": _REPOSITORY,
-        "manifest": _of("repository", "digest")(lambda tag: (in_repository(tag.repository, tag.digest),)),
+        "repository": _REPOSITORY_INDEX,
+        "manifest": _index_on("repository", "digest")(lambda tag: (repository_object_id(tag.repository, tag.digest),)),
     },
     RegistryManifest: {
-        "repository": _REPOSITORY,
-        "digest": _DIGEST,
-        "content": _CONTENT,
-        "names": _of("repository", "blobs", "children")(_named),
-        "subject": _of("repository", "subject")(lambda m: _some(m.subject and in_repository(m.repository, m.subject))),
+        "repository": _REPOSITORY_INDEX,
+        "digest": _DIGEST_INDEX,
+        "content": _CONTENT_INDEX,
+        "names": _index_on("repository", "blobs", "children")(_manifest_reference_keys),
+        "subject": _index_on("repository", "subject")(
+            lambda m: _optional_key(m.subject and repository_object_id(m.repository, m.subject))
+        ),
     },
-    RegistryBlob: {"repository": _REPOSITORY, "digest": _DIGEST, "content": _CONTENT},
+    RegistryBlob: {"repository": _REPOSITORY_INDEX, "digest": _DIGEST_INDEX, "content": _CONTENT_INDEX},
     RegistryContent: {
-        "node": _of("wanted", "holders")(lambda content: dict.fromkeys((*content.wanted, *content.holders))),
-        "count": _of("wanted")(lambda content: (str(len(content.wanted)),)),
+        "node": _index_on("wanted", "holders")(lambda content: dict.fromkeys((*content.wanted, *content.holders))),
+        "count": _index_on("wanted")(lambda content: (str(len(content.wanted)),)),
     },
 }
 
 
 def indices_of(kind: type) -> Mapping[str, Index]:
     """A kind whose objects have names is found by them, whether or not it has further indices."""
-    named = {} if kind in _NAMELESS else {"name": _NAME}
-    return {**named, **_FURTHER.get(kind, {})}
+    named = {} if kind in _UNNAMED_KINDS else {"name": _NAME_INDEX}
+    return {**named, **_INDICES_BY_KIND.get(kind, {})}

@@ -48,14 +48,14 @@ class Log(Protocol):
     def term(self) -> int:
         """A number that this leadership has alone; 0 where this replica does not lead."""
 
-    async def confirm(self) -> int:
+    async def confirm_leadership(self) -> int:
         """The term in which this replica surely led at some moment after the call, as a quorum says. Raises Unavailable."""
 
-    async def leadership(self, wanted: bool) -> None:
+    async def wait_for_leadership(self, wanted: bool) -> None:
         """Return once `is_leader()` is `wanted`, never without having given way to the event loop's other work."""
 
 
-async def until(turned: asyncio.Event, holds: Callable[[], bool]) -> None:
+async def wait_for_condition(turned: asyncio.Event, holds: Callable[[], bool]) -> None:
     """What `Log.leadership` promises: return once `turned` is set and `holds`. A lease is over before its timer has said so;
     a loop that asks again and again would keep the timer from its turn for ever, did this not give way."""
     while True:
@@ -65,7 +65,7 @@ async def until(turned: asyncio.Event, holds: Callable[[], bool]) -> None:
             return
 
 
-def no_leader() -> Unavailable:
+def not_leader_error() -> Unavailable:
     """What a change fails with that only a leader may make."""
     return Unavailable(
         "this manager is not the leader any more, so it did not make the change: the new leader makes it"

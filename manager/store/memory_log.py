@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 from common.errors import Unavailable
-from manager.store.log import Machine, no_leader
+from manager.store.log import Machine, not_leader_error
 
 
 class MemoryLog:
@@ -23,7 +23,7 @@ class MemoryLog:
     async def run(self, machine: Machine) -> AsyncIterator[None]:
         if self._snapshot is not None:
             machine.restore(*self._snapshot)
-        for index, data in enumerate(self._entries, self._base + 1):
+        for index, data in enumerate(self._entries, self._snapshot_index + 1):
             machine.apply(index, data)
         self._machine = machine
         try:
@@ -35,7 +35,7 @@ class MemoryLog:
         if self._machine is None:
             raise Unavailable("the log is closed: no change can be committed")
         self._entries.append(data)
-        index = self._base + len(self._entries)
+        index = self._snapshot_index + len(self._entries)
         error = self._machine.apply(index, data)
         self._compact(index)
         await asyncio.sleep(0)
@@ -53,19 +53,19 @@ class MemoryLog:
     def term(self) -> int:
         return int(self.is_leader())
 
-    async def confirm(self) -> int:
+    async def confirm_leadership(self) -> int:
         await self.barrier()
         if not self.term():
-            raise no_leader()
+            raise not_leader_error()
         return self.term()
 
-    async def leadership(self, wanted: bool) -> None:
+    async def wait_for_leadership(self, wanted: bool) -> None:
         await asyncio.sleep(0)
         if self.is_leader() is not wanted:
             await asyncio.get_running_loop().create_future()
 
     @property
-    def _base(self) -> int:
+    def _snapshot_index(self) -> int:
         return self._snapshot[0] if self._snapshot else 0
 
     def _compact(self, index: int) -> None:

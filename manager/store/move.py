@@ -13,7 +13,7 @@ import msgspec
 from common.errors import Unavailable
 
 
-class Move(msgspec.Struct, frozen=True, kw_only=True):
+class StoreMove(msgspec.Struct, frozen=True, kw_only=True):
     """`store` and `prefix` as in the settings; `token` names this one move, `number` is larger than any revision and any
     move before it. `members`: for Raft, the first voters and where they listen."""
 
@@ -24,19 +24,19 @@ class Move(msgspec.Struct, frozen=True, kw_only=True):
     members: dict[str, str] = {}
 
 
-class Left(Unavailable):
+class LogRetired(Unavailable):
     """The log takes no more changes: the cluster's state moved on."""
 
-    def __init__(self, move: Move) -> None:
+    def __init__(self, move: StoreMove) -> None:
         super().__init__(f"the cluster's state is moving to {move.store}: try again in a moment")
         self.move = move
 
 
-class Moved(Exception):
+class StoreMoved(Exception):
     """How a log that was left ends: the state after entry `index` goes on at `move`. `encode` makes it a first snapshot,
     and may run in another thread."""
 
-    def __init__(self, move: Move, index: int, encode: Callable[[], bytes]) -> None:
+    def __init__(self, move: StoreMove, index: int, encode: Callable[[], bytes]) -> None:
         super().__init__(f"the cluster's state moved to {move.store}")
         self.move = move
         self.index = index

@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Reversible
 from typing import Any
 
-from manager.store.base import KINDS, Stored
-from manager.store.indices import Index, indices_of, name_of
+from manager.store.base import KINDS, StoredObject
+from manager.store.indices import Index, indices_of, normalized_name
 
 Bucket = str | dict[str, None]  # one id, as most keys have, or ids in order of arrival
 Buckets = dict[str, Bucket]  # by key
@@ -26,10 +26,10 @@ class Table:
     def find(self, index: str, key: str) -> list[Any]:
         """Objects under `key`; raises KeyError for an index that this kind does not have."""
         key = key.lower() if index in ("name", "hostname") else key
-        return [self.objects[id] for id in _ids(self._buckets[index], key)]
+        return [self.objects[id] for id in _bucket_ids(self._buckets[index], key)]
 
     def latest(self, index: str, key: str) -> Iterator[Any]:
-        return (self.objects[id] for id in reversed(_ids(self._buckets[index], key)))
+        return (self.objects[id] for id in reversed(_bucket_ids(self._buckets[index], key)))
 
     def sizes(self, index: str) -> dict[str, int]:
         """How many objects each key of the index has."""
@@ -48,22 +48,22 @@ class Table:
         else:
             self._replace(before, after)
 
-    def name_taken(self, object: Any) -> bool:
+    def is_name_taken(self, object: Any) -> bool:
         """True where an object of another id has this object's name."""
-        name = name_of(object)
-        return bool(name) and any(id != object.id for id in _ids(self._buckets["name"], name))
+        name = normalized_name(object)
+        return bool(name) and any(id != object.id for id in _bucket_ids(self._buckets["name"], name))
 
     def _add(self, object: Any) -> None:
         self.objects[object.id] = object
         for _, keys, buckets in self._indices:
             for key in keys(object):
-                _enter(buckets, key, object.id)
+                _add_to_bucket(buckets, key, object.id)
 
     def _remove(self, object: Any) -> None:
         del self.objects[object.id]
         for _, keys, buckets in self._indices:
             for key in dict.fromkeys(keys(object)):
-                _leave(buckets, key, object.id)
+                _remove_from_bucket(buckets, key, object.id)
 
     def _replace(self, before: Any, after: Any) -> None:
         id = after.id
@@ -74,18 +74,18 @@ class Table:
             old, new = dict.fromkeys(keys(before)), dict.fromkeys(keys(after))
             for key in old:
                 if key not in new:
-                    _leave(buckets, key, id)
+                    _remove_from_bucket(buckets, key, id)
             for key in new:
                 if key not in old:
-                    _enter(buckets, key, id)
+                    _add_to_bucket(buckets, key, id)
 
 
-def _ids(buckets: Buckets, key: str) -> Reversible[str]:
+def _bucket_ids(buckets: Buckets, key: str) -> Reversible[str]:
     bucket = buckets.get(key, ())
     return (bucket,) if isinstance(bucket, str) else bucket
 
 
-def _enter(buckets: Buckets, key: str, id: str) -> None:
+def _add_to_bucket(buckets: Buckets, key: str, id: str) -> None:
     bucket = buckets.setdefault(key, id)
     if isinstance(bucket, dict):
         bucket[id] = None
@@ -93,7 +93,7 @@ def _enter(buckets: Buckets, key: str, id: str) -> None:
         buckets[key] = {bucket: None, id: None}
 
 
-def _leave(buckets: Buckets, key: str, id: str) -> None:
+def _remove_from_bucket(buckets: Buckets, key: str, id: str) -> None:
     bucket = buckets[key]
     if isinstance(bucket, dict):
         del bucket[id]
@@ -112,10 +112,10 @@ class Tables:
     def __getitem__(self, kind: type) -> Table:
         return self._tables[kind]
 
-    def set(self, before: Stored | None, after: Stored | None) -> None:
+    def set(self, before: StoredObject | None, after: StoredObject | None) -> None:
         found = after if after is not None else before
         self._tables[type(found)].set(before, after)
 
-    def objects(self) -> Iterator[Stored]:
+    def objects(self) -> Iterator[StoredObject]:
         for table in self._tables.values():
             yield from table.objects.values()

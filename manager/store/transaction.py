@@ -13,8 +13,8 @@ from msgspec.structs import replace
 
 from common.errors import VersionConflict
 from common.model import Task, Version
-from manager.store.base import Changed, Event, Stored
-from manager.store.indices import shown_name
+from manager.store.base import Event, ObjectChange, StoredObject
+from manager.store.indices import object_name
 from manager.store.tables import Tables
 
 
@@ -25,7 +25,7 @@ class Edit(msgspec.Struct, frozen=True, gc=False):
     kind: type
     id: str
     version: int
-    object: Stored | None
+    object: StoredObject | None
     received: bytes = b""
 
 
@@ -37,13 +37,13 @@ class Transaction(msgspec.Struct, frozen=True, gc=False):
     record: bytes = b""
 
 
-def execute(tables: Tables, index: int, transaction: Transaction) -> Event:
+def apply_transaction(tables: Tables, index: int, transaction: Transaction) -> Event:
     """Change `tables` and return what was changed, at revision `index`; raises VersionConflict with nothing changed."""
-    done: list[Changed] = []
+    done: list[ObjectChange] = []
     version = Version(index=index)
     try:
         for edit in transaction.edits:
-            changed = _execute_one(tables, version, transaction.at, edit)
+            changed = _apply_edit(tables, version, transaction.at, edit)
             done.append(changed)
     except VersionConflict:
         for changed in reversed(done):
@@ -53,18 +53,18 @@ def execute(tables: Tables, index: int, transaction: Transaction) -> Event:
     return Event(index, tuple(done))
 
 
-def _execute_one(tables: Tables, version: Version, at: datetime, edit: Edit) -> Changed:
+def _apply_edit(tables: Tables, version: Version, at: datetime, edit: Edit) -> ObjectChange:
     table = tables[edit.kind]
     before = table.objects.get(edit.id)
     _check_version(before, edit)
     after = _stamp(edit.object, before, version, at) if edit.object is not None else None
-    if after is not None and table.name_taken(after):
+    if after is not None and table.is_name_taken(after):
         raise _name_conflict(after)
     table.set(before, after)
-    return Changed(before, after)
+    return ObjectChange(before, after)
 
 
-def _check_version(before: Stored | None, edit: Edit) -> None:
+def _check_version(before: StoredObject | None, edit: Edit) -> None:
     there = before is not None or edit.object is not None  # a removal needs something to remove
     if there and edit.version == (before.version.index if before is not None else 0):
         return
@@ -76,12 +76,12 @@ def _check_version(before: Stored | None, edit: Edit) -> None:
     )
 
 
-def _name_conflict(object: Stored) -> VersionConflict:
-    kind, name = type(object).__name__.lower(), shown_name(object)
+def _name_conflict(object: StoredObject) -> VersionConflict:
+    kind, name = type(object).__name__.lower(), object_name(object)
     return VersionConflict(f"name conflicts with an existing object: {kind} {name} already exists", (kind, name))
 
 
-def _stamp(object: Stored, before: Stored | None, version: Version, at: datetime) -> Stored:
+def _stamp(object: StoredObject, before: StoredObject | None, version: Version, at: datetime) -> StoredObject:
     """The object as it is kept. Texts that very many tasks share are kept once."""
     stamps = {"version": version, "created_at": at if before is None else before.created_at, "updated_at": at}
     if isinstance(object, Task):

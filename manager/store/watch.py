@@ -9,21 +9,21 @@ from weakref import WeakSet
 from common.errors import Unavailable
 from manager.store.base import Event
 
-BACKLOG = 100_000  # events that a watcher may lag behind before it is cut off
+MAX_BACKLOG = 100_000  # events that a watcher may lag behind before it is cut off
 
 
 class Watch:
     """One watcher's stream. It registers when it is made, and goes when nobody holds it any more."""
 
-    def __init__(self, backlog: int = BACKLOG) -> None:
+    def __init__(self, backlog: int = MAX_BACKLOG) -> None:
         self._events: deque[Event] = deque()
         self._backlog = backlog
-        self._lost = False
+        self._overflowed = False
         self._wake = asyncio.Event()
 
     def push(self, event: Event) -> None:
-        self._lost = self._lost or len(self._events) >= self._backlog
-        if self._lost:
+        self._overflowed = self._overflowed or len(self._events) >= self._backlog
+        if self._overflowed:
             self._events.clear()
         else:
             self._events.append(event)
@@ -35,7 +35,7 @@ class Watch:
     async def __anext__(self) -> Event:
         """The next event; raises Unavailable once this watcher fell too far behind: it has to read the state anew."""
         while not self._events:
-            if self._lost:
+            if self._overflowed:
                 raise Unavailable(f"a watcher fell more than {self._backlog} changes behind and was cut off")
             self._wake.clear()
             await self._wake.wait()

@@ -6,31 +6,31 @@ from collections.abc import Iterable
 
 import msgspec
 
-from common.wire import Used
+from common.wire import UsageSample
 
-FINE, HOUR, DAY = 300, 3600, 86400  # seconds
-KEPT = 7  # days
+SAMPLE_INTERVAL, HOUR, DAY = 300, 3600, 86400  # seconds
+RETENTION_DAYS = 7  # days
 
 
-class Point(msgspec.Struct, array_like=True):
+class UsagePoint(msgspec.Struct, array_like=True):
     """By the ids of services and nodes: as wire.Usage has it, on average over `seconds` from `at`."""
 
     at: int
-    seconds: int = FINE
-    services: dict[str, Used] = {}
-    nodes: dict[str, Used] = {}
+    seconds: int = SAMPLE_INTERVAL
+    services: dict[str, UsageSample] = {}
+    nodes: dict[str, UsageSample] = {}
 
 
-def added(points: Iterable[Point], step: int) -> list[Point]:
+def resample_points(points: Iterable[UsagePoint], step: int) -> list[UsagePoint]:
     """In steps of so many seconds, the oldest first. What was not there for a part of a step used nothing then."""
-    found: dict[int, Point] = {}
+    found: dict[int, UsagePoint] = {}
     for point in points:
         at = point.at // step * step
-        gather(found.setdefault(at, Point(at, step)), point, min(point.seconds / step, 1.0))
+        accumulate_point(found.setdefault(at, UsagePoint(at, step)), point, min(point.seconds / step, 1.0))
     return [found[at] for at in sorted(found)]
 
 
-def gather(into: Point, point: Point, share: float = 1.0) -> None:
+def accumulate_point(into: UsagePoint, point: UsagePoint, share: float = 1.0) -> None:
     """Add this share of a point to another one."""
     for sums, more in ((into.services, point.services), (into.nodes, point.nodes)):
         if not sums and share == 1.0:  # as most are, and there may be a thousand services
@@ -41,20 +41,20 @@ def gather(into: Point, point: Point, share: float = 1.0) -> None:
             sums[id] = (round(known[0] + cpu * share, 6), known[1] + int(memory * share), known[2] + int(third * share))
 
 
-def only(point: Point, services: frozenset[str] | None) -> Point:
+def filter_point(point: UsagePoint, services: frozenset[str] | None) -> UsagePoint:
     """None for all, and the nodes."""
     if services is None:
         return point
-    return Point(point.at, point.seconds, {id: used for id, used in point.services.items() if id in services}, {})
+    return UsagePoint(point.at, point.seconds, {id: used for id, used in point.services.items() if id in services}, {})
 
 
-def completed(points: list[Point], now: float) -> list[Point]:
+def rescale_partial_step(points: list[UsagePoint], now: float) -> list[UsagePoint]:
     """The last step is not over: it is the average of what there was of it."""
     if not points:
         return []
     last = points[-1]
-    if (passed := int(now // FINE + 1) * FINE - last.at) >= last.seconds:
+    if (passed := int(now // SAMPLE_INTERVAL + 1) * SAMPLE_INTERVAL - last.at) >= last.seconds:
         return points
-    whole = Point(last.at, passed)
-    gather(whole, last, last.seconds / passed)
+    whole = UsagePoint(last.at, passed)
+    accumulate_point(whole, last, last.seconds / passed)
     return [*points[:-1], whole]

@@ -6,13 +6,13 @@ from urllib.parse import urlsplit
 
 from common.errors import Conflict, InvalidArgument
 from common.model import Autoscale, Service, ServiceSpec
-from common.model.web import THROUGH
+from common.model.web import TLS_PASSTHROUGH
 from common.notation.samples import parse_selector
-from common.webaddresses import named
-from manager.state.scale import asks_tasks, whole
-from manager.state.slots import at_once
+from common.webaddresses import explicit_routes
+from manager.state.scale import is_per_task_metric, utilization_baseline
+from manager.state.slots import desired_replicas
 
-MOST = 10_000  # percent
+MAX_TARGET_PERCENT = 10_000  # percent
 
 
 def check_autoscale(spec: ServiceSpec) -> None:
@@ -32,43 +32,43 @@ def check_autoscale(spec: ServiceSpec) -> None:
         raise InvalidArgument(
             "invalid autoscale: say what tasks should use on average, as cpu=70% or memory=80%, or give a url"
         )
-    _check_number(spec, rule)
-    _check_waking(spec, rule)
-    if max(rule.cpu, rule.memory) > MOST:
-        raise InvalidArgument(f"invalid autoscale: {max(rule.cpu, rule.memory)}% is more than {MOST}%")
-    if rule.memory and not whole(spec.task_template)[1]:
+    _check_custom_metric(spec, rule)
+    _check_scale_to_zero(spec, rule)
+    if max(rule.cpu, rule.memory) > MAX_TARGET_PERCENT:
+        raise InvalidArgument(f"invalid autoscale: {max(rule.cpu, rule.memory)}% is more than {MAX_TARGET_PERCENT}%")
+    if rule.memory and not utilization_baseline(spec.task_template)[1]:
         raise InvalidArgument(
             f"invalid autoscale: memory={rule.memory}% of what? Tasks need a reservation of memory, or a limit"
         )
 
 
-def _check_waking(spec: ServiceSpec, rule: Autoscale) -> None:
+def _check_scale_to_zero(spec: ServiceSpec, rule: Autoscale) -> None:
     if rule.min:
         return
-    if not (rule.url or named(spec)):
+    if not (rule.url or explicit_routes(spec)):
         raise InvalidArgument(
             "invalid autoscale: without tasks, only a url or a web address can say when one is needed: set min to 1"
         )
-    if any(address.tls == THROUGH for address in named(spec)):
+    if any(address.tls == TLS_PASSTHROUGH for address in explicit_routes(spec)):
         raise InvalidArgument("invalid autoscale: connections with tls=passthrough bring no task back: set min to 1")
 
 
-def _check_number(spec: ServiceSpec, rule: Autoscale) -> None:
+def _check_custom_metric(spec: ServiceSpec, rule: Autoscale) -> None:
     if not rule.url:
         if rule.metric or rule.per_task:
             raise InvalidArgument("invalid autoscale: a metric, or a number per task, needs the url that says it")
         return
-    host = _host(rule)
+    host = _metric_host(rule)
     if rule.per_task <= 0:
         raise InvalidArgument("invalid autoscale: say for how much of the number there is a task, as per_task=20")
-    if asks_tasks(rule):
+    if is_per_task_metric(rule):
         if not rule.min:
             raise InvalidArgument("invalid autoscale: without tasks, none answers at localhost: set min to 1")
     elif not (spec.task_template.networks or spec.networks):
         raise InvalidArgument(f"invalid autoscale: {host} has to be on a network of the service: name one")
 
 
-def _host(rule: Autoscale) -> str:
+def _metric_host(rule: Autoscale) -> str:
     """That of the rule's address. Raises InvalidArgument."""
     try:
         url = urlsplit(rule.url)
@@ -82,10 +82,15 @@ def _host(rule: Autoscale) -> str:
     return url.hostname
 
 
-def check_number(service: Service, given: ServiceSpec, seen: int) -> None:
+def check_manual_scaling(service: Service, given: ServiceSpec, seen: int) -> None:
     """Raises Conflict where a client that knows the present number, having seen this version, asks for another one."""
     rule = service.spec.autoscale
-    if rule and given.autoscale and seen > service.scaled_at and at_once(given.mode) != at_once(service.spec.mode):
+    if (
+        rule
+        and given.autoscale
+        and seen > service.scaled_at
+        and desired_replicas(given.mode) != desired_replicas(service.spec.mode)
+    ):
         raise Conflict(
             f"the number of tasks of service {given.name} follows the load, from {rule.min} to {rule.max}: change these by "
             f"`shoal service update --autoscale min=N,max=N {given.name}`, or end it by `--autoscale none`",

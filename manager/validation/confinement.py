@@ -15,8 +15,8 @@ from msgspec.structs import replace
 
 from common import caller
 from common.caller import DEPLOY, Caller
-from common.capabilities import DEFAULT
-from common.compose.names import NAMESPACE
+from common.capabilities import DEFAULT_CAPABILITIES
+from common.compose.names import STACK_LABEL
 from common.errors import Forbidden, InvalidArgument
 from common.model import (
     Autoscale,
@@ -31,24 +31,24 @@ from common.model import (
     TaskSpec,
     User,
     Volume,
-    WebAddress,
+    WebRoute,
 )
 from common.model.service import NetworkAttachmentConfig, Privileges
 from common.model.shared import Driver, Mount
 from common.reference import parse_reference
-from common.webaddresses import HERE, named
+from common.webaddresses import PRIVATE_TLDS, explicit_routes
 from manager.allocator.networks import VNI_OPTION
-from manager.state.runs import runs
-from manager.state.seen import SHARED, Owners, is_called_own, is_shared, seen
-from manager.state.slots import iteration
-from manager.store.base import Change, Put, Stored, View
-from manager.store.indices import configs_of, secrets_of, shown_name
+from manager.state.runs import list_runs
+from manager.state.seen import SHARED_LABEL, StackOwnership, caller_owns_name, is_shared, view_for_caller
+from manager.state.slots import current_iteration
+from manager.store.base import Change, Put, StoredObject, View
+from manager.store.indices import object_name, referenced_config_ids, referenced_secret_ids
 
-LOGS = ("", "json-file", "local", "journald", "none")  # drivers that keep the output on the node
-_LOG_SIZES = re.compile(r"(cache-)?(max-size|max-file|compress|disabled)|mode|max-buffer-size")
-_LOG_DETAILS = ("tag", "labels", "labels-regex", "env", "env-regex")
+ALLOWED_LOG_DRIVERS = ("", "json-file", "local", "journald", "none")  # drivers that keep the output on the node
+_LOG_SIZE_OPTIONS = re.compile(r"(cache-)?(max-size|max-file|compress|disabled)|mode|max-buffer-size")
+_LOG_METADATA_OPTIONS = ("tag", "labels", "labels-regex", "env", "env-regex")
 # Fields of a container that reach beyond it, with what they may be all the same.
-FREE = {
+ALLOWED_CONTAINER_VALUES = {
     "privileged": (False,),
     "devices": ([],),
     "device_cgroup_rules": ([],),
@@ -64,18 +64,18 @@ FREE = {
     "cpu_realtime_period": (0,),
     "cpu_realtime_runtime": (0,),
 }
-_LOOPBACK = re.compile(r"(localhost|127\.[0-9.]+|\[::1\]):")
-_CALLED = "is not called as a stack of yours: what you create has the name STACK_NAME"
-_OPTIONS = ("no-new-privileges", "no-new-privileges:true", "no-new-privileges=true")
+_LOOPBACK_REGISTRY = re.compile(r"(localhost|127\.[0-9.]+|\[::1\]):")
+_NAME_PREFIX_ERROR = "is not called as a stack of yours: what you create has the name STACK_NAME"
+_ALLOWED_SECURITY_OPTIONS = ("no-new-privileges", "no-new-privileges:true", "no-new-privileges=true")
 
 
-def check_changes(view: View, changes: Iterable[Change], asker: Caller) -> None:
+def authorize_changes(view: View, changes: Iterable[Change], asker: Caller) -> None:
     """Raises Forbidden. `view` is the state that the changes are for."""
     if asker.role != DEPLOY:
         return
     made = [*changes]
     new = {change.object.id: change.object for change in made if isinstance(change, Put)}
-    rules = _Rules(view, new, asker)
+    rules = _ConfinementPolicy(view, new, asker)
     for change in made:
         kind: type[Any] = type(change.object)
         before = view.get(kind, change.object.id)
@@ -83,23 +83,23 @@ def check_changes(view: View, changes: Iterable[Change], asker: Caller) -> None:
             if object is not None:
                 rules.check_owner(object)
         if isinstance(change, Put):
-            rules.check(before, change.object)
+            rules.check_change(before, change.object)
 
 
-def check_name(view: View, kind: type[Any], name: str) -> None:
+def check_stack_prefix(view: View, kind: type[Any], name: str) -> None:
     """All that a user of stacks creates is called STACK_NAME: so he can neither take a name from others, nor find out that they have it.
     Raises Forbidden."""
-    asker = caller.present()
-    if is_called_own(view, asker, name):
+    asker = caller.current()
+    if caller_owns_name(view, asker, name):
         return
-    if not seen(view, asker).find(kind, "name", name.lower()):
+    if not view_for_caller(view, asker).find(kind, "name", name.lower()):
         what = kind.__name__.lower()
-        raise Forbidden(f"{what} {name} {_CALLED}: user {asker.name} {_may(asker)}", (what, name))
+        raise Forbidden(f"{what} {name} {_NAME_PREFIX_ERROR}: user {asker.name} {_describe_role(asker)}", (what, name))
 
 
-def unheard(view: View, spec: ServiceSpec) -> ServiceSpec:
+def confine_spec(view: View, spec: ServiceSpec) -> ServiceSpec:
     """A user's `spec`, marked as such. Compose files give each service an alias of its key: on a network of all stacks it is left out."""
-    template, key = spec.task_template, spec.name.removeprefix(f"{spec.labels.get(NAMESPACE, '')}_")
+    template, key = spec.task_template, spec.name.removeprefix(f"{spec.labels.get(STACK_LABEL, '')}_")
     shared = {network.id for network in view.all(Network) if is_shared(network)}
     networks = [
         replace(network, aliases=[alias for alias in network.aliases if alias != key])
@@ -111,155 +111,161 @@ def unheard(view: View, spec: ServiceSpec) -> ServiceSpec:
     return replace(spec, confined=True, task_template=template, networks=networks if spec.networks else [])
 
 
-def check_stack(name: str, asker: Caller) -> None:
+def check_stack_access(name: str, asker: Caller) -> None:
     """Raises Forbidden where a stack is not the asker's."""
     if asker.role == DEPLOY and name not in asker.stacks:
-        raise Forbidden(f"stack {name} is not yours: user {asker.name} {_may(asker)}", ("stack", name))
+        raise Forbidden(f"stack {name} is not yours: user {asker.name} {_describe_role(asker)}", ("stack", name))
 
 
-def beyond(view: View, template: TaskSpec | None, asker: Caller) -> str:
+def confinement_violation(view: View, template: TaskSpec | None, asker: Caller) -> str:
     """What tasks of a stack of the asker's have that he could not give them; "" where that is nothing."""
     if asker.role != DEPLOY or template is None:
         return ""
-    return next(_Rules(view, {}, asker).reasons(template), "")
+    return next(_ConfinementPolicy(view, {}, asker).template_violations(template), "")
 
 
-class _Rules:
-    def __init__(self, view: View, new: Mapping[str, Stored], asker: Caller) -> None:
+class _ConfinementPolicy:
+    def __init__(self, view: View, new: Mapping[str, StoredObject], asker: Caller) -> None:
         self._view = view
-        self._new = new
-        self._asker = asker
-        self._owners = Owners(view, asker.stacks)
+        self._pending_objects = new
+        self._caller = asker
+        self._owners = StackOwnership(view, asker.stacks)
 
-    def check_owner(self, object: Stored) -> None:
+    def check_owner(self, object: StoredObject) -> None:
         """Raises Forbidden where the object is of no stack of the asker's."""
         if isinstance(object, RegistryContent):
             return  # what its bytes are for is said by the others
-        stack = self._owners.of(object)
+        stack = self._owners.owner_of(object)
         if isinstance(object, Task) and not stack:
             return  # its service has gone
-        if stack not in self._asker.stacks:
-            raise self._refusal(object, f"belongs to stack {stack}" if stack else "belongs to no stack")
+        if stack not in self._caller.stacks:
+            raise self._forbidden_error(object, f"belongs to stack {stack}" if stack else "belongs to no stack")
 
-    def check(self, before: Stored | None, after: Stored) -> None:
+    def check_change(self, before: StoredObject | None, after: StoredObject) -> None:
         """Raises Forbidden where an object of the asker's would reach beyond his stacks."""
         match after:
             case Service():
-                known = named(before.spec) if isinstance(before, Service) else ()
-                for address in named(after.spec):
-                    if address not in known and (reason := self._of_address(address)):
-                        raise self._refusal(after, reason)
+                known = explicit_routes(before.spec) if isinstance(before, Service) else ()
+                for address in explicit_routes(after.spec):
+                    if address not in known and (reason := self._route_violation(address)):
+                        raise self._forbidden_error(after, reason)
                 if isinstance(before, Service):
                     self._check_container_access(before, after)
                 template = after.spec.task_template
                 if isinstance(before, Service) and before.spec.task_template == template:
                     return  # who may not make such tasks may still say how many there are
-                for reason in self.reasons(template):
-                    raise self._refusal(after, reason)
+                for reason in self.template_violations(template):
+                    raise self._forbidden_error(after, reason)
             case Network() if after.spec.ingress or VNI_OPTION in after.spec.options:
-                raise self._refusal(after, "may neither be the ingress network nor choose its VXLAN id")
+                raise self._forbidden_error(after, "may neither be the ingress network nor choose its VXLAN id")
             case Volume():
-                for reason in self._of_volume(after.spec.name):
-                    raise self._refusal(after, reason)
+                for reason in self._volume_violations(after.spec.name):
+                    raise self._forbidden_error(after, reason)
 
     def _check_container_access(self, before: Service, after: Service) -> None:
         """Raise Forbidden if a setting outside the template would act inside a container that the user cannot enter."""
         template = after.spec.task_template
-        if any(run.args is not None and run.number > iteration(before) for run in runs(after)):
-            for reason in self.reasons(template):
-                raise self._refusal(after, f"{reason}, so only an admin can run it with other arguments")
+        if any(run.args is not None and run.number > current_iteration(before) for run in list_runs(after)):
+            for reason in self.template_violations(template):
+                raise self._forbidden_error(after, f"{reason}, so only an admin can run it with other arguments")
         old, new = before.spec.autoscale or Autoscale(), after.spec.autoscale or Autoscale()
         if new.url and (new.url, new.metric) != (old.url, old.metric):
             # The URL is requested from the network namespace of each task, including tasks of earlier templates.
-            for reason in chain.from_iterable(map(self.reasons, (template, *after.past_templates.values()))):
-                raise self._refusal(after, f"{reason}, so only an admin can set its autoscale url or metric")
+            for reason in chain.from_iterable(
+                map(self.template_violations, (template, *after.past_templates.values()))
+            ):
+                raise self._forbidden_error(after, f"{reason}, so only an admin can set its autoscale url or metric")
 
-    def _of_address(self, address: WebAddress) -> str:
+    def _route_violation(self, address: WebRoute) -> str:
         """What an admin has to allow: whoever has an address gets what people send there."""
         if address.raw:
             return "may not have lines of the proxy's own configuration in its web addresses"
         if address.login:
             return f"may not have nodes ask {address.login} about its visitors"
-        users = self._view.find(User, "name", self._asker.name)
+        users = self._view.find(User, "name", self._caller.name)
         allowed = [pattern for user in users for pattern in user.spec.web]
-        allowed += [f"*.{stack.lower().replace('_', '-')}.{ending}" for stack in self._asker.stacks for ending in HERE]
+        allowed += [
+            f"*.{stack.lower().replace('_', '-')}.{ending}" for stack in self._caller.stacks for ending in PRIVATE_TLDS
+        ]
         for name in (address.host, *address.also):
             if not any(name == pattern or (pattern[:2] == "*." and name.endswith(pattern[1:])) for pattern in allowed):
-                return f"may not have the web address {name} (an admin allows it by `shoal user update {self._asker.name} --web {name}`)"
+                return f"may not have the web address {name} (an admin allows it by `shoal user update {self._caller.name} --web {name}`)"
         return ""
 
-    def reasons(self, template: TaskSpec) -> Iterator[str]:
+    def template_violations(self, template: TaskSpec) -> Iterator[str]:
         container = template.container_spec
         if container is None or template.plugin_spec or template.network_attachment_spec:
             yield "must be one of containers"
             return
-        yield from _of_container(container)
-        if (name := container.container_name) and self._owners.of_name(name) not in self._asker.stacks:
+        yield from _container_violations(container)
+        if (name := container.container_name) and self._owners.owner_of_name(name) not in self._caller.stacks:
             yield f"may not call its container {name}: those of a stack are called STACK_NAME"
-        yield from self._of_image(container.image)
+        yield from self._image_violations(container.image)
         for mount in container.mounts:
-            yield from _of_mount(mount)
+            yield from _mount_violations(mount)
             if mount.type == "volume" and mount.source:
-                yield from self._of_volume(mount.source)
+                yield from self._volume_violations(mount.source)
             if mount.type == "image":
-                yield from self._of_image(mount.source)
+                yield from self._image_violations(mount.source)
         if template.log_driver is not None:
-            yield from _of_log(template.log_driver)
+            yield from _log_driver_violations(template.log_driver)
         for attachment in template.networks:
-            yield from self._of_other(Network, attachment.target)
-            yield from self._of_aliases(attachment)
-        for id in secrets_of(template):
-            yield from self._of_other(Secret, id)
-        for id in configs_of(template):
-            yield from self._of_other(Config, id)
+            yield from self._reference_violations(Network, attachment.target)
+            yield from self._alias_violations(attachment)
+        for id in referenced_secret_ids(template):
+            yield from self._reference_violations(Secret, id)
+        for id in referenced_config_ids(template):
+            yield from self._reference_violations(Config, id)
 
-    def _of_other(self, kind: type[Any], id: str) -> Iterator[str]:
-        found = self._new.get(id) or self._view.get(kind, id)
-        if isinstance(found, kind) and not is_shared(found) and self._owners.of(found) not in self._asker.stacks:
+    def _reference_violations(self, kind: type[Any], id: str) -> Iterator[str]:
+        found = self._pending_objects.get(id) or self._view.get(kind, id)
+        if isinstance(found, kind) and not is_shared(found) and self._owners.owner_of(found) not in self._caller.stacks:
             yield (
                 f"may not use {kind.__name__.lower()} {found.spec.name}, which is of no stack of yours "
-                f"(an admin opens it to all stacks by the label {SHARED})"
+                f"(an admin opens it to all stacks by the label {SHARED_LABEL})"
             )
 
-    def _of_aliases(self, attachment: NetworkAttachmentConfig) -> Iterator[str]:
+    def _alias_violations(self, attachment: NetworkAttachmentConfig) -> Iterator[str]:
         """On a network of all stacks they would lead others' clients here."""
         network = self._view.get(Network, attachment.target)
         if network is not None and is_shared(network):
             for name in attachment.aliases:
-                if self._owners.of_name(name) not in self._asker.stacks:
+                if self._owners.owner_of_name(name) not in self._caller.stacks:
                     yield f"may not have the alias {name} on network {network.spec.name}, which all stacks share: STACK_NAME may be one"
 
-    def _of_volume(self, name: str) -> Iterator[str]:
-        if self._owners.of_name(name) not in self._asker.stacks:
+    def _volume_violations(self, name: str) -> Iterator[str]:
+        if self._owners.owner_of_name(name) not in self._caller.stacks:
             yield f"may not use volume {name}: those of a stack are called STACK_NAME"
 
-    def _of_image(self, name: str) -> Iterator[str]:
+    def _image_violations(self, name: str) -> Iterator[str]:
         """Nodes pull from the cluster's registry on their loopback, which asks for no account."""
         with suppress(InvalidArgument):
             image = parse_reference(name)
-            stack = self._owners.of_repository(image.path) if _LOOPBACK.match(image.domain) else ""
-            if stack and stack not in self._asker.stacks:
+            stack = self._owners.owner_of_repository(image.path) if _LOOPBACK_REGISTRY.match(image.domain) else ""
+            if stack and stack not in self._caller.stacks:
                 yield f"may not use image {name}, which is stack {stack}'s"
 
-    def _refusal(self, object: Stored, reason: str) -> Forbidden:
-        kind, name = type(object).__name__.lower(), shown_name(object) or object.id
-        return Forbidden(f"{kind} {name} {reason}: user {self._asker.name} {_may(self._asker)}", (kind, object.id))
+    def _forbidden_error(self, object: StoredObject, reason: str) -> Forbidden:
+        kind, name = type(object).__name__.lower(), object_name(object) or object.id
+        return Forbidden(
+            f"{kind} {name} {reason}: user {self._caller.name} {_describe_role(self._caller)}", (kind, object.id)
+        )
 
 
-def _may(asker: Caller) -> str:
+def _describe_role(asker: Caller) -> str:
     return f"has the role {DEPLOY} for {', '.join(asker.stacks)}"
 
 
-def _of_container(container: ContainerSpec) -> Iterator[str]:
-    for name, free in FREE.items():
+def _container_violations(container: ContainerSpec) -> Iterator[str]:
+    for name, free in ALLOWED_CONTAINER_VALUES.items():
         if (value := getattr(container, name)) not in free:
             yield f"may not have {name.replace('_', ' ')}" + (f" {value}" if isinstance(value, str) else "")
     added = {f"CAP_{name.upper().removeprefix('CAP_')}" for name in container.capability_add}
-    if more := sorted(added.difference(DEFAULT)):
+    if more := sorted(added.difference(DEFAULT_CAPABILITIES)):
         yield f"may not have the capabilities {', '.join(more)}"
-    if container.privileges is not None and _loosens(container.privileges):
+    if container.privileges is not None and _weakens_security(container.privileges):
         yield "may not change the seccomp profile, AppArmor or SELinux"
-    if any(option not in _OPTIONS for option in container.security_opt):
+    if any(option not in _ALLOWED_SECURITY_OPTIONS for option in container.security_opt):
         yield f"may not have the security options {', '.join(container.security_opt)}"
     if container.oom_score_adj < 0:
         yield "may not have a negative OOM score"
@@ -267,21 +273,21 @@ def _of_container(container: ContainerSpec) -> Iterator[str]:
         yield "may not have privileged hooks"
 
 
-def _loosens(given: Privileges) -> bool:
+def _weakens_security(given: Privileges) -> bool:
     modes = [part.mode for part in (given.seccomp, given.app_armor) if part is not None]
     return bool(given.selinux_context or given.credential_spec or set(modes) - {"", "default"})
 
 
-def _of_log(driver: Driver) -> Iterator[str]:
+def _log_driver_violations(driver: Driver) -> Iterator[str]:
     """Without a name it is the node's own, which may send lines to where programs of the machine write, too."""
-    if driver.name not in LOGS:
+    if driver.name not in ALLOWED_LOG_DRIVERS:
         yield f"may not send its output elsewhere by the log driver {driver.name}"
-    free = _LOG_DETAILS if driver.name in ("json-file", "local") else ()
-    if more := [name for name in driver.options if name not in free and not _LOG_SIZES.fullmatch(name)]:
+    free = _LOG_METADATA_OPTIONS if driver.name in ("json-file", "local") else ()
+    if more := [name for name in driver.options if name not in free and not _LOG_SIZE_OPTIONS.fullmatch(name)]:
         yield f"may not have the log options {', '.join(more)}: only sizes and numbers, and with json-file and local tag, labels and env"
 
 
-def _of_mount(mount: Mount) -> Iterator[str]:
+def _mount_violations(mount: Mount) -> Iterator[str]:
     if mount.type not in ("volume", "tmpfs", "image"):
         yield f"may not mount {mount.source or mount.target} of the node: use a volume"
     driver = mount.volume_options.driver_config if mount.volume_options else None

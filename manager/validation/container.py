@@ -6,30 +6,30 @@ import re
 from collections.abc import Iterable, Iterator
 
 from common import given
-from common.container_checks import check_isolation, check_line
+from common.container_checks import check_isolation, check_single_line
 from common.errors import InvalidArgument, Unsupported
-from common.homes import has_home
+from common.homes import is_placeable
 from common.model import ContainerSpec
 from common.model.service import CONTINUE, REPLACE, DNSConfig, FileTarget, Privileges
 from common.model.shared import HealthConfig, Mount
-from common.notation.signals import parse_heard_signal
+from common.notation.signals import parse_catchable_signal
 from common.reference import parse_reference
-from common.volumelabels import home_spec, wishes
+from common.volumelabels import parse_placement_spec, placement_labels
 from manager.validation.names import check_labels
 
 MILLISECOND = 1_000_000
 PULL_POLICIES = ("missing", "always", "never")
-_NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]+")
-_LINK = re.compile(r"[^\s:/]+(:[^\s:/]+)?")
+_CONTAINER_NAME_PATTERN = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]+")
+_LINK_PATTERN = re.compile(r"[^\s:/]+(:[^\s:/]+)?")
 
 
 def check_container(spec: ContainerSpec) -> None:
     _check_image(spec.image)
-    given.check_container(spec.env, spec.labels, spec.mounts)
+    given.check_container_input(spec.env, spec.labels, spec.mounts)
     check_labels(spec.labels)
     _check_privileges(spec.privileges or Privileges())
-    _check_lines(spec)
-    _check_beyond(spec)
+    _check_dns_and_hosts(spec)
+    _check_extensions(spec)
     _check_mounts(spec.mounts)
     if spec.healthcheck is not None:
         _check_health(spec.healthcheck)
@@ -39,8 +39,8 @@ def check_container(spec: ContainerSpec) -> None:
     for config in spec.configs:
         if config.runtime is not None:
             raise Unsupported("configs for the runtime (credential specs) are not supported: give the config a File")
-    check_targets("secret", [(ref.secret_name, ref.secret_id, ref.file) for ref in spec.secrets])
-    check_targets("config", [(ref.config_name, ref.config_id, ref.file) for ref in spec.configs])
+    check_file_targets("secret", [(ref.secret_name, ref.secret_id, ref.file) for ref in spec.secrets])
+    check_file_targets("config", [(ref.config_name, ref.config_id, ref.file) for ref in spec.configs])
 
 
 def _check_image(image: str) -> None:
@@ -52,7 +52,7 @@ def _check_image(image: str) -> None:
         raise InvalidArgument(f'ContainerSpec: "{image}" is not a valid repository/tag') from None
 
 
-def check_targets(kind: str, references: Iterable[tuple[str, str, FileTarget | None]]) -> None:
+def check_file_targets(kind: str, references: Iterable[tuple[str, str, FileTarget | None]]) -> None:
     """References to secrets or configs are complete, and no two of them want the same file."""
     taken: dict[str, str] = {}
     for name, id, file in references:
@@ -72,7 +72,7 @@ def _check_privileges(privileges: Privileges) -> None:
         raise Unsupported("credential specs are for Windows and not supported")
 
 
-def _check_lines(spec: ContainerSpec) -> None:
+def _check_dns_and_hosts(spec: ContainerSpec) -> None:
     dns = spec.dns_config or DNSConfig()
     for what, texts in (
         ("DNS server", dns.nameservers),
@@ -81,7 +81,7 @@ def _check_lines(spec: ContainerSpec) -> None:
         ("host", spec.hosts),
     ):
         for text in texts:
-            check_line(what, text)
+            check_single_line(what, text)
 
 
 def _check_mounts(mounts: list[Mount]) -> None:
@@ -114,18 +114,18 @@ def _check_mount(mount: Mount) -> None:
     ):
         if options is not None and type != mount.type:
             raise InvalidArgument(f"invalid mount {mount.target}: {type} options on a mount of type {mount.type}")
-    _check_data(mount)
+    _check_volume_labels(mount)
 
 
-def _check_data(mount: Mount) -> None:
+def _check_volume_labels(mount: Mount) -> None:
     """What is wanted of the volume's data, by labels."""
     labels = mount.volume_options.labels if mount.volume_options else {}
     try:
-        home_spec(mount.source, labels)
+        parse_placement_spec(mount.source, labels)
     except ValueError as error:
         raise InvalidArgument(f"invalid mount {mount.target}: label {error}") from None
-    if wishes(labels) and not has_home(mount):
-        label = next(iter(wishes(labels)))
+    if placement_labels(labels) and not is_placeable(mount):
+        label = next(iter(placement_labels(labels)))
         raise InvalidArgument(
             f"invalid mount {mount.target}: label {label} is for volumes with a name and without driver options"
         )
@@ -145,19 +145,19 @@ def _check_health(health: HealthConfig) -> None:
         )
 
 
-def _check_beyond(spec: ContainerSpec) -> None:
+def _check_extensions(spec: ContainerSpec) -> None:
     """What it has beyond Docker's services. Devices and runtimes are each node's own: its worker judges them."""
-    for fault in _faults(spec):
+    for fault in _extension_errors(spec):
         raise InvalidArgument(f"ContainerSpec: {fault}")
-    check_line("domain name", spec.domainname)
+    check_single_line("domain name", spec.domainname)
 
 
-def _faults(spec: ContainerSpec) -> Iterator[str]:
-    yield from _namespaces(spec)
-    yield from _amounts(spec)
-    yield from _names(spec)
+def _extension_errors(spec: ContainerSpec) -> Iterator[str]:
+    yield from _namespace_errors(spec)
+    yield from _resource_errors(spec)
+    yield from _name_errors(spec)
     try:
-        parse_heard_signal(spec.on_change or "HUP")
+        parse_catchable_signal(spec.on_change or "HUP")
     except ValueError as error:
         yield str(error)
     if spec.on_unhealthy not in ("", REPLACE, CONTINUE):
@@ -170,7 +170,7 @@ def _faults(spec: ContainerSpec) -> Iterator[str]:
             yield f"invalid device {device.path_on_host!r}: an absolute path is needed"
 
 
-def _namespaces(spec: ContainerSpec) -> Iterator[str]:
+def _namespace_errors(spec: ContainerSpec) -> Iterator[str]:
     """Those of another container are its node's alone: a service cannot name them."""
     for name, mode, known in (
         ("IPC", spec.ipc_mode, ("none", "private", "shareable", "host")),
@@ -183,7 +183,7 @@ def _namespaces(spec: ContainerSpec) -> Iterator[str]:
             yield f"invalid {name} mode {mode!r}: a service takes {', '.join(known)}"
 
 
-def _amounts(spec: ContainerSpec) -> Iterator[str]:
+def _resource_errors(spec: ContainerSpec) -> Iterator[str]:
     if spec.shm_size < 0:
         yield "ShmSize cannot be negative"
     if spec.cpu_shares < 0 or spec.cpu_period < 0 or spec.cpu_realtime_period < 0 or spec.cpu_realtime_runtime < 0:
@@ -193,13 +193,13 @@ def _amounts(spec: ContainerSpec) -> Iterator[str]:
         yield "invalid block I/O weight: it is from 10 to 1000"
 
 
-def _names(spec: ContainerSpec) -> Iterator[str]:
-    if spec.container_name and not _NAME.fullmatch(spec.container_name):
+def _name_errors(spec: ContainerSpec) -> Iterator[str]:
+    if spec.container_name and not _CONTAINER_NAME_PATTERN.fullmatch(spec.container_name):
         yield f"invalid container name {spec.container_name!r}: only a-z, A-Z, 0-9, '_', '.' and '-' are allowed"
     if spec.pull_policy and spec.pull_policy not in PULL_POLICIES:
         yield f"invalid pull policy {spec.pull_policy!r}: use {', '.join(PULL_POLICIES)}"
     for link in spec.links:
-        if not _LINK.fullmatch(link):
+        if not _LINK_PATTERN.fullmatch(link):
             yield f"invalid link {link!r}: write it as service:alias"
     if "" in spec.annotations:
         yield "an annotation needs a name"

@@ -12,15 +12,15 @@ def check_secret(spec: SecretSpec) -> None:
     """`spec.data` in the clear. Raises InvalidArgument."""
     if spec.driver is not None:
         raise Unsupported(f"secret driver {spec.driver.name!r} is not supported: give the secret's data")
-    _check("secret", spec, MAX_SECRET)
+    _check_file_spec("secret", spec, MAX_SECRET)
 
 
 def check_config(spec: ConfigSpec) -> None:
     """Raises InvalidArgument."""
-    _check("config", spec, MAX_CONFIG)
+    _check_file_spec("config", spec, MAX_CONFIG)
 
 
-def _check(kind: str, spec: SecretSpec | ConfigSpec, limit: int) -> None:
+def _check_file_spec(kind: str, spec: SecretSpec | ConfigSpec, limit: int) -> None:
     check_file_name(kind, spec.name)
     check_labels(spec.labels)
     if spec.templating is not None and spec.templating.name != "golang":

@@ -9,16 +9,16 @@ from common.errors import Conflict, Forbidden, InvalidArgument, Unsupported
 from common.ids import check_name
 from common.model import IPAMPool, Network, NetworkSpec
 from common.model.network import ENCRYPTED
-from common.mtu import MTU, SHORT, chosen_mtu
-from manager.allocator.networks import VNI_OPTION, given_subnets
-from manager.allocator.services import published
-from manager.state.lookup import told
+from common.mtu import MTU_OPTION, MTU_OPTION_ALIAS, configured_mtu
+from manager.allocator.networks import VNI_OPTION, subnets_with_networks
+from manager.allocator.services import all_published_ports
+from manager.state.lookup import redact_if_hidden
 from manager.store.base import View
 from manager.validation.names import check_labels
-from manager.validation.references import own_ports
+from manager.validation.references import reserved_ports
 
 Subnet = IPv4Network | IPv6Network
-OPTIONS = (VNI_OPTION, MTU, SHORT, ENCRYPTED)
+SUPPORTED_OPTIONS = (VNI_OPTION, MTU_OPTION, MTU_OPTION_ALIAS, ENCRYPTED)
 
 
 def check_network(view: View, spec: NetworkSpec) -> None:
@@ -39,12 +39,12 @@ def check_network(view: View, spec: NetworkSpec) -> None:
     _check_options(spec.options)
     _check_vni(view, spec.options)
     if ENCRYPTED in spec.options:
-        _check_ports(view)
+        _check_wireguard_ports(view)
     if spec.ipam is not None and spec.ipam.driver not in ("", "default"):
         raise Unsupported(f"IPAM driver {spec.ipam.driver!r} is not supported: use default")
     taken = [
-        (subnet, told(view, network, f"{subnet} of network {network.spec.name}"))
-        for network, subnet in given_subnets(view)
+        (subnet, redact_if_hidden(view, network, f"{subnet} of network {network.spec.name}"))
+        for network, subnet in subnets_with_networks(view)
     ]
     for pool in pools:
         if pool.subnet:
@@ -56,9 +56,11 @@ def check_network(view: View, spec: NetworkSpec) -> None:
 
 def _check_options(options: dict[str, str]) -> None:
     for name in options:
-        if name not in OPTIONS:
-            raise Unsupported(f"unknown option {name!r} of an overlay network: known are {', '.join(OPTIONS)}")
-    chosen_mtu(options)
+        if name not in SUPPORTED_OPTIONS:
+            raise Unsupported(
+                f"unknown option {name!r} of an overlay network: known are {', '.join(SUPPORTED_OPTIONS)}"
+            )
+    configured_mtu(options)
 
 
 def _check_vni(view: View, options: dict[str, str]) -> None:
@@ -69,16 +71,16 @@ def _check_vni(view: View, options: dict[str, str]) -> None:
         raise InvalidArgument(f"invalid VXLAN id {vni!r}: a number from 1 to {(1 << 24) - 1} is needed")
     if other := next((network for network in view.all(Network) if network.vni == int(vni)), None):
         raise Conflict(
-            f"VXLAN id {vni} is that of {told(view, other, f'network {other.spec.name}')}: choose another one, or none"
+            f"VXLAN id {vni} is that of {redact_if_hidden(view, other, f'network {other.spec.name}')}: choose another one, or none"
         )
 
 
-def _check_ports(view: View) -> None:
+def _check_wireguard_ports(view: View) -> None:
     """What is encrypted needs a port of its own on each node, which nobody needs as long as no network is."""
-    taken = {(p.protocol, p.published_port): service for service, p in published(view, "")}
-    for protocol, number, what in own_ports(view, encrypts=True):
+    taken = {(p.protocol, p.published_port): service for service, p in all_published_ports(view, "")}
+    for protocol, number, what in reserved_ports(view, encrypts=True):
         if service := taken.get((protocol, number)):
-            whose = told(view, service, f"service '{service.spec.name}'")
+            whose = redact_if_hidden(view, service, f"service '{service.spec.name}'")
             raise Conflict(
                 f"port '{number}/{protocol}' is published by {whose}, and an encrypted network needs it for {what}: "
                 "publish another one, or change the nodes' wireguard-port"
@@ -86,7 +88,7 @@ def _check_ports(view: View) -> None:
 
 
 def _check_pool(pool: IPAMPool, taken: Sequence[tuple[Subnet, str]]) -> Subnet:
-    subnet = _network(pool.subnet)
+    subnet = _parse_subnet(pool.subnet)
     if subnet.num_addresses < 4:
         raise InvalidArgument(f"invalid subnet {pool.subnet}: it is too small for a network")
     for other, whose in taken:
@@ -94,7 +96,7 @@ def _check_pool(pool: IPAMPool, taken: Sequence[tuple[Subnet, str]]) -> Subnet:
             raise Conflict(
                 f"invalid subnet {pool.subnet}: Pool overlaps with other one on this address space ({whose})"
             )
-    if pool.ip_range and not _inside(_network(pool.ip_range), subnet):
+    if pool.ip_range and not _is_subnet_of(_parse_subnet(pool.ip_range), subnet):
         raise InvalidArgument(f"invalid range {pool.ip_range}: it is not inside of subnet {pool.subnet}")
     for address in filter(None, (pool.gateway, *pool.auxiliary_addresses.values())):
         try:
@@ -106,12 +108,12 @@ def _check_pool(pool: IPAMPool, taken: Sequence[tuple[Subnet, str]]) -> Subnet:
     return subnet
 
 
-def _network(text: str) -> IPv4Network | IPv6Network:
+def _parse_subnet(text: str) -> IPv4Network | IPv6Network:
     try:
         return ip_network(text)
     except ValueError as error:
         raise InvalidArgument(f"invalid subnet {text!r}: {error}") from None
 
 
-def _inside(inner: IPv4Network | IPv6Network, outer: IPv4Network | IPv6Network) -> bool:
+def _is_subnet_of(inner: IPv4Network | IPv6Network, outer: IPv4Network | IPv6Network) -> bool:
     return inner.version == outer.version and inner[0] in outer and inner[-1] in outer

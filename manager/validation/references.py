@@ -20,65 +20,74 @@ from common.model import (
     Service,
     ServiceMode,
     ServiceSpec,
-    WebAddress,
+    WebRoute,
 )
 from common.model.service import NetworkAttachmentConfig
-from common.notation.macs import mac_taken, owner_of, parse_mac
-from common.webaddresses import files_of, normalize_routes
-from manager.state.lookup import node_name, search, told
-from manager.state.slots import at_once, in_all
+from common.notation.macs import ip_from_mac, mac_conflict_message, parse_mac
+from common.webaddresses import normalize_routes, route_file_ids
+from manager.state.lookup import find_object, node_name, redact_if_hidden
+from manager.state.slots import desired_replicas, total_completions
 from manager.store.base import View
-from manager.store.indices import claimed, configs_of, port_key, ports_of_service, secrets_of
-from manager.validation.web import check_ports_of_the_web
+from manager.store.indices import (
+    claimed_ports,
+    port_key,
+    ports_of_service,
+    referenced_config_ids,
+    referenced_secret_ids,
+)
+from manager.validation.web import check_proxy_port_conflict
 
-File = TypeVar("File", Secret, Config)
+FileT = TypeVar("FileT", Secret, Config)
 
 
-def normalized(view: View, spec: ServiceSpec) -> ServiceSpec:
+def normalize_service_spec(view: View, spec: ServiceSpec) -> ServiceSpec:
     """`spec` with its networks by id, and with what clients expect to be named. The task template's networks are those that count;
     a client that names some at the top, as Docker's first ones did, finds them there, too. Raises InvalidArgument, NotFound."""
     given = spec.task_template.networks or spec.networks
-    networks = [_attachment(view, spec, attachment) for attachment in given]
+    networks = [_resolve_attachment(view, spec, attachment) for attachment in given]
     targets = [attachment.target for attachment in networks]
     if len(set(targets)) < len(targets):
         raise InvalidArgument("invalid networks: a network is named twice")
     template = replace(spec.task_template, networks=networks, runtime="container")
-    web = [_with_files(view, address) for address in normalize_routes(spec.web)]
-    spec = replace(spec, task_template=template, mode=_counted(spec.mode), web=web)
+    web = [_resolve_route_files(view, address) for address in normalize_routes(spec.web)]
+    spec = replace(spec, task_template=template, mode=_with_job_defaults(spec.mode), web=web)
     return replace(spec, networks=networks if spec.networks else [])
 
 
-def _with_files(view: View, address: WebAddress) -> WebAddress:
+def _resolve_route_files(view: View, address: WebRoute) -> WebRoute:
     """With the secrets and configs that it names by id."""
     return replace(
         address,
-        certificate=address.certificate and _id(view, Secret, address.certificate),
-        accounts=address.accounts and _id(view, Secret, address.accounts),
-        errors={status: _id(view, Config, name) for status, name in address.errors.items()},
+        certificate=address.certificate and _resolve_id(view, Secret, address.certificate),
+        accounts=address.accounts and _resolve_id(view, Secret, address.accounts),
+        errors={status: _resolve_id(view, Config, name) for status, name in address.errors.items()},
     )
 
 
-def _id(view: View, kind: type[File], name: str) -> str:
-    found = search(view, kind, name)
+def _resolve_id(view: View, kind: type[FileT], name: str) -> str:
+    found = find_object(view, kind, name)
     if found is None:
         what = kind.__name__.lower()
         raise InvalidArgument(f"{what} not found: {name}", (what, name))
     return found.id
 
 
-def _counted(mode: ServiceMode) -> ServiceMode:
+def _with_job_defaults(mode: ServiceMode) -> ServiceMode:
     """A job with its numbers."""
     job = mode.replicated_job
     if job is None:
         return mode
-    return replace(mode, replicated_job=replace(job, max_concurrent=at_once(mode), total_completions=in_all(mode)))
+    return replace(
+        mode,
+        replicated_job=replace(job, max_concurrent=desired_replicas(mode), total_completions=total_completions(mode)),
+    )
 
 
-def references(spec: ServiceSpec) -> set[str]:
+def referenced_ids(spec: ServiceSpec) -> set[str]:
     """The ids of what a normalized `spec` names."""
     template = spec.task_template
     networks = (network.target for network in template.networks)
-    return {*networks, *secrets_of(template), *configs_of(template), *files_of(spec)}
+    return {*networks, *referenced_secret_ids(template), *referenced_config_ids(template), *route_file_ids(spec)}
 
 
 def check_references(view: View, spec: ServiceSpec, known: ServiceSpec) -> None:
@@ -96,14 +105,14 @@ def check_references(view: View, spec: ServiceSpec, known: ServiceSpec) -> None:
         if config is None or not (config.pending_delete or config.spec.name == config_reference.config_name):
             name = config_reference.config_name
             raise InvalidArgument(f"config not found: {name}", ("config", name))
-    if (port := _unreachable(view, spec)) and not _unreachable(view, known):
+    if (port := _unroutable_port(view, spec)) and not _unroutable_port(view, known):
         raise InvalidArgument(
             f"port {port.published_port or port.target_port} cannot be published: the service's tasks are on their node's own "
             "network, where what they listen on is open without it. Leave the port out, or put the service on an overlay network"
         )
 
 
-def _unreachable(view: View, spec: ServiceSpec) -> PortConfig | None:
+def _unroutable_port(view: View, spec: ServiceSpec) -> PortConfig | None:
     """A port that should lead from every node to tasks which have no address of their own."""
     networks = (view.get(Network, attachment.target) for attachment in spec.task_template.networks)
     if not any(network and network.spec.driver == "host" for network in networks):
@@ -112,8 +121,8 @@ def _unreachable(view: View, spec: ServiceSpec) -> PortConfig | None:
     return next((port for port in ports if port.publish_mode == "ingress"), None)
 
 
-def _attachment(view: View, spec: ServiceSpec, attachment: NetworkAttachmentConfig) -> NetworkAttachmentConfig:
-    network = search(view, Network, attachment.target)
+def _resolve_attachment(view: View, spec: ServiceSpec, attachment: NetworkAttachmentConfig) -> NetworkAttachmentConfig:
+    network = find_object(view, Network, attachment.target)
     if network is None:
         raise NotFound(
             f"network {attachment.target} not found: services need a network of the whole swarm: create it with the driver overlay",
@@ -122,13 +131,13 @@ def _attachment(view: View, spec: ServiceSpec, attachment: NetworkAttachmentConf
     if network.spec.ingress:
         raise InvalidArgument('Service cannot be explicitly attached to the ingress network "ingress"')
     for address in filter(None, (attachment.ipv4_address, attachment.ipv6_address)):
-        _check_address(spec, network, address)
+        _check_static_ip(spec, network, address)
     if not attachment.mac_address:
         return replace(attachment, target=network.id)
-    return replace(attachment, target=network.id, mac_address=_checked_mac(spec, network, attachment))
+    return replace(attachment, target=network.id, mac_address=_validate_mac(spec, network, attachment))
 
 
-def _checked_mac(spec: ServiceSpec, network: Network, attachment: NetworkAttachmentConfig) -> str:
+def _validate_mac(spec: ServiceSpec, network: Network, attachment: NetworkAttachmentConfig) -> str:
     """One that is another address's on the network would take away its traffic."""
     try:
         mac = parse_mac(attachment.mac_address)
@@ -138,15 +147,15 @@ def _checked_mac(spec: ServiceSpec, network: Network, attachment: NetworkAttachm
         raise InvalidArgument(
             f"invalid address {mac}: tasks on network {network.spec.name} have no interface of their own"
         )
-    _check_alone(spec, mac)
+    _check_single_task(spec, mac)
     subnets = [ipaddress.ip_network(pool.subnet) for pool in network.ipam.config if pool.subnet]
-    owner = owner_of(mac, subnets)
+    owner = ip_from_mac(mac, subnets)
     if owner and str(owner) not in (attachment.ipv4_address, attachment.ipv6_address):
-        raise InvalidArgument(mac_taken(mac, owner, network.spec.name))
+        raise InvalidArgument(mac_conflict_message(mac, owner, network.spec.name))
     return mac
 
 
-def _check_alone(spec: ServiceSpec, address: str) -> None:
+def _check_single_task(spec: ServiceSpec, address: str) -> None:
     """An address of its own is for the one task that a service has at any time."""
     mode = spec.mode
     if (
@@ -162,8 +171,8 @@ def _check_alone(spec: ServiceSpec, address: str) -> None:
         )
 
 
-def _check_address(spec: ServiceSpec, network: Network, address: str) -> None:
-    _check_alone(spec, address)
+def _check_static_ip(spec: ServiceSpec, network: Network, address: str) -> None:
+    _check_single_task(spec, address)
     try:
         wished = ipaddress.ip_address(address)
         pools = network.ipam.config or (
@@ -176,7 +185,7 @@ def _check_address(spec: ServiceSpec, network: Network, address: str) -> None:
         raise InvalidArgument(f"invalid address {address}: it is in no subnet of network {network.spec.name}")
 
 
-def own_ports(view: View, *, encrypts: bool) -> Iterator[tuple[str, int, str]]:
+def reserved_ports(view: View, *, encrypts: bool) -> Iterator[tuple[str, int, str]]:
     """(protocol, port, what for) of what the cluster itself listens on; `encrypts`: whether a network is encrypted."""
     cluster = next(iter(view.all(Cluster)), None)
     if cluster is None or cluster.implicit:
@@ -192,24 +201,26 @@ def own_ports(view: View, *, encrypts: bool) -> Iterator[tuple[str, int, str]]:
             yield "udp", secure.port, f"what is encrypted for node {name}"
 
 
-def check_ports(view: View, spec: ServiceSpec, service_id: str = "") -> None:
+def check_published_ports(view: View, spec: ServiceSpec, service_id: str = "") -> None:
     """The ports that it publishes are free. `service_id`: the service that is being updated."""
     ports = spec.endpoint_spec.ports if spec.endpoint_spec else []
-    wanted = {port_key(port): port.publish_mode for port in claimed(ports)}
+    wanted = {port_key(port): port.publish_mode for port in claimed_ports(ports)}
     if not wanted:
         return
-    for protocol, number, what in own_ports(view, encrypts=any(network.encrypted for network in view.all(Network))):
+    for protocol, number, what in reserved_ports(
+        view, encrypts=any(network.encrypted for network in view.all(Network))
+    ):
         if f"{number}/{protocol}" in wanted:
             raise InvalidArgument(f"port '{number}/{protocol}' is already in use by the cluster itself: {what}")
     others = [other for key in wanted for other in view.find(Service, "port", key) if other.id != service_id]
     mine = view.get(Service, service_id)
     known = {port_key(port) for port in ports_of_service(mine)} if mine else set()
-    check_ports_of_the_web(view, {key for key, mode in wanted.items() if mode == "ingress" and key not in known})
+    check_proxy_port_conflict(view, {key for key, mode in wanted.items() if mode == "ingress" and key not in known})
     for service, port in ((other, port) for other in others for port in ports_of_service(other)):
         mode = wanted.get(port_key(port))
         if mode is None or (mode == "host" and port.publish_mode == "host"):
             continue
         how = "an ingress port" if port.publish_mode == "ingress" else "a host-published port"
-        whose = told(view, service, f"service '{service.spec.name}' ({service.id})")
+        whose = redact_if_hidden(view, service, f"service '{service.spec.name}' ({service.id})")
         text = f"port '{port.published_port}' is already in use by {whose} as {how}"
         raise InvalidArgument(text, ("service", service.id))

@@ -20,24 +20,24 @@ from common.model import (
     WebCertificate,
 )
 from common.model.beyond import (
-    ACCOUNTS,
     AUTOSCALE,
+    BACKUP_TARGETS,
     CANARY,
-    CONTAINER,
-    HOMES,
+    CONTAINER_EXTENSIONS,
     REBALANCING,
     RECEIVERS,
+    REGISTRY_CREDENTIALS,
     SCHEDULES,
-    TARGETS,
     USERS,
+    VOLUME_PLACEMENTS,
     WEB,
 )
 from common.version import NODE_VERSION
-from manager.state.lookup import several
+from manager.state.lookup import summarize_names
 from manager.store.base import Event, View
 
 
-class Later(NamedTuple):
+class GatedKind(NamedTuple):
     """A kind of objects that not every release has from which clusters are upgraded. Managers that know it say so by `field`
     (common/model/beyond.py)."""
 
@@ -46,23 +46,23 @@ class Later(NamedTuple):
     what: str
 
 
-LATER = (
-    Later(Stack, CONTAINER[0], "revisions of stacks"),
-    Later(VolumeHome, HOMES, "homes of volumes"),
-    Later(User, USERS, "users"),
-    Later(Receiver, RECEIVERS, "receivers of messages"),
-    Later(BackupTarget, TARGETS, "targets of backups"),
-    Later(RegistryAccount, ACCOUNTS, "accounts for registries"),
-    Later(WebCertificate, WEB, "certificates of web addresses"),
+GATED_KINDS = (
+    GatedKind(Stack, CONTAINER_EXTENSIONS[0], "revisions of stacks"),
+    GatedKind(VolumeHome, VOLUME_PLACEMENTS, "homes of volumes"),
+    GatedKind(User, USERS, "users"),
+    GatedKind(Receiver, RECEIVERS, "receivers of messages"),
+    GatedKind(BackupTarget, BACKUP_TARGETS, "targets of backups"),
+    GatedKind(RegistryAccount, REGISTRY_CREDENTIALS, "accounts for registries"),
+    GatedKind(WebCertificate, WEB, "certificates of web addresses"),
 )
-_OF_SERVICES = (
+_GATED_SERVICE_FEATURES = (
     (SCHEDULES, "schedules", attrgetter("schedule")),
     (AUTOSCALE, "services that follow the load", attrgetter("autoscale")),
     (CANARY, "updates with a canary", attrgetter("canary")),
 )
 
 
-def older_manager(view: View, field: str) -> str:
+def find_outdated_manager(view: View, field: str) -> str:
     """Where a manager's node does not say that it knows `field` (common/model/beyond.py): its name, else "".
 
     One that has said nothing at all so far has only just come. What an older manager passes on of a newer one loses such fields, but
@@ -73,39 +73,41 @@ def older_manager(view: View, field: str) -> str:
     return min(older, key=lambda m: m.engine.engine_version == NODE_VERSION).hostname if older else ""
 
 
-def check_managers(view: View, field: str, what: str) -> None:
+def check_managers_support(view: View, field: str, what: str) -> None:
     """Raises Conflict where there is such a manager."""
-    if older := older_manager(view, field):
+    if older := find_outdated_manager(view, field):
         raise Conflict(f"manager {older} is of an earlier release, which knows no {what}: upgrade it first")
 
 
-def unreadable(view: View, known: Collection[str]) -> str:
+def describe_unreadable_objects(view: View, known: Collection[str]) -> str:
     """Objects with which a manager that knows only this could not go on, as in "users (anna, bert)"; "" where there are none."""
     found = []
-    for kind, field, what in LATER:
+    for kind, field, what in GATED_KINDS:
         if field not in known and (names := [one.spec.name for one in view.all(kind)]):
-            found.append(f"{what} ({several(names)})")
+            found.append(f"{what} ({summarize_names(names)})")
     return " and ".join(found)
 
 
-def unheeded(view: View, known: Collection[str]) -> str:
+def describe_ignored_settings(view: View, known: Collection[str]) -> str:
     """The same of what such a manager could read, and would pass over: "schedules (backup)"."""
     found = []
-    for field, what, has in _OF_SERVICES:
+    for field, what, has in _GATED_SERVICE_FEATURES:
         if field not in known and (names := [one.spec.name for one in view.all(Service) if has(one.spec)]):
-            found.append(f"{what} ({several(names)})")
+            found.append(f"{what} ({summarize_names(names)})")
     if REBALANCING not in known and any(one.rebalances or one.rebalancing for one in view.all(Cluster)):
         found.append("rebalancing (swarm update --rebalance)")
     return " and ".join(found)
 
 
-def left_nothing(view: View, event: Event) -> bool:
+def has_emptied_gated_kind(view: View, event: Event) -> bool:
     """Whether the last object of such a kind has gone: only the log's entries still have some."""
     gone: set[Any] = {type(changed.before) for changed in event.changes if changed.after is None}
-    return any(later.kind in gone and not view.count(later.kind) for later in LATER)
+    return any(later.kind in gone and not view.count(later.kind) for later in GATED_KINDS)
 
 
 def check_new_manager(view: View, who: str, known: Collection[str]) -> None:
     """Raises Conflict where it could not read the state, or as the leader would do something else than services ask for."""
-    if text := " and ".join(filter(None, (unreadable(view, known), unheeded(view, known)))):
+    if text := " and ".join(
+        filter(None, (describe_unreadable_objects(view, known), describe_ignored_settings(view, known)))
+    ):
         raise Conflict(f"{who} is of an earlier release, which knows no {text}: upgrade it first, or remove them")

@@ -8,18 +8,18 @@ from ipaddress import ip_address
 from common.errors import InvalidArgument, Unsupported
 from common.model import EndpointSpec, PortConfig, ServiceMode, ServiceSpec, TaskSpec, UpdateConfig
 from common.model.service import OVERLAPS, Limit, Placement, Reservation, ResourceRequirements, TaskRestartPolicy
-from manager.scheduler.constraints import parse
+from manager.scheduler.constraints import parse_constraint
 from manager.state import timetable
-from manager.store.indices import claimed
+from manager.store.indices import claimed_ports
 from manager.validation.autoscale import check_autoscale
 from manager.validation.container import check_container
 from manager.validation.names import check_labels, check_service_name
-from manager.validation.web import check_web
+from manager.validation.web import check_routes
 
 MIN_CPUS = 1_000_000  # 1e-9 CPUs
 MIN_MEMORY = 4 << 20  # bytes
 MAX_PORT = 65535
-CONDITIONS = ("started", "healthy", "completed")
+DEPENDENCY_CONDITIONS = ("started", "healthy", "completed")
 
 
 def check_service(spec: ServiceSpec) -> None:
@@ -35,7 +35,7 @@ def check_service(spec: ServiceSpec) -> None:
     if spec.endpoint_spec is not None:
         _check_endpoint(spec.endpoint_spec)
     _check_dependencies(spec)
-    check_web(spec)
+    check_routes(spec)
     check_autoscale(spec)
 
 
@@ -46,9 +46,9 @@ def _check_dependencies(spec: ServiceSpec) -> None:
             what = f"names {name} {count} times" if name else "needs the names of services"
             raise InvalidArgument(f"ServiceSpec: DependsOn {what}")
     for dependency in spec.depends_on:
-        if dependency.condition not in CONDITIONS:
+        if dependency.condition not in DEPENDENCY_CONDITIONS:
             raise InvalidArgument(
-                f"ServiceSpec: invalid condition {dependency.condition!r} of {dependency.service}: use {', '.join(CONDITIONS)}"
+                f"ServiceSpec: invalid condition {dependency.condition!r} of {dependency.service}: use {', '.join(DEPENDENCY_CONDITIONS)}"
             )
 
 
@@ -97,14 +97,14 @@ def _check_schedule(spec: ServiceSpec) -> None:
         raise InvalidArgument(f"invalid overlap {schedule.overlap!r}: use {', '.join(OVERLAPS)}")
     if schedule.start_deadline < 0:
         raise InvalidArgument("the start deadline of a schedule cannot be negative")
-    timetable.check(schedule)
+    timetable.validate_cron_schedule(schedule)
 
 
-def same_mode(old: ServiceMode, new: ServiceMode) -> bool:
-    return _mode(old) == _mode(new)
+def is_same_mode(old: ServiceMode, new: ServiceMode) -> bool:
+    return _mode_flags(old) == _mode_flags(new)
 
 
-def _mode(mode: ServiceMode) -> tuple[bool, bool, bool]:
+def _mode_flags(mode: ServiceMode) -> tuple[bool, bool, bool]:
     return mode.global_ is not None, mode.replicated_job is not None, mode.global_job is not None
 
 
@@ -138,7 +138,7 @@ def _check_restart(policy: TaskRestartPolicy) -> None:
 
 def _check_placement(placement: Placement) -> None:
     for constraint in placement.constraints:
-        parse(constraint)
+        parse_constraint(constraint)
     for preference in placement.preferences:
         if preference.spread is None or not preference.spread.spread_descriptor:
             raise InvalidArgument("invalid placement preference: it needs a Spread with its SpreadDescriptor")
@@ -187,13 +187,13 @@ def _check_endpoint(spec: EndpointSpec) -> None:
             )
         if spec.mode == "dnsrr" and port.publish_mode == "ingress":
             raise InvalidArgument("EndpointSpec: port published with ingress mode can't be used with dnsrr mode")
-        _check_way(port)
-    published = Counter((p.protocol, p.published_port) for p in claimed(spec.ports))
+        _check_port_routing(port)
+    published = Counter((p.protocol, p.published_port) for p in claimed_ports(spec.ports))
     if any(count > 1 for count in published.values()):
         raise InvalidArgument("EndpointSpec: duplicate published ports provided")
 
 
-def _check_address(port: PortConfig, shown: str) -> None:
+def _check_host_ip(port: PortConfig, shown: str) -> None:
     if port.publish_mode != "host":
         raise InvalidArgument(
             f"{shown}: an address is for mode host: in mode ingress a port is open at all addresses of all nodes"
@@ -204,7 +204,7 @@ def _check_address(port: PortConfig, shown: str) -> None:
         raise InvalidArgument(f"{shown}: {port.host_ip!r} is no IP address") from None
 
 
-def _check_way(port: PortConfig) -> None:
+def _check_port_routing(port: PortConfig) -> None:
     """How connections get to tasks."""
     shown = f"invalid port {port.published_port}:{port.target_port}"
     if port.policy not in ("", "local"):
@@ -212,7 +212,7 @@ def _check_way(port: PortConfig) -> None:
     if port.proxy_protocol not in ("", "v1", "v2"):
         raise InvalidArgument(f"{shown}: proxy-protocol is v1 or v2, not {port.proxy_protocol!r}")
     if port.host_ip:
-        _check_address(port, shown)
+        _check_host_ip(port, shown)
     if port.publish_mode == "host" and (port.policy or port.proxy_protocol):
         what = "policy=local" if port.policy else "proxy-protocol"
         raise InvalidArgument(

@@ -12,7 +12,7 @@ from common.model import SECOND, ClusterSpec
 from common.model.base import Spec
 from common.model.node import CAConfig, DispatcherConfig, RaftConfig
 
-MIN_EXPIRY = 3600 * SECOND  # of a node's certificate
+MIN_NODE_CERT_EXPIRY = 3600 * SECOND  # of a node's certificate
 
 
 class InitRequest(Spec, frozen=True, kw_only=True):
@@ -29,7 +29,7 @@ class InitRequest(Spec, frozen=True, kw_only=True):
     spec: ClusterSpec = ClusterSpec()
 
 
-def with_defaults(spec: ClusterSpec) -> ClusterSpec:
+def with_cluster_defaults(spec: ClusterSpec) -> ClusterSpec:
     """Clients send 0 for what their user did not say."""
     ca, dispatcher, raft, known = spec.ca_config, spec.dispatcher, spec.raft, RaftConfig()
     return replace(
@@ -45,8 +45,8 @@ def with_defaults(spec: ClusterSpec) -> ClusterSpec:
     )
 
 
-def check_init(given: InitRequest) -> None:
-    check_spec(with_defaults(given.spec))
+def check_init_request(given: InitRequest) -> None:
+    check_cluster_spec(with_cluster_defaults(given.spec))
     if given.availability not in ("", "active", "pause", "drain"):
         raise InvalidArgument(f"invalid Availability: {given.availability!r}: use active, pause or drain")
     if given.data_path_port and not 1024 <= given.data_path_port <= 49151:
@@ -60,7 +60,7 @@ def check_init(given: InitRequest) -> None:
             raise InvalidArgument(f"invalid subnet size {given.subnet_size}: it does not fit pool {pool}")
 
 
-def check_spec(spec: ClusterSpec) -> None:
+def check_cluster_spec(spec: ClusterSpec) -> None:
     if spec.name != "default":
         raise InvalidArgument(f"swarm spec must be named {ClusterSpec().name!r}, not {spec.name!r}")
     _check_ca(spec.ca_config)
@@ -76,7 +76,7 @@ def check_spec(spec: ClusterSpec) -> None:
 
 
 def _check_ca(config: CAConfig) -> None:
-    if 0 < config.node_cert_expiry < MIN_EXPIRY or config.node_cert_expiry < 0:
+    if 0 < config.node_cert_expiry < MIN_NODE_CERT_EXPIRY or config.node_cert_expiry < 0:
         raise InvalidArgument("invalid CAConfig: minimum certificate expiry time is: 1h0m0s")
     for ca in config.external_cas:
         if ca.protocol != "cfssl":

@@ -8,11 +8,11 @@ from common import caller
 from common.caller import DEPLOY
 from common.errors import Forbidden, InvalidArgument
 from common.model import Network, Node, Service, ServiceSpec, Task
-from common.webaddresses import files_of
-from manager.state.lookup import told
-from manager.state.slots import live
+from common.webaddresses import route_file_ids
+from manager.state.lookup import redact_if_hidden
+from manager.state.slots import should_run
 from manager.store.base import View
-from manager.store.indices import configs_of, secrets_of
+from manager.store.indices import referenced_config_ids, referenced_secret_ids
 
 
 def check_network_unused(view: View, network: Network) -> None:
@@ -22,14 +22,16 @@ def check_network_unused(view: View, network: Network) -> None:
         if users:
             raise Forbidden(f"ingress network cannot be removed because service {users[0]} depends on it")
     for service in view.find(Service, "network", network.id):
-        user = told(view, service, f"service {service.spec.name}")
+        user = redact_if_hidden(view, service, f"service {service.spec.name}")
         raise Forbidden(f"network {network.id} is in use by {user}", ("network", network.id))
-    tasks = [task for task in view.find(Task, "network", network.id) if live(task) and not task.status.state.terminal]
+    tasks = [
+        task for task in view.find(Task, "network", network.id) if should_run(task) and not task.status.state.terminal
+    ]
     if tasks:
-        user = told(view, tasks[0], f"task {tasks[0].id}")
+        user = redact_if_hidden(view, tasks[0], f"task {tasks[0].id}")
         raise Forbidden(f"network {network.id} is in use by {user}", ("network", network.id))
-    for node, container in guests(view, network):
-        who = "a container" if caller.present().role == DEPLOY else f"container {container[:12]}"  # which is no stack's
+    for node, container in attached_containers(view, network):
+        who = "a container" if caller.current().role == DEPLOY else f"container {container[:12]}"  # which is no stack's
         where = f"on node {node.description.hostname}"
         raise Forbidden(f"network {network.id} is in use by {who} {where}", ("network", network.id))
 
@@ -42,7 +44,7 @@ def is_network_unused(view: View, network: Network) -> bool:
     return True
 
 
-def guests(view: View, network: Network) -> Iterator[tuple[Node, str]]:
+def attached_containers(view: View, network: Network) -> Iterator[tuple[Node, str]]:
     """(node, container)"""
     for node in view.find(Node, "network", network.id):
         for guest in node.guests:
@@ -52,8 +54,8 @@ def guests(view: View, network: Network) -> Iterator[tuple[Node, str]]:
 
 def check_file_unused(view: View, kind: str, name: str, id: str) -> None:
     """Raises InvalidArgument naming the services that use the secret or config; an older task that has not ended counts too."""
-    holding = [service for service in view.find(Service, "held", id) if uses(view, service, kind, id)]
-    users = {told(view, service, service.spec.name) for service in holding}
+    holding = [service for service in view.find(Service, "held", id) if service_uses_file(view, service, kind, id)]
+    users = {redact_if_hidden(view, service, service.spec.name) for service in holding}
     if users:
         plural = "services" if len(users) > 1 else "service"
         raise InvalidArgument(f"{kind} '{name}' is in use by the following {plural}: {', '.join(sorted(users))}")
@@ -62,21 +64,22 @@ def check_file_unused(view: View, kind: str, name: str, id: str) -> None:
 def is_file_needed(view: View, kind: str, id: str) -> bool:
     """Whether a service uses it, or would if it went back to its previous spec."""
     return any(
-        uses(view, service, kind, id) or (service.previous_spec is not None and _names(service.previous_spec, kind, id))
+        service_uses_file(view, service, kind, id)
+        or (service.previous_spec is not None and _spec_references_file(service.previous_spec, kind, id))
         for service in view.find(Service, "held", id)
     )
 
 
-def uses(view: View, service: Service, kind: str, id: str) -> bool:
+def service_uses_file(view: View, service: Service, kind: str, id: str) -> bool:
     """Whether the service, or an older task of it that has not ended, has the secret or config."""
-    if _names(service.spec, kind, id):
+    if _spec_references_file(service.spec, kind, id):
         return True
-    references = secrets_of if kind == "secret" else configs_of
+    references = referenced_secret_ids if kind == "secret" else referenced_config_ids
     past = {version for version, template in service.past_templates.items() if id in references(template)}
     tasks = view.find(Task, "service", service.id) if past else ()
     return any(task.spec_version.index in past and not task.status.state.terminal for task in tasks)
 
 
-def _names(spec: ServiceSpec, kind: str, id: str) -> bool:
-    references = secrets_of if kind == "secret" else configs_of
-    return id in references(spec.task_template) or id in files_of(spec)
+def _spec_references_file(spec: ServiceSpec, kind: str, id: str) -> bool:
+    references = referenced_secret_ids if kind == "secret" else referenced_config_ids
+    return id in references(spec.task_template) or id in route_file_ids(spec)

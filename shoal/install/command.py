@@ -12,28 +12,34 @@ from common.errors import ShoalError
 from common.settings import DEFAULT_GROUP, DEFAULT_ROOT
 from shoal.install import steps
 
-_RUNS = f"""Shoal runs: try `shoal info`. Members of its group can use it without being root, and have the same rights as root:
+_INSTALLED_MESSAGE = f"""Shoal runs: try `shoal info`. Members of its group can use it without being root, and have the same rights as root:
   usermod --append --groups {DEFAULT_GROUP} NAME"""
-_REMOVED = f"Running containers continue, and all data stays in {DEFAULT_ROOT}."
+_REMOVED_MESSAGE = f"Running containers continue, and all data stays in {DEFAULT_ROOT}."
 
 
 def main(argv: Sequence[str]) -> int:
     """Exit code 1 and a sentence where a step fails: what was done before it stays, and the next run goes on from there."""
     wanted = _parser().parse_args(argv)
     try:
-        todo = [*(steps.remove() if wanted.remove else steps.install())]
+        todo = [*(steps.plan_removal() if wanted.remove else steps.plan_install())]
         if not wanted.yes:
-            _tell(todo, remove=wanted.remove)
+            _print_plan(todo, remove=wanted.remove)
             return 0
         if os.geteuid() != 0:
             raise ShoalError("setup needs root")
         for step in todo:
-            _say(f"+ {step.text}")
+            _print_line(f"+ {step.text}")
             step.do()
     except (ShoalError, OSError) as error:
         sys.stderr.write(f"shoald: {error}\n")
         return 1
-    _say(_REMOVED if wanted.remove else _RUNS if steps.SYSTEMD.is_dir() else _without_systemd())
+    _print_line(
+        _REMOVED_MESSAGE
+        if wanted.remove
+        else _INSTALLED_MESSAGE
+        if steps.SYSTEMD_RUN_DIR.is_dir()
+        else _no_systemd_message()
+    )
     return 0
 
 
@@ -50,29 +56,31 @@ def _parser() -> argparse.ArgumentParser:
     return parser
 
 
-def _tell(todo: Sequence[steps.Step], *, remove: bool) -> None:
-    if not remove and (lacking := needs.missing()):
-        _say("Missing on this machine:")
+def _print_plan(todo: Sequence[steps.SetupStep], *, remove: bool) -> None:
+    if not remove and (lacking := needs.missing_requirements()):
+        _print_line("Missing on this machine:")
         for need in lacking:
-            _say(f"  {need.name:18}{need.purpose}")
-    if not remove and (owner := steps.program().stat().st_uid):
-        _say(
-            f"{steps.program()} belongs to user {owner}, who can become root by changing it: better install Shoal as root."
+            _print_line(f"  {need.name:18}{need.purpose}")
+    if not remove and (owner := steps.shoald_path().stat().st_uid):
+        _print_line(
+            f"{steps.shoald_path()} belongs to user {owner}, who can become root by changing it: better install Shoal as root."
         )
     if todo:
-        _say(f"Nothing is done yet. `{steps.program()} setup {'--remove ' if remove else ''}--yes`, as root, does:")
+        _print_line(
+            f"Nothing is done yet. `{steps.shoald_path()} setup {'--remove ' if remove else ''}--yes`, as root, does:"
+        )
         for step in todo:
-            _say(f"  {step.text}")
+            _print_line(f"  {step.text}")
     else:
-        _say("Nothing is left to do.")
-    if not remove and not steps.SYSTEMD.is_dir():
-        _say(_without_systemd())
+        _print_line("Nothing is left to do.")
+    if not remove and not steps.SYSTEMD_RUN_DIR.is_dir():
+        _print_line(_no_systemd_message())
 
 
-def _without_systemd() -> str:
-    return f"This machine has no systemd: let its own init run {steps.program()}, as root."
+def _no_systemd_message() -> str:
+    return f"This machine has no systemd: let its own init run {steps.shoald_path()}, as root."
 
 
-def _say(text: str) -> None:
+def _print_line(text: str) -> None:
     sys.stdout.write(f"{text}\n")
     sys.stdout.flush()  # before what the next command writes

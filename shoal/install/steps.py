@@ -20,80 +20,82 @@ from common import kernel_limits, needs
 from common.errors import ShoalError
 from common.settings import DEFAULT_GROUP
 
-UNIT = Path("/etc/systemd/system/shoald.service")
-LIMITS = Path("/etc/sysctl.d/10-shoal.conf")  # early among its like, so that others' files win
-SYSTEMD = Path("/run/systemd/system")  # is there where systemd is the machine's init: sd_booted(3)
-_PACKAGE = re.compile(
+UNIT_FILE = Path("/etc/systemd/system/shoald.service")
+SYSCTL_FILE = Path("/etc/sysctl.d/10-shoal.conf")  # early among its like, so that others' files win
+SYSTEMD_RUN_DIR = Path("/run/systemd/system")  # is there where systemd is the machine's init: sd_booted(3)
+_PACKAGE_PROGRESS = re.compile(
     r"(?:\[ *\d+/\d+\])? *(?:Setting up|Installing *:?) +(?P<name>\S*[^\s:])(?: |$)"
 )  # as apt-get and dnf say it
 
 
-class Step(NamedTuple):
+class SetupStep(NamedTuple):
     text: str
     do: Callable[[], object]
 
 
-def install() -> Iterator[Step]:
+def plan_install() -> Iterator[SetupStep]:
     """Raises ShoalError where something is missing and the machine's package manager is not known."""
-    if lacking := needs.missing():
-        if not (command := needs.installing(lacking)):
+    if lacking := needs.missing_requirements():
+        if not (command := needs.install_command(lacking)):
             names = ", ".join(need.name for need in lacking)
             raise ShoalError(f"this machine lacks {names}, and has neither apt-get nor dnf: install them first")
         if command[0] == "apt-get":
-            yield _install("apt-get", "update")
-        yield _install(*command)
-        if SYSTEMD.is_dir() and any(need.name == "haproxy" for need in lacking):
-            yield _run("systemctl", "disable", "--now", "haproxy.service")  # nobody asked for that: shoald runs its own
+            yield _package_manager_step("apt-get", "update")
+        yield _package_manager_step(*command)
+        if SYSTEMD_RUN_DIR.is_dir() and any(need.name == "haproxy" for need in lacking):
+            yield _command_step(
+                "systemctl", "disable", "--now", "haproxy.service"
+            )  # nobody asked for that: shoald runs its own
     if not _has_group():
-        yield _run("groupadd", "--system", DEFAULT_GROUP)
-    if SYSTEMD.is_dir():
-        yield from _raise_limits()
-        text = unit(program())
-        if not UNIT.exists() or UNIT.read_text() != text:
-            yield Step(f"write {UNIT}", lambda: _write(UNIT, text))
-            yield _run("systemctl", "daemon-reload")
-        yield _run("systemctl", "enable", UNIT.name)
-        yield _run("systemctl", "restart", UNIT.name)
+        yield _command_step("groupadd", "--system", DEFAULT_GROUP)
+    if SYSTEMD_RUN_DIR.is_dir():
+        yield from _kernel_limit_steps()
+        text = render_unit(shoald_path())
+        if not UNIT_FILE.exists() or UNIT_FILE.read_text() != text:
+            yield SetupStep(f"write {UNIT_FILE}", lambda: _write(UNIT_FILE, text))
+            yield _command_step("systemctl", "daemon-reload")
+        yield _command_step("systemctl", "enable", UNIT_FILE.name)
+        yield _command_step("systemctl", "restart", UNIT_FILE.name)
 
 
-def remove() -> Iterator[Step]:
-    if UNIT.exists():
-        yield _run("systemctl", "disable", "--now", UNIT.name)
-        yield Step(f"remove {UNIT}", UNIT.unlink)
-        yield _run("systemctl", "daemon-reload")
-    if LIMITS.exists():
-        yield Step(f"remove {LIMITS}", LIMITS.unlink)
+def plan_removal() -> Iterator[SetupStep]:
+    if UNIT_FILE.exists():
+        yield _command_step("systemctl", "disable", "--now", UNIT_FILE.name)
+        yield SetupStep(f"remove {UNIT_FILE}", UNIT_FILE.unlink)
+        yield _command_step("systemctl", "daemon-reload")
+    if SYSCTL_FILE.exists():
+        yield SetupStep(f"remove {SYSCTL_FILE}", SYSCTL_FILE.unlink)
     if _has_group():
-        yield _run("groupdel", DEFAULT_GROUP)
+        yield _command_step("groupdel", DEFAULT_GROUP)
 
 
-def _raise_limits() -> Iterator[Step]:
+def _kernel_limit_steps() -> Iterator[SetupStep]:
     """Now, and when the machine starts. Without systemd this may be a container, whose kernel is others' as well."""
-    kept = LIMITS.read_text() if LIMITS.exists() else ""
-    low = [limit for limit in kernel_limits.LIMITS if limit.is_low()]
+    kept = SYSCTL_FILE.read_text() if SYSCTL_FILE.exists() else ""
+    low = [limit for limit in kernel_limits.KERNEL_LIMITS if limit.is_low()]
     text = "".join(
-        f"{limit.name} = {limit.least}\n" for limit in kernel_limits.LIMITS if limit in low or limit.name in kept
+        f"{limit.name} = {limit.least}\n" for limit in kernel_limits.KERNEL_LIMITS if limit in low or limit.name in kept
     )
     if text != kept:
-        yield Step(f"write {LIMITS}", lambda: _write(LIMITS, text))
+        yield SetupStep(f"write {SYSCTL_FILE}", lambda: _write(SYSCTL_FILE, text))
     for limit in low:
-        yield Step(f"sysctl {limit.name}={limit.least}", partial(_set, limit))
+        yield SetupStep(f"sysctl {limit.name}={limit.least}", partial(_set_sysctl, limit))
 
 
-def _set(limit: kernel_limits.Limit) -> None:
+def _set_sysctl(limit: kernel_limits.KernelLimit) -> None:
     try:
         limit.path.write_text(str(limit.least))
     except OSError as error:  # a container with systemd
         sys.stdout.write(f"  not possible here: {error.strerror}\n")
 
 
-def program() -> Path:
+def shoald_path() -> Path:
     """This installation's shoald, at a path that does not depend on the caller's environment."""
     beside = Path(sys.executable).with_name("shoald")
     return beside if beside.exists() else Path(shutil.which(sys.argv[0]) or sys.argv[0]).absolute()
 
 
-def unit(shoald: Path) -> str:
+def render_unit(shoald: Path) -> str:
     """The systemd unit that starts this program. systemd.service(5) says which letters of a path mean something there."""
     path = str(shoald).replace("\\", "\\\\").replace('"', '\\"').replace("%", "%%")
     return Path(__file__).with_name("shoald.service").read_text().replace("@SHOALD@", f'"{path}"')
@@ -109,29 +111,29 @@ def _write(file: Path, text: str) -> None:
     file.chmod(0o644)
 
 
-def _run(*command: str) -> Step:
-    return Step(" ".join(command), lambda: _ended(command, _process(command).wait()))
+def _command_step(*command: str) -> SetupStep:
+    return SetupStep(" ".join(command), lambda: _check_exit_code(command, _spawn(command).wait()))
 
 
-def _install(*command: str) -> Step:
+def _package_manager_step(*command: str) -> SetupStep:
     """Package managers say hundreds of lines: one for each package is shown, and all where they fail."""
 
-    def do() -> None:
+    def run_step() -> None:
         said = []
-        with _process(command, shown=False) as process:
+        with _spawn(command, shown=False) as process:
             for line in process.stdout or ():
                 said.append(line)
-                if package := _PACKAGE.match(line):
+                if package := _PACKAGE_PROGRESS.match(line):
                     sys.stdout.write(f"  {package['name']}\n")
                     sys.stdout.flush()
         if process.returncode:
             sys.stderr.writelines(said)
-        _ended(command, process.returncode)
+        _check_exit_code(command, process.returncode)
 
-    return Step(" ".join(command), do)
+    return SetupStep(" ".join(command), run_step)
 
 
-def _process(command: Sequence[str], *, shown: bool = True) -> subprocess.Popen[str]:
+def _spawn(command: Sequence[str], *, shown: bool = True) -> subprocess.Popen[str]:
     out, err = (None, None) if shown else (subprocess.PIPE, subprocess.STDOUT)
     env = {**os.environ, "LC_ALL": "C"}
     try:
@@ -142,6 +144,6 @@ def _process(command: Sequence[str], *, shown: bool = True) -> subprocess.Popen[
         raise ShoalError(f"{command[0]} cannot be run: {error.strerror}") from None
 
 
-def _ended(command: Sequence[str], code: int) -> None:
+def _check_exit_code(command: Sequence[str], code: int) -> None:
     if code:
         raise ShoalError(f"`{' '.join(command)}` failed with exit code {code}")

@@ -11,23 +11,23 @@ import yaml
 
 from examples.lab.host import Host
 from examples.lab.layout import LabError
-from tests.harness.certificates import Authority
+from tests.harness.certificates import CertificateAuthority
 from tests.harness.daemon import daemon
-from tests.harness.lab import Formed, ask, lab
+from tests.harness.lab import ClusterLab, call_host_api, lab
 from tests.harness.prometheus import RULES, Prometheus, prometheus
 from tests.harness.wait import until
 
-MANY = 300  # services that wait for their addresses: over 100 have to for half a minute
+BACKLOG_SERVICES = 300  # services that wait for their addresses: over 100 have to for half a minute
 
 
 @pytest.fixture(scope="module")
-def made() -> Iterator[Formed]:
+def made() -> Iterator[ClusterLab]:
     with lab(3, 1) as formed:
         yield formed
 
 
 @pytest.fixture(scope="module")
-def watch(made: Formed, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Prometheus]:
+def watch(made: ClusterLab, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Prometheus]:
     nodes = {host.name: lambda host=host: Path(host.url.removeprefix("unix://")) for host in made.hosts}
     with prometheus(tmp_path_factory.mktemp("prometheus"), {"shoal": nodes}) as started:
         until(lambda: len(started.ask("query?query=up==1")["result"]) == 4, "all nodes are read")
@@ -35,7 +35,7 @@ def watch(made: Formed, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pr
         yield started
 
 
-def test_services_that_lack_tasks_or_fail(made: Formed, watch: Prometheus) -> None:
+def test_alerts_fire_for_missing_and_failing_tasks(made: ClusterLab, watch: Prometheus) -> None:
     manager = made.host("manager1")
     manager.docker(
         "service", "create", "--detach", "--name", "lacks", "--constraint", "node.labels.no==such", "busybox"
@@ -46,7 +46,7 @@ def test_services_that_lack_tasks_or_fail(made: Formed, watch: Prometheus) -> No
     manager.docker("service", "rm", "lacks", "fails")
 
 
-def test_a_job_that_fails_and_a_load_that_nobody_tells(made: Formed, watch: Prometheus) -> None:
+def test_alerts_fire_for_failed_job_and_missing_autoscale_metric(made: ClusterLab, watch: Prometheus) -> None:
     manager, create = made.host("manager1"), ("service", "create", "--detach", "--no-resolve-image")
     manager.shoal(*create, "--name", "backup", "--schedule", "*/5 * * * * *", "busybox", "false")
     rule = "max=2,url=http://localhost/length,per-task=1"
@@ -58,35 +58,35 @@ def test_a_job_that_fails_and_a_load_that_nobody_tells(made: Formed, watch: Prom
     manager.docker("service", "rm", "backup", "mail")
 
 
-def test_a_network_that_other_programs_change(made: Formed, watch: Prometheus) -> None:
+def test_alerts_fire_for_external_network_changes(made: ClusterLab, watch: Prometheus) -> None:
     worker = made.host("worker1")
 
-    def spoil() -> None:
+    def flush_bridge_addresses() -> None:
         worker.run("ip", "address", "flush", "dev", "shoal0")
-        doctor(worker)
+        repair_network(worker)
 
-    watch.until_fires("ShoalNetworkChangedByOthers", spoil, instance="worker1")
+    watch.until_fires("ShoalNetworkChangedByOthers", flush_bridge_addresses, instance="worker1")
     chain = "add table ip filter { chain FORWARD { type filter hook forward priority 0; policy drop; }; }"
     worker.run("nft", chain)
-    watch.until_fires("ShoalNetworkDiffers", lambda: doctor(worker), instance="worker1")
+    watch.until_fires("ShoalNetworkDiffers", lambda: repair_network(worker), instance="worker1")
     worker.run("nft", "delete table ip filter")
 
 
-def doctor(host: Host) -> None:
+def repair_network(host: Host) -> None:
     """It ends by 1 where something was wrong."""
     with suppress(LabError):
         host.shoal("network", "doctor", "--repair")
 
 
-def test_a_disk_that_is_full(made: Formed, watch: Prometheus) -> None:
+def test_alert_fires_for_full_disk(made: ClusterLab, watch: Prometheus) -> None:
     worker = made.host("worker1")
     worker.fill()
     watch.until_fires("ShoalDiskNearlyFull", instance="worker1")
     worker.unfill()
 
 
-def test_a_certificate_that_nobody_replaced(tmp_path: Path) -> None:
-    authority = Authority(tmp_path / "ca")
+def test_alert_fires_for_expiring_certificate(tmp_path: Path) -> None:
+    authority = CertificateAuthority(tmp_path / "ca")
     certificate, _ = authority.issue("server", use="server", days=(40, 10))
     with daemon("--tls-cert", str(certificate)) as alone:
         folder = tmp_path / "prometheus"
@@ -95,7 +95,7 @@ def test_a_certificate_that_nobody_replaced(tmp_path: Path) -> None:
             watch.until_fires("ShoalCertificateEnds", instance="alone", certificate="server")
 
 
-def test_a_volume_that_nobody_saves(made: Formed, watch: Prometheus, tmp_path: Path) -> None:
+def test_alert_fires_for_overdue_backup(made: ClusterLab, watch: Prometheus, tmp_path: Path) -> None:
     manager = made.host("manager1")
     mount = "type=volume,source=data,target=/data,volume-label=shoal.backup=nowhere every=1m"
     manager.docker("service", "create", "--detach", "--name", "db", "--mount", mount, "busybox", "sleep", "100000")
@@ -103,24 +103,27 @@ def test_a_volume_that_nobody_saves(made: Formed, watch: Prometheus, tmp_path: P
     manager.docker("service", "rm", "db")
 
 
-def test_managers_that_are_far_from_each_other(made: Formed, watch: Prometheus) -> None:
+def test_alerts_fire_for_high_latency_between_managers(made: ClusterLab, watch: Prometheus) -> None:
     manager = made.host("manager1")
     manager.docker("network", "create", "--driver", "overlay", "app")
     made.delay("managers", "managers", 300)
     command = ("service", "create", "--detach", "--network", "app", "--replicas", "0")
     with ThreadPoolExecutor(8) as pool:
-        created = [pool.submit(manager.docker, *command, "--name", f"s{number}", "busybox") for number in range(MANY)]
+        created = [
+            pool.submit(manager.docker, *command, "--name", f"s{number}", "busybox")
+            for number in range(BACKLOG_SERVICES)
+        ]
         watch.until_fires("ShoalCommitsSlow")
         watch.until_fires("ShoalLeaderBehind", loop="allocator")
         made.heal()
         for one in created:
             one.result()
-    for number in range(MANY):
-        ask(manager, f"/services/s{number}", method="DELETE")
+    for number in range(BACKLOG_SERVICES):
+        call_host_api(manager, f"/services/s{number}", method="DELETE")
 
 
 @pytest.fixture
-def restore_hosts(made: Formed, watch: Prometheus) -> Iterator[None]:
+def restore_hosts(made: ClusterLab, watch: Prometheus) -> Iterator[None]:
     """Reconnect and start all hosts afterwards, and wait until Prometheus scrapes them again."""
     yield
     made.heal()
@@ -131,7 +134,7 @@ def restore_hosts(made: Formed, watch: Prometheus) -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("restore_hosts")
-def test_nodes_that_are_cut_off_or_gone(made: Formed, watch: Prometheus) -> None:
+def test_nodes_that_are_cut_off_or_gone(made: ClusterLab, watch: Prometheus) -> None:
     made.cut("worker1")
     watch.until_fires("ShoalWorkerWithoutSession", instance="worker1")
     watch.until_fires("ShoalNodeDown", node="worker1")
@@ -142,6 +145,6 @@ def test_nodes_that_are_cut_off_or_gone(made: Formed, watch: Prometheus) -> None
     watch.until_fires("ShoalNoLeader", job="shoal")
 
 
-def test_none_was_left_out() -> None:
+def test_every_alert_rule_has_a_test() -> None:
     rules = [rule["alert"] for group in yaml.safe_load(RULES.read_text())["groups"] for rule in group["rules"]]
     assert {*re.findall(r'"(Shoal\w+)"', Path(__file__).read_text())} == {*rules}

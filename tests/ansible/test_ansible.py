@@ -6,30 +6,30 @@ from pathlib import Path
 
 from tests.harness.daemon import REPO, daemon
 from tests.harness.images import busybox_archive
-from tests.harness.plugins import Client
+from tests.harness.plugins import DockerCli
 from tests.harness.wait import until
 
-PROGRAMS = REPO / ".venv" / "ansible" / "bin"
+ANSIBLE_BIN = REPO / ".venv" / "ansible" / "bin"
 
 
 def test_playbooks(tmp_path: Path) -> None:
     with daemon() as shoald:
         shoald.docker("load", "-i", str(busybox_archive()))
         settings = {
-            **Client(shoald, tmp_path).environment,
+            **DockerCli(shoald, tmp_path).environment,
             "ANSIBLE_HOME": str(tmp_path / "ansible"),
-            "ANSIBLE_PYTHON_INTERPRETER": str(PROGRAMS / "python"),
+            "ANSIBLE_PYTHON_INTERPRETER": str(ANSIBLE_BIN / "python"),
         }
 
-        def changes(playbook: str) -> int:
+        def count_playbook_changes(playbook: str) -> int:
             done = subprocess.run(
-                [PROGRAMS / "ansible-playbook", playbook],
+                [ANSIBLE_BIN / "ansible-playbook", playbook],
                 cwd=Path(__file__).parent, env=settings, capture_output=True, text=True, timeout=600, check=False,
             )  # fmt: skip
             assert done.returncode == 0, done.stdout + done.stderr
             return int(re.findall(r"changed=(\d+)", done.stdout)[-1])
 
-        assert changes("up.yml") == 10
-        assert changes("up.yml") == 0
-        assert changes("down.yml") == 9
+        assert count_playbook_changes("up.yml") == 10
+        assert count_playbook_changes("up.yml") == 0
+        assert count_playbook_changes("down.yml") == 9
         until(lambda: shoald.docker("ps", "-aq") == "", "the task of the removed service has ended, too")

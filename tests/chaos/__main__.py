@@ -6,7 +6,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.chaos.run import chaos
+from tests.chaos.run import run_chaos
 
 
 def main() -> int:
@@ -22,7 +22,7 @@ def main() -> int:
     logs = given.logs or Path(tempfile.mkdtemp(prefix="shoal-chaos-"))
     for seed in range(given.seed, given.seed + given.seeds):
         try:
-            chaos(seed, given.minutes * 60, logs / f"seed-{seed}", workers=given.workers)
+            run_chaos(seed, given.minutes * 60, logs / f"seed-{seed}", workers=given.workers)
         except Exception as error:  # noqa: BLE001 - the next seed may tell something else
             print(f"seed {seed}: {error}", file=sys.stderr)
             failed.append(seed)

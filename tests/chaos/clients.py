@@ -19,45 +19,49 @@ import msgspec
 from examples.lab.host import Host
 from examples.lab.layout import LabError
 from tests.chaos.history import Kind, Operation
-from tests.harness.api import Connection
+from tests.harness.api import UnixHttpConnection
 from tests.harness.services import IMAGE, SLEEP
 
-ANSWER = 6.0  # seconds that a client waits for an answer
-LIVES = 40  # operations on one name, after which another one is used
-_DEFINITE = (400, 404, 409)
+RESPONSE_TIMEOUT = 6.0  # seconds that a client waits for an answer
+MAX_OPERATIONS_PER_KEY = 40  # operations on one name, after which another one is used
+_REJECTION_STATUSES = (400, 404, 409)
 
 
-class NotSent(Exception):
+class RequestNotSent(Exception):
     """Nobody took the request: it certainly did nothing."""
 
 
-class Lost(Exception):
+class OutcomeUnknown(Exception):
     """The request may have been carried out or not, or will be."""
 
 
-class _Connection(Connection):
+class _Connection(UnixHttpConnection):
     def connect(self) -> None:
         try:
             super().connect()
         except OSError as error:
-            raise NotSent(str(error)) from None
+            raise RequestNotSent(str(error)) from None
 
 
-def call(host: Host, method: str, path: str, body: Any = None, *, timeout: float = ANSWER) -> tuple[int, Any]:
+def call_api(
+    host: Host, method: str, path: str, body: Any = None, *, timeout: float = RESPONSE_TIMEOUT
+) -> tuple[int, Any]:
     """(status, answer) of one request to a host's API. Raises NotSent, Lost."""
-    status, text = fetch(host, method, f"/v1.44{path}", body, timeout=timeout)
+    status, text = fetch_raw(host, method, f"/v1.44{path}", body, timeout=timeout)
     try:
         return status, json.loads(text) if text else None
     except ValueError as error:
-        raise Lost(repr(error)) from None
+        raise OutcomeUnknown(repr(error)) from None
 
 
-def fetch(host: Host, method: str, path: str, body: Any = None, *, timeout: float = ANSWER) -> tuple[int, bytes]:
+def fetch_raw(
+    host: Host, method: str, path: str, body: Any = None, *, timeout: float = RESPONSE_TIMEOUT
+) -> tuple[int, bytes]:
     """The same with the answer as it came."""
     try:
         socket_path = Path(host.url.removeprefix("unix://"))
     except LabError as error:
-        raise NotSent(str(error)) from None
+        raise RequestNotSent(str(error)) from None
     connection = _Connection(socket_path, timeout)
     try:
         data = None if body is None else json.dumps(body).encode()
@@ -65,12 +69,12 @@ def fetch(host: Host, method: str, path: str, body: Any = None, *, timeout: floa
         response = connection.getresponse()
         return response.status, response.read()
     except (OSError, http.client.HTTPException) as error:
-        raise Lost(repr(error)) from None
+        raise OutcomeUnknown(repr(error)) from None
     finally:
         connection.close()
 
 
-class Seen(msgspec.Struct, frozen=True):
+class ObservedObject(msgspec.Struct, frozen=True):
     """A read's find."""
 
     id: str
@@ -82,7 +86,7 @@ class Seen(msgspec.Struct, frozen=True):
         return str(self.spec["Labels"]["mark"])
 
 
-class Record:
+class OperationLog:
     """What all clients did, by object. Thread-safe."""
 
     def __init__(self) -> None:
@@ -103,7 +107,7 @@ class Record:
         """The name that is in use for `name`: histories of one object stay short enough to judge."""
         with self._lock:
             key = f"{name}-{self._lives[name]}"
-            if len(self._operations[key]) >= LIVES:
+            if len(self._operations[key]) >= MAX_OPERATIONS_PER_KEY:
                 self._old.add(key)
                 self._lives[name] += 1
             return f"{name}-{self._lives[name]}"
@@ -122,7 +126,12 @@ class Client:
     """One client. `sight` is shown every object that it reads: (id, version, spec, begun, ended)."""
 
     def __init__(
-        self, number: int, seed: int, managers: list[Host], record: Record, sight: Callable[[Seen, float, float], None]
+        self,
+        number: int,
+        seed: int,
+        managers: list[Host],
+        record: OperationLog,
+        sight: Callable[[ObservedObject, float, float], None],
     ) -> None:
         self._number = number
         self._rng = random.Random(f"{seed}/{number}")
@@ -144,7 +153,7 @@ class Client:
         key = self._record.life(f"{kind}-{self._rng.randrange(most)}")
         seen = self.read(self._rng.choice(self._managers), kind, key)
         manager = self._rng.choice(self._managers)
-        if isinstance(seen, Lost):
+        if isinstance(seen, OutcomeUnknown):
             self.outcomes["not seen"] += 1
             return
         what = self._rng.random()
@@ -164,27 +173,27 @@ class Client:
             seen = self.read(manager, kind, key)
             if seen is None:
                 self._record.gone(key)
-            elif not isinstance(seen, Lost):
+            elif not isinstance(seen, OutcomeUnknown):
                 self._write("remove", manager, kind, key, f"/{kind}/{key}", None)
 
-    def read(self, manager: Host, kind: str, key: str) -> Seen | Lost | None:
+    def read(self, manager: Host, kind: str, key: str) -> ObservedObject | OutcomeUnknown | None:
         """What is there now, noted down; None for nothing."""
         begun = time.monotonic()
         try:
-            status, answer = call(manager, "GET", f"/{kind}/{key}")
-        except (NotSent, Lost) as error:
-            return Lost(str(error))
+            status, answer = call_api(manager, "GET", f"/{kind}/{key}")
+        except (RequestNotSent, OutcomeUnknown) as error:
+            return OutcomeUnknown(str(error))
         ended = time.monotonic()
         if status not in (200, 404):
-            return Lost(str(answer))
-        seen = Seen(answer["ID"], answer["Version"]["Index"], answer["Spec"]) if status == 200 else None
+            return OutcomeUnknown(str(answer))
+        seen = ObservedObject(answer["ID"], answer["Version"]["Index"], answer["Spec"]) if status == 200 else None
         mark = seen.mark if seen else None
         self._record.add(key, Operation("read", begun, ended, mark, by=f"{self._number} {manager.name}"))
         if seen:
             self._sight(seen, begun, ended)
         return seen
 
-    def _swap(self, manager: Host, kind: str, key: str, seen: Seen) -> None:
+    def _swap(self, manager: Host, kind: str, key: str, seen: ObservedObject) -> None:
         spec = seen.spec | {"Labels": {"mark": self._mark()}}
         if kind == "services" and self._rng.random() < 0.15:
             spec["Mode"] = {"Replicated": {"Replicas": self._rng.randrange(4)}}
@@ -211,16 +220,16 @@ class Client:
         by = f"{self._number} {manager.name}"
         said = ""
         try:
-            status, answer = call(manager, method, path, spec)
-        except NotSent:
+            status, answer = call_api(manager, method, path, spec)
+        except RequestNotSent:
             self.outcomes["not sent"] += 1
             return
-        except Lost as error:
+        except OutcomeUnknown as error:
             status, said = 0, str(error)
         else:
             said = str(answer)
         operation = Operation(what, begun, time.monotonic(), mark, of, by=by)
-        if status in _DEFINITE:
+        if status in _REJECTION_STATUSES:
             assert status != 400, f"{method} {path}: {said}"
             operation = msgspec.structs.replace(operation, outcome="refused")
         elif not 200 <= status < 300:

@@ -5,19 +5,19 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from itertools import chain
 
-from examples.lab.host import Host, Part
+from examples.lab.host import Host, ProcessScope
 from examples.lab.hosts import Lab
 from examples.lab.layout import LabError
 from tests.chaos.schedule import Fault
 
-JUMP = 300  # seconds
-Say = Callable[[str], None]
+CLOCK_SKEW = 300  # seconds
+ProgressLogger = Callable[[str], None]
 
 
-class Faults:
+class FaultInjector:
     """`say` is told of everything that is done, as it is done."""
 
-    def __init__(self, lab: Lab, say: Say) -> None:
+    def __init__(self, lab: Lab, say: ProgressLogger) -> None:
         self._lab = lab
         self._say = say
 
@@ -55,11 +55,11 @@ class Faults:
             case ["full", "disk"]:
                 host.fill()
             case ["clock", way]:
-                host.set_clock(JUMP if way == "ahead" else -JUMP)
+                host.set_clock(CLOCK_SKEW if way == "ahead" else -CLOCK_SKEW)
             case _:
                 self._link(fault)
 
-    def _daemon(self, host: Host, what: str, part: Part) -> None:
+    def _daemon(self, host: Host, what: str, part: ProcessScope) -> None:
         with suppress(LabError):  # a manager that is only being started has no process yet
             host.freeze(part) if what == "freeze" else host.kill_daemon(part)
 

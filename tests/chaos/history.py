@@ -43,14 +43,14 @@ class Operation(msgspec.Struct, frozen=True):
         return [None if self.kind == "remove" else self.mark] if possible[self.kind] else []
 
 
-def explain(operations: Iterable[Operation]) -> list[Operation] | None:
+def find_violation(operations: Iterable[Operation]) -> list[Operation] | None:
     """None where an order exists; otherwise the longest beginning of one, for a reader to see where it ends."""
     known = sorted((o for o in operations if o.kind != "read" or o.outcome == "done"), key=lambda o: o.begun)
     certain = frozenset(at for at, o in enumerate(known) if o.outcome != "unknown")
     longest: list[int] = []
     seen: set[tuple[frozenset[int], str | None]] = set()
     path: list[int] = []
-    stack = [(frozenset[int](), _next(known, frozenset(), None))]
+    stack = [(frozenset[int](), _next_candidates(known, frozenset(), None))]
     while stack:
         done, following = stack[-1]
         found = next(following, None)
@@ -67,11 +67,13 @@ def explain(operations: Iterable[Operation]) -> list[Operation] | None:
         if certain <= reached:
             return None
         longest = max(longest, [*path], key=len)
-        stack.append((reached, _next(known, reached, state)))
+        stack.append((reached, _next_candidates(known, reached, state)))
     return [known[at] for at in longest] if certain else None
 
 
-def _next(known: list[Operation], done: frozenset[int], state: str | None) -> Iterator[tuple[int, str | None]]:
+def _next_candidates(
+    known: list[Operation], done: frozenset[int], state: str | None
+) -> Iterator[tuple[int, str | None]]:
     """Operations that may come next: none that is still to come ended before they began. Certain ones are tried first."""
     left = [at for at in range(len(known)) if at not in done]
     limit = min((known[at].ended for at in left), default=math.inf)

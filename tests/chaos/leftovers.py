@@ -2,7 +2,7 @@
 
 from examples.lab.host import Host
 
-_LOOK = r"""
+_INVENTORY_SCRIPT = r"""
 cut -d' ' -f5 /proc/self/mountinfo | sed 's/^/mount /'
 ls /sys/class/net | sed 's/^/link /'
 nft list ruleset | grep -v -e counter -e 'type .* hook' | sed 's/^[[:space:]]*/nft /'
@@ -11,17 +11,21 @@ for one in /proc/[0-9]*; do tr '\0' ' ' <$one/cmdline 2>/dev/null | grep -o -e '
 """
 
 
-def look(host: Host) -> set[str]:
+def list_resources(host: Host) -> set[str]:
     """One line for each mount, link, rule, folder and process of containers in a host."""
-    return {line for line in host.run("sh", "-c", _LOOK).splitlines() if not line.endswith(":") and line.strip("nft }")}
+    return {
+        line
+        for line in host.run("sh", "-c", _INVENTORY_SCRIPT).splitlines()
+        if not line.endswith(":") and line.strip("nft }")
+    }
 
 
-def containers(host: Host) -> set[str]:
+def container_ids(host: Host) -> set[str]:
     """Ids of all containers that its daemon knows."""
     return set(host.docker("ps", "--all", "--quiet", "--no-trunc").split())
 
 
-def complaints(host: Host) -> list[str]:
+def unexpected_errors(host: Host) -> list[str]:
     """Errors and uncaught exceptions that its daemons tell of, but for those that are a fault's own: kills, full disks, and the
     wire that a power cut pulls a moment before all else."""
     lines = host.log.read_text(errors="replace").splitlines()

@@ -11,12 +11,12 @@ from collections.abc import Callable, Sequence
 
 from examples.lab.host import Host
 from examples.lab.layout import LabError
-from examples.lab.processes import crowd, run, until
+from examples.lab.processes import load_factor, run, wait_for_condition
 
 IMAGE = "localhost:5000/work"
 VARIANTS = 8  # of images and specs, which come again and again: what a cluster keeps of them stays the same
-LONGEST = 90.0  # seconds that one command may take, longer on a crowded machine: a fault lasts 15 at most
-_LISTEN = 3  # seconds that one follows a log
+MAX_COMMAND_DURATION = 90.0  # seconds that one command may take, longer on a crowded machine: a fault lasts 15 at most
+_LOG_FOLLOW_DURATION = 3  # seconds that one follows a log
 _STACK = """
 version: "3.8"
 services:
@@ -30,7 +30,7 @@ services:
 _DOCKERFILE = "FROM busybox\nRUN echo {variant} >/variant && head -c 200000 /dev/urandom >/data\n"
 
 
-class Worker:
+class SimulatedUser:
     """One who works: everything in turn, each on any host (what only managers do, on any manager)."""
 
     def __init__(self, number: int, hosts: Sequence[Host]) -> None:
@@ -56,7 +56,7 @@ class Worker:
                 self.failures[step.__name__] = str(error)
             else:
                 self.outcomes[step.__name__] += 1
-            if (took := time.monotonic() - began) > LONGEST * crowd():
+            if (took := time.monotonic() - began) > MAX_COMMAND_DURATION * load_factor():
                 self.hung.append(f"{step.__name__} took {took:.0f} s")
             time.sleep(self._rng.uniform(0, 2 * pause))
 
@@ -79,7 +79,7 @@ class Worker:
             return False
 
         try:
-            until(succeeds, f"one can {step.__name__}", timeout=60, every=0.5)
+            wait_for_condition(succeeds, f"one can {step.__name__}", timeout=60, every=0.5)
         except LabError as error:
             raise LabError(f"{error}; the last attempt: {said}") from None
 
@@ -101,10 +101,10 @@ class Worker:
     def build(self) -> None:
         dockerfile = _DOCKERFILE.format(variant=next(self._turns) % VARIANTS)
         self._built_on = self._rng.choice(self._hosts)
-        self._built_on.shoal("build", "--tag", self._image, "-", stdin=dockerfile, timeout=_patience())
+        self._built_on.shoal("build", "--tag", self._image, "-", stdin=dockerfile, timeout=_command_timeout())
 
     def push(self) -> None:
-        self._built_on.docker("push", self._image, timeout=_patience())
+        self._built_on.docker("push", self._image, timeout=_command_timeout())
 
     def pull(self) -> None:
         self._anywhere("pull", self._image)
@@ -114,23 +114,25 @@ class Worker:
         host = self._rng.choice(self._hosts)
         found = host.docker("ps", "--quiet", "--filter", "label=com.docker.stack.namespace").split()
         command = ("exec", self._rng.choice(found)) if found else ("run", "--rm", "busybox")
-        said = host.docker(*command, "echo", "hello", timeout=_patience())
+        said = host.docker(*command, "echo", "hello", timeout=_command_timeout())
         if said != "hello\n":
             raise LabError(f"{host.name} said {said!r} for hello")
 
     def follow(self) -> None:
         host = self._rng.choice(self._managers)
-        command = f"timeout {_LISTEN} docker -H {host.url} service logs --follow --tail 5 {self._stack}_talk"
-        if "said by" not in run("sh", "-c", f"{command} || [ $? = 124 ]", timeout=_patience()):
+        command = (
+            f"timeout {_LOG_FOLLOW_DURATION} docker -H {host.url} service logs --follow --tail 5 {self._stack}_talk"
+        )
+        if "said by" not in run("sh", "-c", f"{command} || [ $? = 124 ]", timeout=_command_timeout()):
             raise LabError(f"{host.name} shows no log of {self._stack}")
 
     def _on_manager(self, *words: str, stdin: str | None = None) -> None:
-        self._rng.choice(self._managers).docker(*words, stdin=stdin, timeout=_patience())
+        self._rng.choice(self._managers).docker(*words, stdin=stdin, timeout=_command_timeout())
 
     def _anywhere(self, *words: str) -> None:
-        self._rng.choice(self._hosts).docker(*words, timeout=_patience())
+        self._rng.choice(self._hosts).docker(*words, timeout=_command_timeout())
 
 
-def _patience() -> float:
+def _command_timeout() -> float:
     """What ends a command that hangs."""
-    return 2 * LONGEST * crowd()
+    return 2 * MAX_COMMAND_DURATION * load_factor()

@@ -12,25 +12,27 @@ from pathlib import Path
 
 from examples.lab.host import Host
 from examples.lab.layout import LabError
-from examples.lab.processes import crowd
-from tests.chaos.clients import Client, Lost, NotSent, Record, call
-from tests.chaos.faults import Faults
-from tests.chaos.history import Operation, explain
-from tests.chaos.leftovers import complaints, containers, look
-from tests.chaos.load import Worker
-from tests.chaos.schedule import schedule
-from tests.chaos.watcher import Versions, Watcher, slots
-from tests.harness.lab import Formed, lab
+from examples.lab.processes import load_factor
+from tests.chaos.clients import Client, OperationLog, OutcomeUnknown, RequestNotSent, call_api
+from tests.chaos.faults import FaultInjector
+from tests.chaos.history import Operation, find_violation
+from tests.chaos.leftovers import container_ids, list_resources, unexpected_errors
+from tests.chaos.load import SimulatedUser
+from tests.chaos.schedule import generate_schedule
+from tests.chaos.watcher import InvariantWatcher, VersionChecker, slot_violations
+from tests.harness.lab import ClusterLab, lab
 from tests.harness.services import SLEEP
 
 CLIENTS = 6
-FEW = 10  # objects that one command removes: it has to come back soon
-PAUSE = 0.2  # seconds between two operations of a client, on average
-SETTLED = 30.0  # seconds after the heal in which every service reaches its desired state; longer on a crowded machine
-Say = Callable[[str], None]
+REMOVAL_BATCH_SIZE = 10  # objects that one command removes: it has to come back soon
+MEAN_OPERATION_DELAY = 0.2  # seconds between two operations of a client, on average
+CONVERGENCE_TIMEOUT = (
+    30.0  # seconds after the heal in which every service reaches its desired state; longer on a crowded machine
+)
+ProgressLogger = Callable[[str], None]
 
 
-def chaos(seed: int, seconds: float, logs: Path | None = None, *, workers: int = 0) -> None:
+def run_chaos(seed: int, seconds: float, logs: Path | None = None, *, workers: int = 0) -> None:
     """Raises AssertionError or LabError with what is wrong; then `logs` (a folder) gets every host's log and what was said.
 
     `workers`: how many people deploy, build, push, pull, exec and follow logs meanwhile.
@@ -38,21 +40,21 @@ def chaos(seed: int, seconds: float, logs: Path | None = None, *, workers: int =
     said: list[str] = []
     started = time.monotonic()
 
-    def say(text: str) -> None:
+    def log_progress(text: str) -> None:
         said.append(f"{time.monotonic() - started:7.2f} {text}")
         print(said[-1], flush=True, file=sys.stderr)
 
     with lab(managers=3, workers=2, clocks=True) as made:
         try:
-            _Run(made, seed, seconds, say, workers).run()
+            _ChaosRun(made, seed, seconds, log_progress, workers).run()
         except BaseException as error:
-            say(f"seed {seed} failed: {error}")
+            log_progress(f"seed {seed} failed: {error}")
             if logs is not None:
-                _keep(made, logs, said)
+                _save_logs(made, logs, said)
             raise
 
 
-def _keep(made: Formed, logs: Path, said: list[str]) -> None:
+def _save_logs(made: ClusterLab, logs: Path, said: list[str]) -> None:
     logs.mkdir(parents=True, exist_ok=True)
     (logs / "run.log").write_text("\n".join(said))
     for host in made.hosts:
@@ -61,21 +63,21 @@ def _keep(made: Formed, logs: Path, said: list[str]) -> None:
     print(f"logs: {logs}", file=sys.stderr)
 
 
-class _Run:
-    def __init__(self, made: Formed, seed: int, seconds: float, say: Say, workers: int) -> None:
+class _ChaosRun:
+    def __init__(self, made: ClusterLab, seed: int, seconds: float, say: ProgressLogger, workers: int) -> None:
         self._made, self._seed, self._seconds, self._say = made, seed, seconds, say
-        self._workers = [Worker(number, made.hosts) for number in range(workers)]
-        self._record, self._versions = Record(), Versions()
-        self._watcher = Watcher(made.managers, self._versions)
+        self._workers = [SimulatedUser(number, made.hosts) for number in range(workers)]
+        self._record, self._versions = OperationLog(), VersionChecker()
+        self._watcher = InvariantWatcher(made.managers, self._versions)
         self._over = threading.Event()
 
     def run(self) -> None:
         names = [[host.name for host in hosts] for hosts in (self._made.managers, self._made.workers)]
-        faults = schedule(self._seed, self._seconds, *names)
+        faults = generate_schedule(self._seed, self._seconds, *names)
         for fault in faults:
             self._say(f"seed {self._seed}: {fault}")
         before = self._baseline()
-        breaker = Faults(self._made, self._say)
+        breaker = FaultInjector(self._made, self._say)
         with self._clients():
             breaker.play(faults, lambda: not self._over.is_set())
             self._say("heal")
@@ -95,8 +97,8 @@ class _Run:
         cluster.until_running("first", len(self._made.hosts))
         cluster.ask("service", "rm", "first")
         for host in self._made.hosts:
-            cluster.until(lambda at=host: not containers(at), f"no container is left on {host.name}")  # type: ignore[misc]
-        return {host.name: look(host) for host in self._made.hosts}
+            cluster.until(lambda at=host: not container_ids(at), f"no container is left on {host.name}")  # type: ignore[misc]
+        return {host.name: list_resources(host) for host in self._made.hosts}
 
     @contextlib.contextmanager
     def _clients(self) -> Iterator[None]:
@@ -106,12 +108,12 @@ class _Run:
         ]
         with ThreadPoolExecutor(CLIENTS + 1 + len(self._workers)) as pool:
 
-            def go_on() -> bool:
+            def should_continue() -> bool:
                 return not self._over.is_set()
 
-            works = [pool.submit(client.run, go_on, PAUSE) for client in clients]
-            works.append(pool.submit(self._watcher.run, go_on))
-            works += [pool.submit(worker.run, go_on, PAUSE) for worker in self._workers]
+            works = [pool.submit(client.run, should_continue, MEAN_OPERATION_DELAY) for client in clients]
+            works.append(pool.submit(self._watcher.run, should_continue))
+            works += [pool.submit(worker.run, should_continue, MEAN_OPERATION_DELAY) for worker in self._workers]
             for work in works:
                 work.add_done_callback(lambda done: self._over.set() if done.exception() else None)
             try:
@@ -131,19 +133,19 @@ class _Run:
         """Every node is ready, and every service is as wanted."""
         cluster = self._made.cluster
 
-        def left() -> float:
-            return max(1.0, SETTLED - (time.monotonic() - healed) / crowd())
+        def remaining_timeout() -> float:
+            return max(1.0, CONVERGENCE_TIMEOUT - (time.monotonic() - healed) / load_factor())
 
-        cluster.until_ready(timeout=left())
+        cluster.until_ready(timeout=remaining_timeout())
         self._say(f"all nodes are ready {time.monotonic() - healed:.1f} s after the heal")
         last: list[str] = []
 
-        def settled() -> bool:
+        def has_converged() -> bool:
             last[:] = self._unsettled()
             return not last
 
         try:
-            cluster.until(settled, "every service is as wanted", timeout=left())
+            cluster.until(has_converged, "every service is as wanted", timeout=remaining_timeout())
         except LabError as error:
             raise AssertionError(f"{error}\n" + "\n".join(last)) from None
         self._say(f"all services are as wanted {time.monotonic() - healed:.1f} s after the heal")
@@ -156,8 +158,8 @@ class _Run:
         found = []
         for manager in self._made.managers:
             try:
-                (_, services), (_, tasks) = (call(manager, "GET", path) for path in ("/services", "/tasks"))
-            except (NotSent, Lost) as error:
+                (_, services), (_, tasks) = (call_api(manager, "GET", path) for path in ("/services", "/tasks"))
+            except (RequestNotSent, OutcomeUnknown) as error:
                 return [f"{manager.name}: {error}"]
             for service in services:
                 wanted = service["Spec"]["Mode"]["Replicated"].get("Replicas", 1)
@@ -170,13 +172,13 @@ class _Run:
                         (t["Slot"], t["DesiredState"], t["Status"]["State"], t["Status"].get("Err")) for t in mine
                     ]
                     found.append(f"{manager.name}: {service['Spec']['Name']} wants {wanted} tasks, has {states}")
-            found += slots(services, tasks)
+            found += slot_violations(services, tasks)
         return found
 
     def _surplus(self, host: Host) -> list[str]:
         """Differences between the containers that run on a host and the tasks that should."""
         id = host.docker("info", "--format", "{{.Swarm.NodeID}}").strip()
-        _, tasks = call(self._made.managers[0], "GET", "/tasks")
+        _, tasks = call_api(self._made.managers[0], "GET", "/tasks")
         wanted = {
             t["Status"]["ContainerStatus"]["ContainerID"]
             for t in tasks
@@ -190,12 +192,12 @@ class _Run:
         for key in self._record.operations():
             for manager in self._made.managers:
                 found = reader.read(manager, key.partition("-")[0], key)
-                assert not isinstance(found, Lost), f"{manager.name} does not answer: {found}"
+                assert not isinstance(found, OutcomeUnknown), f"{manager.name} does not answer: {found}"
         wrong = [*self._versions.wrong, *self._watcher.wrong, *self._watcher.leaders.wrong]
         for key, operations in self._record.operations().items():
-            if (beginning := explain(operations)) is not None:
-                wrong.append(_story(key, operations, beginning))
-        wrong += [f"{host.name}: {line}" for host in self._made.hosts for line in complaints(host)]
+            if (beginning := find_violation(operations)) is not None:
+                wrong.append(_format_violation(key, operations, beginning))
+        wrong += [f"{host.name}: {line}" for host in self._made.hosts for line in unexpected_errors(host)]
         wrong += [f"hung: {line}" for worker in self._workers for line in worker.hung]
         assert not wrong, "\n".join(wrong[:10])
         assert self._watcher.looks, "the watcher has seen nothing"
@@ -209,22 +211,24 @@ class _Run:
         cluster = self._made.cluster
         for kind in ("service", "secret"):
             while names := cluster.ask(kind, "ls", "--quiet").split():
-                cluster.ask(kind, "rm", *names[:FEW])
+                cluster.ask(kind, "rm", *names[:REMOVAL_BATCH_SIZE])
         for host in self._made.hosts:
             left: list[str] = []
 
-            def clean(at: Host = host, left: list[str] = left) -> bool:
-                left[:] = [f"container {id}" for id in containers(at)] or sorted(look(at) - before[at.name])
+            def is_clean(at: Host = host, left: list[str] = left) -> bool:
+                left[:] = [f"container {id}" for id in container_ids(at)] or sorted(
+                    list_resources(at) - before[at.name]
+                )
                 return not left
 
             try:
-                cluster.until(clean, f"{host.name} is clean")
+                cluster.until(is_clean, f"{host.name} is clean")
             except LabError as error:
                 raise AssertionError("\n".join([f"{host.name} is not clean:", *left, str(error)])) from None
         self._say("all hosts are clean")
 
 
-def _story(key: str, operations: list[Operation], beginning: list[Operation]) -> str:
+def _format_violation(key: str, operations: list[Operation], beginning: list[Operation]) -> str:
     """A history without an order, for a reader."""
     first = min(operation.begun for operation in operations)
     lines = [f"{key}: no order explains what clients were told; the longest one takes those marked"]

@@ -6,7 +6,7 @@ from itertools import pairwise
 
 import msgspec
 
-KINDS = (
+FAULT_KINDS = (
     "power cut",
     "kill shoald",
     "kill manager",
@@ -26,7 +26,7 @@ KINDS = (
     "clock ahead",
     "clock behind",
 )
-_OF_MANAGERS = ("kill manager", "freeze manager", "cut from managers", "cut a link", "cut a link, one way")
+_MANAGER_ONLY_FAULTS = ("kill manager", "freeze manager", "cut from managers", "cut a link", "cut a link, one way")
 
 
 class Fault(msgspec.Struct, frozen=True):
@@ -43,14 +43,14 @@ class Fault(msgspec.Struct, frozen=True):
         return f"{self.at:6.1f}–{self.until:5.1f} s  {self.kind}: {self.host}{end}"
 
 
-def schedule(seed: int, seconds: float, managers: Sequence[str], workers: Sequence[str]) -> list[Fault]:
+def generate_schedule(seed: int, seconds: float, managers: Sequence[str], workers: Sequence[str]) -> list[Fault]:
     """Faults within `seconds`; a host has one at a time, and mostly one or two hosts have one."""
     rng = random.Random(seed)
     found: list[Fault] = []
     now = rng.uniform(0.5, 2)
     while now < seconds - 2:
-        kind = rng.choice(KINDS)
-        hosts = managers if kind in _OF_MANAGERS or rng.random() < 0.6 else workers
+        kind = rng.choice(FAULT_KINDS)
+        hosts = managers if kind in _MANAGER_ONLY_FAULTS or rng.random() < 0.6 else workers
         host = rng.choice(hosts)
         other = rng.choice([m for m in managers if m != host]) if kind.startswith("cut a link") else ""
         until = min(now + rng.choice([rng.uniform(0.5, 3), rng.uniform(3, 9), rng.uniform(6, 15)]), seconds)
@@ -61,7 +61,7 @@ def schedule(seed: int, seconds: float, managers: Sequence[str], workers: Sequen
     return found
 
 
-def check(faults: Sequence[Fault]) -> None:
+def assert_no_overlap(faults: Sequence[Fault]) -> None:
     """A host is never asked for two faults at once."""
     for host in {fault.host for fault in faults}:
         for before, after in pairwise(sorted((f for f in faults if f.host == host), key=lambda f: f.at)):

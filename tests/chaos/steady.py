@@ -12,15 +12,15 @@ from pathlib import Path
 from statistics import median
 
 from examples.lab.hosts import Host
-from tests.chaos.load import Worker
-from tests.harness.lab import Formed, lab
+from tests.chaos.load import SimulatedUser
+from tests.harness.lab import ClusterLab, lab
 
-WARM = 5.0  # minutes in which memory may grow
-MOST = 1.05  # times what it was in the minutes after that, of equal length with the last ones
-SNAPSHOTS = "300"  # entries of the log between two: until there is one, a manager has them in memory
-PAUSE = 0.5  # seconds between two steps of one worker, on average
-_PERIOD = 10.0  # seconds between two looks
-Memory = dict[str, list[tuple[float, float]]]  # daemon → (minutes since the start, MiB of its own)
+WARMUP_MINUTES = 5.0  # minutes in which memory may grow
+MAX_GROWTH_RATIO = 1.05  # times what it was in the minutes after that, of equal length with the last ones
+SNAPSHOT_INTERVAL = "300"  # entries of the log between two: until there is one, a manager has them in memory
+MEAN_STEP_DELAY = 0.5  # seconds between two steps of one worker, on average
+_SAMPLE_INTERVAL = 10.0  # seconds between two looks
+MemorySamples = dict[str, list[tuple[float, float]]]  # daemon → (minutes since the start, MiB of its own)
 
 
 def main() -> int:
@@ -30,24 +30,24 @@ def main() -> int:
     given = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("ended by a signal"))  # with the lab taken down
     with lab(managers=1, workers=1) as made:
-        made.cluster.ask("swarm", "update", "--snapshot-interval", SNAPSHOTS)
-        workers = [Worker(number, made.hosts) for number in range(given.workers)]
-        with _at_work(workers):
-            memory = watch(made, given.minutes)
+        made.cluster.ask("swarm", "update", "--snapshot-interval", SNAPSHOT_INTERVAL)
+        workers = [SimulatedUser(number, made.hosts) for number in range(given.workers)]
+        with _running_workload(workers):
+            memory = sample_memory(made, given.minutes)
         for worker in workers:
             worker.prove()
             print("work:", dict(sorted(worker.outcomes.items())))
-    grown = [line for daemon, values in memory.items() if (line := growth(daemon, values))]
+    grown = [line for daemon, values in memory.items() if (line := describe_growth(daemon, values))]
     wrong = [*grown, *(line for worker in workers for line in worker.hung)]
     print("\n".join(wrong) or "no daemon has grown")
     return bool(wrong)
 
 
 @contextmanager
-def _at_work(workers: list[Worker]) -> Iterator[None]:
+def _running_workload(workers: list[SimulatedUser]) -> Iterator[None]:
     over = threading.Event()
     with ThreadPoolExecutor(len(workers)) as pool:
-        works = [pool.submit(worker.run, lambda: not over.is_set(), PAUSE) for worker in workers]
+        works = [pool.submit(worker.run, lambda: not over.is_set(), MEAN_STEP_DELAY) for worker in workers]
         try:
             yield
         finally:
@@ -56,22 +56,22 @@ def _at_work(workers: list[Worker]) -> Iterator[None]:
             work.result()
 
 
-def watch(made: Formed, minutes: float) -> Memory:
+def sample_memory(made: ClusterLab, minutes: float) -> MemorySamples:
     """Each daemon's memory over time; a line for each minute is printed."""
-    memory: Memory = {}
+    memory: MemorySamples = {}
     began, told = time.monotonic(), 0
     while (passed := (time.monotonic() - began) / 60) < minutes:
         for host in made.hosts:
-            for daemon, size in _sizes(host):
+            for daemon, size in _daemon_rss(host):
                 memory.setdefault(daemon, []).append((passed, size))
         if passed >= told:
             print(f"{passed:5.1f} min", *(f"{name} {values[-1][1]:.1f}" for name, values in memory.items()), flush=True)
             told += 1
-        time.sleep(_PERIOD)
+        time.sleep(_SAMPLE_INTERVAL)
     return memory
 
 
-def _sizes(host: Host) -> Iterator[tuple[str, float]]:
+def _daemon_rss(host: Host) -> Iterator[tuple[str, float]]:
     for name, process in (("shoald", host.shoald), ("manager", host.manager)):
         if process is not None:
             status = Path(f"/proc/{process.pid}/status").read_text()
@@ -79,13 +79,13 @@ def _sizes(host: Host) -> Iterator[tuple[str, float]]:
             yield f"{host.name}/{name}", int(size) / 1024
 
 
-def growth(daemon: str, values: list[tuple[float, float]]) -> str:
+def describe_growth(daemon: str, values: list[tuple[float, float]]) -> str:
     """A sentence where the memory of the last minutes is more than that after the first ones; "" elsewhere."""
     last = values[-1][0]
-    span = (last - WARM) / 4
-    early = [size for at, size in values if WARM <= at <= WARM + span]
+    span = (last - WARMUP_MINUTES) / 4
+    early = [size for at, size in values if WARMUP_MINUTES <= at <= WARMUP_MINUTES + span]
     late = [size for at, size in values if at >= last - span]
-    if not early or median(late) <= median(early) * MOST:
+    if not early or median(late) <= median(early) * MAX_GROWTH_RATIO:
         return ""
     return f"{daemon} has grown from {median(early):.1f} to {median(late):.1f} MiB"
 

@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.chaos.run import chaos
+from tests.chaos.run import run_chaos
 
 
 @pytest.mark.slow
-def test_a_short_chaos(tmp_path: Path) -> None:
-    chaos(1, 35, tmp_path / "logs")
+def test_invariants_hold_in_short_chaos_run(tmp_path: Path) -> None:
+    run_chaos(1, 35, tmp_path / "logs")

@@ -14,12 +14,12 @@ from typing import Any
 
 from common.model import TaskState
 from examples.lab.host import Host
-from tests.chaos.clients import Lost, NotSent, Seen, call, fetch
+from tests.chaos.clients import ObservedObject, OutcomeUnknown, RequestNotSent, call_api, fetch_raw
 
-PERIOD = 0.7
+POLL_INTERVAL = 0.7
 
 
-class Versions:
+class VersionChecker:
     """What was seen of objects by their versions. Thread-safe; `wrong` collects sentences."""
 
     def __init__(self) -> None:
@@ -28,7 +28,7 @@ class Versions:
         self._newest: dict[str, list[tuple[float, int]]] = defaultdict(list)  # (when the look ended, version)
         self.wrong: list[str] = []
 
-    def sight(self, seen: Seen, begun: float, ended: float) -> None:
+    def sight(self, seen: ObservedObject, begun: float, ended: float) -> None:
         self.look(seen.id, seen.version, seen.spec, begun, ended)
 
     def look(self, id: str, version: int, content: object, begun: float, ended: float) -> None:
@@ -46,7 +46,7 @@ class Versions:
         return len(self._contents)
 
 
-class Leaders:
+class LeaderChecker:
     """Who led in which term, by what managers say of themselves. `wrong` collects sentences."""
 
     def __init__(self) -> None:
@@ -65,14 +65,14 @@ class Leaders:
             self.wrong.append(f"term {term} was led by {first} and by {manager}")
 
 
-class Watcher:
+class InvariantWatcher:
     """Looks at all services, tasks and leaders through one manager after another."""
 
-    def __init__(self, managers: list[Host], versions: Versions) -> None:
+    def __init__(self, managers: list[Host], versions: VersionChecker) -> None:
         self._managers = managers
         self._versions = versions
         self._states: dict[str, tuple[int, str, str]] = {}
-        self.leaders = Leaders()
+        self.leaders = LeaderChecker()
         self.looks = 0
         self.wrong: list[str] = []
 
@@ -81,16 +81,16 @@ class Watcher:
         while go_on():
             turn += 1
             self.once(self._managers[turn % len(self._managers)])
-            time.sleep(PERIOD)
+            time.sleep(POLL_INTERVAL)
 
     def once(self, manager: Host) -> None:
-        with suppress(NotSent, Lost):
-            status, page = fetch(manager, "GET", "/metrics")
+        with suppress(RequestNotSent, OutcomeUnknown):
+            status, page = fetch_raw(manager, "GET", "/metrics")
             self.leaders.look(manager.name, page.decode() if status == 200 else "")
         begun = time.monotonic()
         try:
-            (good, services), (well, tasks) = (call(manager, "GET", path) for path in ("/services", "/tasks"))
-        except (NotSent, Lost):
+            (good, services), (well, tasks) = (call_api(manager, "GET", path) for path in ("/services", "/tasks"))
+        except (RequestNotSent, OutcomeUnknown):
             return
         if good != 200 or well != 200:
             return
@@ -99,10 +99,10 @@ class Watcher:
         for service in services:
             self._versions.look(service["ID"], service["Version"]["Index"], service["Spec"], begun, ended)
         for task in tasks:
-            content = [task["DesiredState"], _stored(task["Status"]), task.get("NodeID")]
+            content = [task["DesiredState"], _persisted_status(task["Status"]), task.get("NodeID")]
             self._versions.look(f"task {task['ID']}", task["Version"]["Index"], content, begun, ended)
             self._step(task)
-        self.wrong += slots(services, tasks)
+        self.wrong += slot_violations(services, tasks)
 
     def _step(self, task: dict[str, Any]) -> None:
         """A task goes forward only, and never to another node. Looks of one thread are in order."""
@@ -116,13 +116,13 @@ class Watcher:
         self._states[task["ID"]] = (order, state, node)
 
 
-def _stored(status: dict[str, Any]) -> dict[str, Any]:
+def _persisted_status(status: dict[str, Any]) -> dict[str, Any]:
     """Without what managers add as they answer: when a task that waits is tried next, which is told until then."""
     added = "; next try at " in str(status.get("Err", ""))
     return {key: value for key, value in status.items() if not (added and key == "Err")}
 
 
-def slots(services: list[dict[str, Any]], tasks: list[dict[str, Any]]) -> list[str]:
+def slot_violations(services: list[dict[str, Any]], tasks: list[dict[str, Any]]) -> list[str]:
     """Slots with more live tasks than one, and one more where the service's update starts first."""
     first = {s["ID"] for s in services if (s["Spec"].get("UpdateConfig") or {}).get("Order") == "start-first"}
     live: dict[tuple[str, int], list[str]] = defaultdict(list)

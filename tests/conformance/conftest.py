@@ -4,11 +4,11 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.harness.etcd import end_shared
+from tests.harness.etcd import stop_shared_etcd
 
 
 @pytest.fixture(scope="session", autouse=True)
 def shared_etcd() -> Iterator[None]:
     """The etcd that runs once a test asked for it ends with the session."""
     yield
-    end_shared()
+    stop_shared_etcd()

@@ -12,15 +12,15 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from common.identity.building import certificate, key_id_of, load, signed
+from common.identity.building import certificate_builder, load_certificate, sign_certificate, subject_key_id
 from manager.certificates import authority
-from manager.certificates.account import Account, Refused
+from manager.certificates.account import AcmeAccount, AcmeError
 
 DAY = timedelta(days=1)
 PROFILE = "shortlived"
 
 
-class Double(ThreadingHTTPServer):
+class FakeAcmeServer(ThreadingHTTPServer):
     """`renewal`: when it wants certificates to be renewed. `asked`: for which ones it was, and what orders said."""
 
     def __init__(self) -> None:
@@ -31,7 +31,7 @@ class Double(ThreadingHTTPServer):
 
 
 class _Handler(BaseHTTPRequestHandler):
-    server: Double
+    server: FakeAcmeServer
 
     def do_HEAD(self) -> None:
         self._say(200, {})
@@ -70,8 +70,8 @@ class _Handler(BaseHTTPRequestHandler):
 
 
 @pytest.fixture
-def server() -> Iterator[Double]:
-    with Double() as made:
+def server() -> Iterator[FakeAcmeServer]:
+    with FakeAcmeServer() as made:
         thread = threading.Thread(target=made.serve_forever)
         thread.start()
         yield made
@@ -80,26 +80,26 @@ def server() -> Iterator[Double]:
 
 
 @pytest.fixture
-def account(server: Double) -> Account:
-    return Account(directory=f"{server.url}/dir", key=authority.new_key(), url=f"{server.url}/account")
+def account(server: FakeAcmeServer) -> AcmeAccount:
+    return AcmeAccount(directory=f"{server.url}/dir", key=authority.generate_key(), url=f"{server.url}/account")
 
 
-def test_it_says_when_a_certificate_is_to_be_renewed(server: Double, account: Account) -> None:
+def test_renewal_time_is_within_suggested_window(server: FakeAcmeServer, account: AcmeAccount) -> None:
     now, key = datetime.now(UTC).replace(microsecond=0), ec.generate_private_key(ec.SECP256R1())
-    chain = signed(certificate(x509.Name([]), key.public_key(), (now - DAY, now + 90 * DAY)), key)
+    chain = sign_certificate(certificate_builder(x509.Name([]), key.public_key(), (now - DAY, now + 90 * DAY)), key)
     server.renewal = (now + 2 * DAY, now + 3 * DAY)
-    at = authority.advice(account, chain)
+    at = authority.suggested_renewal_time(account, chain)
     assert at is not None
     assert server.renewal[0] <= at <= server.renewal[1]
-    found = load(chain)
+    found = load_certificate(chain)
     serial = found.serial_number.to_bytes(found.serial_number.bit_length() // 8 + 1, "big")
-    named = (urlsafe_b64encode(part).decode().rstrip("=") for part in (key_id_of(found).digest, serial))
+    named = (urlsafe_b64encode(part).decode().rstrip("=") for part in (subject_key_id(found).digest, serial))
     assert server.asked == [".".join(named)]
 
 
-def test_orders_name_the_profile(server: Double, account: Account) -> None:
+def test_order_includes_profile(server: FakeAcmeServer, account: AcmeAccount) -> None:
     for profile in ("", PROFILE):
-        authority.order(account, ["shop.example.com"], authority.new_key(), profile)
+        authority.create_order(account, ["shop.example.com"], authority.generate_key(), profile)
     assert [order.get("profile") for order in server.asked] == [None, PROFILE]
-    with pytest.raises(Refused, match="the authority refuses: there is no such profile"):
-        authority.order(account, ["shop.example.com"], authority.new_key(), "eternal")
+    with pytest.raises(AcmeError, match="the authority refuses: there is no such profile"):
+        authority.create_order(account, ["shop.example.com"], authority.generate_key(), "eternal")

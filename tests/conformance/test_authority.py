@@ -17,29 +17,29 @@ import pytest
 from aiohttp.test_utils import TestClient, TestServer
 from cryptography import x509
 
-from common.model import Service, ServiceSpec, WebAddress, WebCertificate
+from common.model import Service, ServiceSpec, WebCertificate, WebRoute
 from manager.api.context import Context
-from manager.api.server import application
+from manager.api.server import create_local_app
 from manager.api.web import PATH
 from manager.certificates import authority, issuing
 from manager.certificates import certifier as certifying
-from manager.certificates.account import Account, Refused
-from manager.certificates.certifier import Certifier
-from manager.certificates.endpoints import WebSettings
-from manager.certificates.noting import config
-from manager.certificates.proving import zone
+from manager.certificates.account import AcmeAccount, AcmeError
+from manager.certificates.certifier import CertificateController
+from manager.certificates.endpoints import WebSettingsApi
+from manager.certificates.noting import get_web_config
+from manager.certificates.proving import challenge_publisher
 from manager.dispatcher.dispatcher import Dispatcher
-from manager.members import Alone
-from manager.state.bootstrap import seed
+from manager.members import StandaloneGroup
+from manager.state.bootstrap import bootstrap_changes
 from manager.state.vault import Vault
 from manager.store.base import Put
 from manager.store.memory_log import MemoryLog
 from manager.store.store import open_store
-from tests.harness.pebble import BINDING, Pebble, pebble
+from tests.harness.pebble import EAB_CREDENTIALS, Pebble, pebble
 from tests.harness.wait import eventually
 
 
-class Web:
+class ChallengeServer:
     """A web server that answers the authority's questions as every node does."""
 
     def __init__(self) -> None:
@@ -60,8 +60,8 @@ class Web:
 
 
 @pytest.fixture(scope="module")
-def web() -> Iterator[Web]:
-    made = Web()
+def web() -> Iterator[ChallengeServer]:
+    made = ChallengeServer()
     thread = threading.Thread(target=made.server.serve_forever)
     thread.start()
     yield made
@@ -71,103 +71,103 @@ def web() -> Iterator[Web]:
 
 
 @pytest.fixture(scope="module")
-def server(web: Web, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pebble]:
+def server(web: ChallengeServer, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pebble]:
     with pebble(tmp_path_factory.mktemp("pebble"), web.port, bound=True) as made:
         yield made
 
 
 @pytest.fixture(scope="module")
-def registered_account(server: Pebble) -> Account:
-    unknown = Account(directory=server.directory, key=authority.new_key(), roots=server.roots)
-    url = authority.register(unknown, "ops@example.com", *BINDING)
-    assert authority.register(unknown, "", *BINDING) == url  # the key is known by now
-    return Account(directory=unknown.directory, key=unknown.key, url=url, roots=unknown.roots)
+def registered_account(server: Pebble) -> AcmeAccount:
+    unknown = AcmeAccount(directory=server.directory, key=authority.generate_key(), roots=server.roots)
+    url = authority.register_account(unknown, "ops@example.com", *EAB_CREDENTIALS)
+    assert authority.register_account(unknown, "", *EAB_CREDENTIALS) == url  # the key is known by now
+    return AcmeAccount(directory=unknown.directory, key=unknown.key, url=url, roots=unknown.roots)
 
 
 @pytest.fixture
-def account(registered_account: Account, web: Web) -> Account:
+def account(registered_account: AcmeAccount, web: ChallengeServer) -> AcmeAccount:
     """Make the web server respond to HTTP challenges for this account; other tests point it at their own."""
     web.thumbprint = authority.thumbprint(registered_account.key)
     return registered_account
 
 
-def names_in(chain: str) -> list[str]:
+def certificate_dns_names(chain: str) -> list[str]:
     leaf = x509.load_pem_x509_certificates(chain.encode())[0]
     names = leaf.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     return sorted(names.get_values_for_type(x509.DNSName))
 
 
-def test_names_are_proved_by_http(account: Account) -> None:
-    order = authority.order(account, ["shop.example.com", "www.example.com"], authority.new_key(), "")
-    chain = authority.finish(account, order, None)
-    assert names_in(chain) == ["shop.example.com", "www.example.com"]
-    since, until = authority.life(chain)
+def test_http01_challenge_issues_certificate(account: AcmeAccount) -> None:
+    order = authority.create_order(account, ["shop.example.com", "www.example.com"], authority.generate_key(), "")
+    chain = authority.complete_order(account, order, None)
+    assert certificate_dns_names(chain) == ["shop.example.com", "www.example.com"]
+    since, until = authority.validity_period(chain)
     assert (until - since).days >= 89
 
 
-def test_names_with_a_star_are_proved_by_dns(account: Account, server: Pebble) -> None:
-    order = authority.order(account, ["*.example.com", "example.com"], authority.new_key(), "")
-    with pytest.raises(Refused, match=r"\*\.example\.com can be proved by DNS alone"):
-        authority.finish(account, order, None)
+def test_wildcard_names_require_dns01_challenge(account: AcmeAccount, server: Pebble) -> None:
+    order = authority.create_order(account, ["*.example.com", "example.com"], authority.generate_key(), "")
+    with pytest.raises(AcmeError, match=r"\*\.example\.com can be proved by DNS alone"):
+        authority.complete_order(account, order, None)
 
     def publish(records: object) -> None:
         for name, value in records:  # type: ignore[attr-defined]
             server.tell("set-txt", host=f"{name}.", value=value)
 
-    assert names_in(authority.finish(account, order, publish)) == ["*.example.com", "example.com"]
+    assert certificate_dns_names(authority.complete_order(account, order, publish)) == ["*.example.com", "example.com"]
 
 
-def test_a_name_that_leads_elsewhere_is_named_with_the_reason(account: Account, web: Web) -> None:
+def test_failed_challenge_reports_hostname_and_reason(account: AcmeAccount, web: ChallengeServer) -> None:
     right, web.thumbprint = web.thumbprint, "another"
     try:
-        order = authority.order(account, ["elsewhere.example.com"], authority.new_key(), "")
-        with pytest.raises(Refused, match=r"elsewhere\.example\.com could not be proved: ") as refused:
-            authority.finish(account, order, None)
-        assert refused.value.names == ["elsewhere.example.com"]
+        order = authority.create_order(account, ["elsewhere.example.com"], authority.generate_key(), "")
+        with pytest.raises(AcmeError, match=r"elsewhere\.example\.com could not be proved: ") as refused:
+            authority.complete_order(account, order, None)
+        assert refused.value.failed_names == ["elsewhere.example.com"]
     finally:
         web.thumbprint = right
 
 
-def test_what_is_no_authority_is_told_in_a_sentence(account: Account, web: Web) -> None:
-    lost = Account(directory=f"http://127.0.0.1:{web.port}/dir", key=account.key)
-    with pytest.raises(Refused, match="the authority does not answer as it should"):
-        authority.register(lost, "", "", "")
+def test_non_acme_server_gives_clear_error(account: AcmeAccount, web: ChallengeServer) -> None:
+    lost = AcmeAccount(directory=f"http://127.0.0.1:{web.port}/dir", key=account.key)
+    with pytest.raises(AcmeError, match="the authority does not answer as it should"):
+        authority.register_account(lost, "", "", "")
 
 
 @asynccontextmanager
-async def cluster(server: Pebble) -> AsyncIterator[Context]:
+async def configured_manager(server: Pebble) -> AsyncIterator[Context]:
     """A manager's state with a service at shop.example.com, and the settings for this authority."""
     async with open_store(MemoryLog()) as store:
-        await store.commit(seed(store.view(), "node0", ["10.0.0.0/8"]))
+        await store.commit(bootstrap_changes(store.view(), "node0", ["10.0.0.0/8"]))
         vault = Vault(bytes(32))
-        context = Context(store, Dispatcher(store), vault, Alone("node0"), "node0", ["10.0.0.0/8"])
-        app = application(WebSettings(context).routes(), store)
+        context = Context(store, Dispatcher(store), vault, StandaloneGroup("node0"), "node0", ["10.0.0.0/8"])
+        app = create_local_app(WebSettingsApi(context).routes(), store)
         async with TestClient(TestServer(app)) as client:
             wish = {
                 "Directory": server.directory,
                 "Roots": server.roots,
                 "Email": "ops@example.com",
-                "Binding": BINDING[0],
-                "BindingKey": BINDING[1],
+                "Binding": EAB_CREDENTIALS[0],
+                "BindingKey": EAB_CREDENTIALS[1],
             }
             assert (await client.post(f"{PATH}/settings", json=wish)).status == 204
             shown = await (await client.get(f"{PATH}/settings")).text()
             assert server.directory in shown
-            assert BINDING[1] not in shown
+            assert EAB_CREDENTIALS[1] not in shown
         await store.commit(
-            [Put(Service(id="web", spec=ServiceSpec(name="web", web=[WebAddress(host="shop.example.com")])))]
+            [Put(Service(id="web", spec=ServiceSpec(name="web", web=[WebRoute(host="shop.example.com")])))]
         )
         yield context
 
 
-def certificate(context: Context) -> WebCertificate | None:
+def stored_certificate(context: Context) -> WebCertificate | None:
     return next(iter(context.store.view().all(WebCertificate)), None)
 
 
 @asynccontextmanager
-async def certifier(context: Context) -> AsyncIterator[None]:
+async def running_certifier(context: Context) -> AsyncIterator[None]:
     """It leads, until the end of the block."""
-    work = asyncio.create_task(Certifier(context).run())
+    work = asyncio.create_task(CertificateController(context).run())
     try:
         yield
     finally:
@@ -176,55 +176,55 @@ async def certifier(context: Context) -> AsyncIterator[None]:
             await work
 
 
-async def test_the_leader_gets_a_certificate_and_the_next_one_goes_on(
-    server: Pebble, web: Web, monkeypatch: pytest.MonkeyPatch
+async def test_new_leader_resumes_pending_order(
+    server: Pebble, web: ChallengeServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(certifying, "TOGETHER", 0.01)
-    monkeypatch.setattr(issuing, "SPREAD", 0.01)
+    monkeypatch.setattr(certifying, "BATCH_DELAY", 0.01)
+    monkeypatch.setattr(issuing, "THUMBPRINT_PROPAGATION_DELAY", 0.01)
     held = threading.Event()
-    finish = authority.finish
+    finish = authority.complete_order
 
-    def slow(*given: Any) -> str:
+    def block_then_fail(*given: Any) -> str:
         """The leader ends when the order stands, and before it is proved."""
         held.wait()
-        raise Refused("this leader is gone")
+        raise AcmeError("this leader is gone")
 
-    async with cluster(server) as context:
-        monkeypatch.setattr(authority, "finish", slow)
-        async with certifier(context):
-            await eventually(lambda: bool((one := certificate(context)) and one.order))
+    async with configured_manager(server) as context:
+        monkeypatch.setattr(authority, "complete_order", block_then_fail)
+        async with running_certifier(context):
+            await eventually(lambda: bool((one := stored_certificate(context)) and one.order))
         held.set()
-        begun = certificate(context)
+        begun = stored_certificate(context)
         assert begun is not None
 
-        monkeypatch.setattr(authority, "finish", finish)
-        monkeypatch.setattr(authority, "order", None)  # there is one
-        web.thumbprint = config(context.store.view()).thumbprint
-        async with certifier(context):
-            await eventually(lambda: bool((one := certificate(context)) and one.chain))
-        done = certificate(context)
+        monkeypatch.setattr(authority, "complete_order", finish)
+        monkeypatch.setattr(authority, "create_order", None)  # there is one
+        web.thumbprint = get_web_config(context.store.view()).thumbprint
+        async with running_certifier(context):
+            await eventually(lambda: bool((one := stored_certificate(context)) and one.chain))
+        done = stored_certificate(context)
         assert done is not None
-        assert names_in(done.chain) == ["shop.example.com"]
+        assert certificate_dns_names(done.chain) == ["shop.example.com"]
         assert b"PRIVATE KEY" in context.vault.unseal(done.id, done.sealed_key)
         assert (done.order, done.trouble) == (b"", "")
         assert done.since < done.renew_at < done.until
 
 
-async def test_what_the_authority_says_stands_with_the_address(
-    server: Pebble, web: Web, monkeypatch: pytest.MonkeyPatch
+async def test_ca_error_is_recorded_and_retry_is_scheduled(
+    server: Pebble, web: ChallengeServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(certifying, "TOGETHER", 0.01)
-    monkeypatch.setattr(issuing, "SPREAD", 0.01)
+    monkeypatch.setattr(certifying, "BATCH_DELAY", 0.01)
+    monkeypatch.setattr(issuing, "THUMBPRINT_PROPAGATION_DELAY", 0.01)
     web.thumbprint = "another"
-    async with cluster(server) as context, certifier(context):
-        await eventually(lambda: bool((one := certificate(context)) and one.trouble))
-        failed = certificate(context)
+    async with configured_manager(server) as context, running_certifier(context):
+        await eventually(lambda: bool((one := stored_certificate(context)) and one.trouble))
+        failed = stored_certificate(context)
         assert failed is not None
         assert failed.trouble.startswith("shop.example.com could not be proved: ")
         assert failed.next_try > context.store.view().now
 
 
-def test_a_program_puts_proofs_into_dns(account: Account, server: Pebble, tmp_path: Path) -> None:
+def test_dns_hook_adds_and_removes_challenge_records(account: AcmeAccount, server: Pebble, tmp_path: Path) -> None:
     program = tmp_path / "dns"
     program.write_text(
         '#!/bin/sh\n[ "$1" = add ] && path=set-txt || path=clear-txt\n'
@@ -233,23 +233,23 @@ def test_a_program_puts_proofs_into_dns(account: Account, server: Pebble, tmp_pa
     )
     program.chmod(0o755)
     settings = {"wait": "0", "SEEN": str(tmp_path / "seen"), "SERVER": server.dns_told}
-    with zone(str(program), settings) as publish:
-        order = authority.order(account, ["*.shop.example.org"], authority.new_key(), "")
-        assert names_in(authority.finish(account, order, publish)) == ["*.shop.example.org"]
+    with challenge_publisher(str(program), settings) as publish:
+        order = authority.create_order(account, ["*.shop.example.org"], authority.generate_key(), "")
+        assert certificate_dns_names(authority.complete_order(account, order, publish)) == ["*.shop.example.org"]
     name = "_acme-challenge.shop.example.org"
     assert (tmp_path / "seen").read_text() == f"add {name}\nremove {name}\n"
 
 
-def test_a_program_that_fails_says_why(tmp_path: Path) -> None:
+def test_dns_hook_failure_reports_reason(tmp_path: Path) -> None:
     program = tmp_path / "dns"
     program.write_text('#!/bin/sh\necho "wrong token" >&2\nexit 3\n')
     program.chmod(0o755)
     for path, why in ((str(program), "wrong token"), ("/nowhere/dns", "No such file")):
-        with zone(path, {"wait": "0"}) as publish, pytest.raises(Refused, match=why):
+        with challenge_publisher(path, {"wait": "0"}) as publish, pytest.raises(AcmeError, match=why):
             publish([("_acme-challenge.a.example", "x")])
 
 
-class _Updates(socketserver.BaseRequestHandler):
+class _DnsUpdateHandler(socketserver.BaseRequestHandler):
     """A DNS server that takes updates signed by the key "shoal", and notes them."""
 
     seen: ClassVar[list[str]] = []
@@ -263,35 +263,40 @@ class _Updates(socketserver.BaseRequestHandler):
         self.request.sendall(struct.pack("!H", len(answer)) + answer)
 
 
-def test_a_dns_server_gets_signed_updates() -> None:
-    with socketserver.TCPServer(("127.0.0.1", 0), _Updates) as server:
+def test_rfc2136_provider_sends_signed_updates() -> None:
+    with socketserver.TCPServer(("127.0.0.1", 0), _DnsUpdateHandler) as server:
         thread = threading.Thread(target=server.serve_forever)
         thread.start()
         port = str(server.server_address[1])
         settings = {"server": "127.0.0.1", "port": port, "zone": "example.com", "key": "shoal", "secret": "c2VjcmV0"}
-        with zone("rfc2136", {**settings, "wait": "0"}) as publish:
+        with challenge_publisher("rfc2136", {**settings, "wait": "0"}) as publish:
             publish([("_acme-challenge.a.example.com", "proof")])
         server.shutdown()
         thread.join()
     name = "_acme-challenge.a.example.com."
-    assert _Updates.seen == [f'{name} 60 IN TXT "proof"', f'{name} 0 NONE TXT "proof"']
-    with zone("rfc2136", {"wait": "0"}) as publish, pytest.raises(Refused, match="rfc2136 needs the setting key"):
+    assert _DnsUpdateHandler.seen == [f'{name} 60 IN TXT "proof"', f'{name} 0 NONE TXT "proof"']
+    with (
+        challenge_publisher("rfc2136", {"wait": "0"}) as publish,
+        pytest.raises(AcmeError, match="rfc2136 needs the setting key"),
+    ):
         publish([("_acme-challenge.a.example.com", "proof")])
 
 
-async def test_the_authority_may_want_a_certificate_renewed_sooner(
-    server: Pebble, web: Web, monkeypatch: pytest.MonkeyPatch
+async def test_renewal_information_triggers_early_renewal(
+    server: Pebble, web: ChallengeServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Pebble gives no advice: this one has to revoke what it gave."""
-    monkeypatch.setattr(certifying, "TOGETHER", 0.01)
-    monkeypatch.setattr(issuing, "SPREAD", 0.01)
-    async with cluster(server) as context:
-        async with certifier(context):
-            await eventually(lambda: bool(config(context.store.view()).thumbprint))
-            web.thumbprint = config(context.store.view()).thumbprint
-            await eventually(lambda: bool((one := certificate(context)) and one.chain), timeout=300)
-        first = certificate(context)
+    monkeypatch.setattr(certifying, "BATCH_DELAY", 0.01)
+    monkeypatch.setattr(issuing, "THUMBPRINT_PROPAGATION_DELAY", 0.01)
+    async with configured_manager(server) as context:
+        async with running_certifier(context):
+            await eventually(lambda: bool(get_web_config(context.store.view()).thumbprint))
+            web.thumbprint = get_web_config(context.store.view()).thumbprint
+            await eventually(lambda: bool((one := stored_certificate(context)) and one.chain), timeout=300)
+        first = stored_certificate(context)
         assert first is not None
-        monkeypatch.setattr(authority, "advice", lambda *_: context.store.view().now)
-        async with certifier(context):
-            await eventually(lambda: bool((one := certificate(context)) and one.since > first.since), timeout=300)
+        monkeypatch.setattr(authority, "suggested_renewal_time", lambda *_: context.store.view().now)
+        async with running_certifier(context):
+            await eventually(
+                lambda: bool((one := stored_certificate(context)) and one.since > first.since), timeout=300
+            )

@@ -33,20 +33,20 @@ from common.model.service import Replicated, SecretReference, TaskRestartPolicy
 from common.settings import Settings
 from manager.dispatcher import Dispatcher
 from manager.loops.all import all_loops
-from manager.loops.driver import Driver
+from manager.loops.driver import LoopDriver
 from manager.store.base import Delete, Put
 from manager.store.memory_log import MemoryLog
 from manager.store.store import StateStore, open_store
-from tests.harness.serving import serving, working
+from tests.harness.serving import background_tasks, serving
 from tests.harness.tasks import FakeHost, FixedMembership
 from tests.harness.wait import eventually
-from worker.session.base import Phase
+from worker.session.base import ContainerPhase
 from worker.session.client import ManagerSession
 
 replace = msgspec.structs.replace
 
 
-class Networks:
+class FakeNetworks:
     """A ClusterNetworks that only remembers."""
 
     shows_clients = True
@@ -79,29 +79,29 @@ class Networks:
         self.endpoints = endpoints
 
 
-class Plane:
+class ControlPlane:
     """A manager and a worker in one process."""
 
     def __init__(self, folder: Path, store: StateStore) -> None:
         self.settings = Settings(root=folder / "root", state=folder)
         self.store = store
         self.host = FakeHost()
-        self.networks = Networks()
+        self.networks = FakeNetworks()
 
     @asynccontextmanager
     async def manager(self) -> AsyncIterator[Dispatcher]:
         dispatcher = Dispatcher(self.store)
         app = web.Application()
         app.add_routes(dispatcher.routes())
-        driver = Driver(self.store, all_loops())
-        async with serving(app, self.settings.manager_socket), working(dispatcher.run(), driver.run()):
+        driver = LoopDriver(self.store, all_loops())
+        async with serving(app, self.settings.manager_socket), background_tasks(dispatcher.run(), driver.run()):
             yield dispatcher
 
     @asynccontextmanager
     async def worker(self) -> AsyncIterator[None]:
         engine: Any = SimpleNamespace(settings=self.settings, networks=self.networks)
         membership = FixedMembership("node1", self.settings.manager_socket)
-        async with working(ManagerSession(engine, membership, self.host).run()):
+        async with background_tasks(ManagerSession(engine, membership, self.host).run()):
             yield
 
     async def change(self, id: str, change: Callable[[Service], Service]) -> None:
@@ -118,18 +118,18 @@ class Plane:
         return [task for task in self.store.view().all(Task) if task.status.state is state]
 
     def live(self) -> list[str]:
-        return [id for id, container in self.host.containers.items() if container.phase is Phase.RUNNING]
+        return [id for id, container in self.host.containers.items() if container.phase is ContainerPhase.RUNNING]
 
 
 @pytest.fixture
-async def plane(tmp_path: Path) -> AsyncIterator[Plane]:
+async def plane(tmp_path: Path) -> AsyncIterator[ControlPlane]:
     async with open_store(MemoryLog()) as store:
         ingress = Network(id="ingress", spec=NetworkSpec(name="ingress", driver="overlay", scope="swarm", ingress=True))
         await store.commit([Put(Cluster(id="cluster")), Put(Node(id="node1")), Put(ingress)])
-        yield Plane(tmp_path, store)
+        yield ControlPlane(tmp_path, store)
 
 
-def service(replicas: int, **spec: Any) -> Service:
+def make_service(replicas: int, **spec: Any) -> Service:
     template = TaskSpec(
         container_spec=ContainerSpec(image="busybox", **spec), restart_policy=TaskRestartPolicy(delay=0)
     )
@@ -137,54 +137,57 @@ def service(replicas: int, **spec: Any) -> Service:
     return Service(id="web", spec=ServiceSpec(name="web", task_template=template, mode=mode))
 
 
-def scaled(replicas: int) -> Callable[[Service], Service]:
+def scale_to(replicas: int) -> Callable[[Service], Service]:
     mode = ServiceMode(replicated=Replicated(replicas=replicas))
     return lambda service: replace(service, spec=replace(service.spec, mode=mode))
 
 
-async def test_a_service_runs_scales_and_goes(plane: Plane) -> None:
+async def test_service_is_created_scaled_and_removed(plane: ControlPlane) -> None:
     async with plane.manager(), plane.worker():
-        await plane.store.commit([Put(service(5))])
+        await plane.store.commit([Put(make_service(5))])
         await eventually(lambda: len(plane.tasks()) == len(plane.live()) == 5)
-        await plane.change("web", scaled(2))
+        await plane.change("web", scale_to(2))
         await eventually(lambda: len(plane.host.containers) == len(plane.tasks()) == 2)
         await plane.remove("web")
         await eventually(lambda: not plane.host.containers)
 
 
-async def test_a_failed_task_is_replaced(plane: Plane) -> None:
+async def test_a_failed_task_is_replaced(plane: ControlPlane) -> None:
     async with plane.manager(), plane.worker():
-        await plane.store.commit([Put(service(2))])
+        await plane.store.commit([Put(make_service(2))])
         await eventually(lambda: len(plane.live()) == 2)
         victim = plane.live()[0]
-        plane.host.change(victim, phase=Phase.EXITED, exit_code=9)
+        plane.host.change(victim, phase=ContainerPhase.EXITED, exit_code=9)
         await eventually(lambda: len(plane.live()) == 2 and victim not in plane.live())
         task = plane.store.view().get(Task, victim)
         assert task is not None
         assert (task.status.state, task.status.err) == (TaskState.FAILED, "task: non-zero exit (9)")
 
 
-async def test_a_broken_image_is_rejected_with_its_reason(plane: Plane) -> None:
+async def test_a_broken_image_is_rejected_with_its_reason(plane: ControlPlane) -> None:
     async with plane.manager(), plane.worker():
-        broken = service(1)
+        broken = make_service(1)
         plane.host.always_broken = NotFound("No such image: busybox")
         await plane.store.commit([Put(broken)])
         await eventually(lambda: bool(plane.tasks(TaskState.REJECTED)))
         assert plane.tasks(TaskState.REJECTED)[0].status.err == "No such image: busybox"
 
 
-async def test_secrets_come_with_the_tasks_that_need_them(plane: Plane) -> None:
+async def test_secrets_are_delivered_with_their_tasks(plane: ControlPlane) -> None:
     reference = SecretReference(secret_id="s", secret_name="password")
     async with plane.manager(), plane.worker():
         await plane.store.commit(
-            [Put(Secret(id="s", spec=SecretSpec(name="password", data=b"x"))), Put(service(1, secrets=[reference]))]
+            [
+                Put(Secret(id="s", spec=SecretSpec(name="password", data=b"x"))),
+                Put(make_service(1, secrets=[reference])),
+            ]
         )
         await eventually(lambda: len(plane.tasks()) == 1)
         assert [secret.spec.data for secret in plane.host.secrets.values()] == [b"x"]
 
 
-async def test_the_services_labels_come_with_its_tasks(plane: Plane) -> None:
-    labelled = service(1)
+async def test_service_labels_are_delivered_with_tasks(plane: ControlPlane) -> None:
+    labelled = make_service(1)
     labelled = replace(labelled, spec=replace(labelled.spec, labels={"tier": "front"}))
     async with plane.manager(), plane.worker():
         await plane.store.commit([Put(labelled)])
@@ -192,32 +195,32 @@ async def test_the_services_labels_come_with_its_tasks(plane: Plane) -> None:
         assert [task.service_annotations for task in plane.host.tasks.values()] == [{"tier": "front"}]
 
 
-async def test_a_worker_that_restarts_keeps_its_tasks(plane: Plane) -> None:
+async def test_a_worker_that_restarts_keeps_its_tasks(plane: ControlPlane) -> None:
     async with plane.manager():
         async with plane.worker():
-            await plane.store.commit([Put(service(3))])
+            await plane.store.commit([Put(make_service(3))])
             await eventually(lambda: len(plane.tasks()) == 3)
         calls = list(plane.host.calls)
         async with plane.worker():
-            await plane.change("web", scaled(4))
+            await plane.change("web", scale_to(4))
             await eventually(lambda: len(plane.tasks()) == 4)
     assert [what for what, _ in plane.host.calls[len(calls) :]] == ["prepare", "start"]
 
 
-async def test_what_happened_without_a_manager_is_told_to_the_next(plane: Plane) -> None:
+async def test_task_exit_during_manager_outage_is_reported_after_reconnect(plane: ControlPlane) -> None:
     async with plane.worker():
         async with plane.manager():
-            await plane.store.commit([Put(service(2))])
+            await plane.store.commit([Put(make_service(2))])
             await eventually(lambda: len(plane.tasks()) == 2)
         victim = plane.live()[0]
-        plane.host.change(victim, phase=Phase.EXITED, exit_code=1)
+        plane.host.change(victim, phase=ContainerPhase.EXITED, exit_code=1)
         async with plane.manager():
             await eventually(lambda: len(plane.live()) == len(plane.tasks()) == 2 and victim not in plane.live())
 
 
-async def test_a_task_that_is_gone_by_force_leaves_no_container(plane: Plane) -> None:
+async def test_deleting_task_from_store_removes_its_container(plane: ControlPlane) -> None:
     async with plane.manager(), plane.worker():
-        await plane.store.commit([Put(service(1))])
+        await plane.store.commit([Put(make_service(1))])
         await eventually(lambda: len(plane.tasks()) == 1)
         view = plane.store.view()
         web = view.get(Service, "web")
@@ -226,9 +229,9 @@ async def test_a_task_that_is_gone_by_force_leaves_no_container(plane: Plane) ->
         await eventually(lambda: not plane.host.containers)
 
 
-async def test_published_ports_reach_the_worker(plane: Plane) -> None:
+async def test_published_ports_reach_the_worker(plane: ControlPlane) -> None:
     port = PortConfig(target_port=80, published_port=8080)
-    published = service(2)
+    published = make_service(2)
     published = replace(published, spec=replace(published.spec, endpoint_spec=EndpointSpec(ports=[port])))
     async with plane.manager(), plane.worker():
         await plane.store.commit([Put(published)])

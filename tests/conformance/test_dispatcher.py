@@ -29,22 +29,22 @@ from common.model import (
     VolumeHome,
     VolumeHomeSpec,
 )
-from common.model.beyond import KNOWN
+from common.model.beyond import SUPPORTED_FEATURES
 from common.model.node import DispatcherConfig, EngineDescription, ManagerStatus, RootCA, TLSInfo
-from manager.ca.guard import PEER
+from manager.ca.guard import PEER_KEY
 from manager.dispatcher import Dispatcher
-from manager.dispatcher.debounce import SHORTEST
+from manager.dispatcher.debounce import MIN_ROUND_INTERVAL
 from manager.store.base import Delete, Put
 from manager.store.memory_log import MemoryLog
 from manager.store.store import StateStore, open_store
-from tests.harness.serving import serving, working
+from tests.harness.serving import background_tasks, serving
 from tests.harness.wait import eventually
-from tests.unit.dispatcher.objects import CLUSTER, task
+from tests.unit.dispatcher.objects import CLUSTER, make_web_task
 
 NOW = datetime(2024, 5, 1, tzinfo=UTC)
 
 
-class Peer:
+class ScriptedWorker:
     """Speaks for a worker, one message at a time."""
 
     def __init__(self, socket: aiohttp.ClientWebSocketResponse) -> None:
@@ -72,7 +72,7 @@ class Peer:
         return await self.receive()
 
 
-class World:
+class DispatcherHarness:
     def __init__(self, store: StateStore, dispatcher: Dispatcher, path: Path) -> None:
         self.store = store
         self.dispatcher = dispatcher
@@ -82,31 +82,31 @@ class World:
     @web.middleware
     async def guard(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         if self.sender is not None:
-            request[PEER] = self.sender
+            request[PEER_KEY] = self.sender
         return await handler(request)
 
     @asynccontextmanager
-    async def peer(self) -> AsyncIterator[Peer]:
+    async def peer(self) -> AsyncIterator[ScriptedWorker]:
         async with (
             aiohttp.ClientSession(connector=aiohttp.UnixConnector(str(self._path))) as http,
             http.ws_connect("http://manager/shoal/v1/session") as socket,
         ):
-            yield Peer(socket)
+            yield ScriptedWorker(socket)
 
 
 @pytest.fixture
-async def world(tmp_path: Path) -> AsyncIterator[World]:
+async def world(tmp_path: Path) -> AsyncIterator[DispatcherHarness]:
     async with open_store(MemoryLog()) as store:
         await store.commit(CLUSTER)
         dispatcher = Dispatcher(store)
-        made = World(store, dispatcher, tmp_path / "socket")
+        made = DispatcherHarness(store, dispatcher, tmp_path / "socket")
         app = web.Application(middlewares=[made.guard])
         app.add_routes(dispatcher.routes())
-        async with serving(app, tmp_path / "socket", cancel=True), working(dispatcher.run()):
+        async with serving(app, tmp_path / "socket", cancel=True), background_tasks(dispatcher.run()):
             yield made
 
 
-async def test_a_session_brings_all_then_what_changes(world: World) -> None:
+async def test_session_sends_complete_then_incremental_assignments(world: DispatcherHarness) -> None:
     async with world.peer() as peer:
         first = await peer.hello()
         assert isinstance(first, wire.Complete)
@@ -114,13 +114,13 @@ async def test_a_session_brings_all_then_what_changes(world: World) -> None:
         await eventually(
             lambda: [n.status.state for n in world.store.view().find(Node, "hostname", "box")] == ["ready"]
         )
-        await world.store.commit([Put(task())])
+        await world.store.commit([Put(make_web_task())])
         second = await peer.receive()
         assert isinstance(second, wire.Incremental)
         assert (second.sequence, list(second.changed.tasks)) == (2, ["t1"])
 
 
-async def test_a_node_speaks_for_itself_alone_also_where_its_connection_has_ended(world: World) -> None:
+async def test_hello_node_id_must_match_certificate(world: DispatcherHarness) -> None:
     world.sender = Sender("n2", "worker", "cluster")
     async with world.peer() as peer:
         await peer.send(wire.Hello(node_id="n1", description=NodeDescription(hostname="box")))
@@ -130,26 +130,26 @@ async def test_a_node_speaks_for_itself_alone_also_where_its_connection_has_ende
         assert isinstance(await peer.hello("n1"), wire.Complete)
 
 
-async def test_a_worker_that_has_everything_is_sent_nothing(world: World) -> None:
-    await world.store.commit([Put(task())])
+async def test_worker_with_matching_digest_gets_no_full_resync(world: DispatcherHarness) -> None:
+    await world.store.commit([Put(make_web_task())])
     async with world.peer() as peer:
         first = await peer.hello()
     assert isinstance(first, wire.Complete)
     async with world.peer() as peer:
-        assert await peer.hello(digest=wire.digest(first.assignments)) == wire.Incremental(sequence=1)
-        await world.store.commit([Put(task(2))])
+        assert await peer.hello(digest=wire.assignments_digest(first.assignments)) == wire.Incremental(sequence=1)
+        await world.store.commit([Put(make_web_task(2))])
         assert isinstance(await peer.receive(), wire.Incremental)
     async with world.peer() as peer:
         assert isinstance(await peer.hello(digest="something else"), wire.Complete)
 
 
-@pytest.mark.parametrize(("knows", "compares"), [(KNOWN, True), (KNOWN[:-1], False)])
-async def test_only_a_worker_that_knows_all_fields_compares_its_assignments(
-    world: World, knows: list[str], compares: bool
+@pytest.mark.parametrize(("knows", "compares"), [(SUPPORTED_FEATURES, True), (SUPPORTED_FEATURES[:-1], False)])
+async def test_assignment_digest_is_sent_only_to_workers_with_all_features(
+    world: DispatcherHarness, knows: list[str], compares: bool
 ) -> None:
     async with world.peer() as peer:
         await peer.hello(knows=knows)
-        examined = asyncio.ensure_future(world.dispatcher.examine("n1", wire.NetworkRequest(id="")))
+        examined = asyncio.ensure_future(world.dispatcher.check_node_network("n1", wire.NetworkRequest(id="")))
         while not isinstance(asked := await peer.receive(), wire.NetworkRequest):
             pass
         await peer.send(wire.NetworkReport(id=asked.id))
@@ -157,12 +157,12 @@ async def test_only_a_worker_that_knows_all_fields_compares_its_assignments(
     assert bool(asked.digest) is compares
 
 
-async def test_many_changes_travel_together(world: World) -> None:
+async def test_changes_are_batched(world: DispatcherHarness) -> None:
     async with world.peer() as peer:
         await peer.hello()
         began = time.monotonic()
         for number in range(1, 201):
-            await world.store.commit([Put(task(number))])
+            await world.store.commit([Put(make_web_task(number))])
         tasks: set[str] = set()
         messages = 0
         while len(tasks) < 200:
@@ -170,11 +170,11 @@ async def test_many_changes_travel_together(world: World) -> None:
             assert isinstance(message, wire.Incremental)
             tasks |= message.changed.tasks.keys()
             messages += 1
-        assert messages <= 2 + (time.monotonic() - began) / SHORTEST, "one in each round"
+        assert messages <= 2 + (time.monotonic() - began) / MIN_ROUND_INTERVAL, "one in each round"
 
 
-async def test_statuses_reach_the_store(world: World) -> None:
-    await world.store.commit([Put(task(1)), Put(task(2, "n2"))])
+async def test_statuses_reach_the_store(world: DispatcherHarness) -> None:
+    await world.store.commit([Put(make_web_task(1)), Put(make_web_task(2, "n2"))])
     async with world.peer() as peer:
         await peer.hello()
         running = TaskStatus(state=TaskState.RUNNING, timestamp=NOW)
@@ -182,8 +182,8 @@ async def test_statuses_reach_the_store(world: World) -> None:
         await eventually(lambda: [t.id for t in world.store.view().find(Task, "state", "running")] == ["t1"])
 
 
-async def test_a_tasks_error_has_a_sensible_length(world: World) -> None:
-    await world.store.commit([Put(task(1))])
+async def test_long_task_error_is_truncated(world: DispatcherHarness) -> None:
+    await world.store.commit([Put(make_web_task(1))])
     async with world.peer() as peer:
         await peer.hello()
         status = TaskStatus(state=TaskState.FAILED, err="x" * (1 << 20))
@@ -193,7 +193,7 @@ async def test_a_tasks_error_has_a_sensible_length(world: World) -> None:
         assert failed.status.err == "x" * 8192 + "… (cut)"
 
 
-async def test_a_report_changes_the_description(world: World) -> None:
+async def test_report_updates_node_description(world: DispatcherHarness) -> None:
     async with world.peer() as peer:
         await peer.hello()
         await eventually(lambda: bool(world.store.view().find(Node, "hostname", "box")))
@@ -201,7 +201,7 @@ async def test_a_report_changes_the_description(world: World) -> None:
         await eventually(lambda: bool(world.store.view().find(Node, "hostname", "renamed")))
 
 
-async def test_beats_are_answered(world: World) -> None:
+async def test_heartbeats_are_acknowledged(world: DispatcherHarness) -> None:
     async with world.peer() as peer:
         await peer.hello()
         for _ in range(3):
@@ -209,7 +209,7 @@ async def test_beats_are_answered(world: World) -> None:
             assert await peer.receive() == wire.Beat()
 
 
-async def test_a_shorter_grace_period_makes_workers_beat_more_often_at_once(world: World) -> None:
+async def test_shorter_heartbeat_period_is_sent_immediately(world: DispatcherHarness) -> None:
     async with world.peer() as peer:
         await peer.hello()
         await eventually(lambda: bool(world.store.view().find(Node, "hostname", "box")))
@@ -220,8 +220,8 @@ async def test_a_shorter_grace_period_makes_workers_beat_more_often_at_once(worl
         assert await peer.receive() == wire.Beat()
 
 
-async def test_a_session_begins_once_the_view_holds_what_all_managers_committed(
-    world: World, monkeypatch: pytest.MonkeyPatch
+async def test_first_assignments_wait_for_read_barrier(
+    world: DispatcherHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A manager that is behind would take tasks from the worker that another one gave it."""
     caught_up = asyncio.Event()
@@ -231,15 +231,15 @@ async def test_a_session_begins_once_the_view_holds_what_all_managers_committed(
         assert isinstance(await peer.receive(), wire.Welcome)
         await peer.send(wire.Beat())
         assert await peer.receive() == wire.Beat()
-        await world.store.commit([Put(task())])
+        await world.store.commit([Put(make_web_task())])
         caught_up.set()
         first = await peer.receive()
         assert isinstance(first, wire.Complete)
         assert list(first.assignments.tasks) == ["t1"]
 
 
-async def test_a_manager_that_has_lost_the_others_takes_no_sessions(
-    world: World, monkeypatch: pytest.MonkeyPatch
+async def test_manager_without_quorum_closes_and_rejects_sessions(
+    world: DispatcherHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def barrier() -> None:
         raise Unavailable("no leader")
@@ -252,12 +252,12 @@ async def test_a_manager_that_has_lost_the_others_takes_no_sessions(
         await peer.send(wire.Hello(node_id="n1", description=NodeDescription()))
         assert await peer.farewell() == "this manager has lost the others: find another one"
     monkeypatch.undo()
-    await eventually(lambda: not world.dispatcher.readiness.reason)
+    await eventually(lambda: not world.dispatcher.readiness.unready_reason)
     async with world.peer() as peer:
         assert isinstance(await peer.hello(), wire.Complete)
 
 
-async def test_a_worker_that_falls_silent_loses_its_session_and_its_node_is_down(world: World) -> None:
+async def test_heartbeat_timeout_closes_session_and_marks_node_down(world: DispatcherHarness) -> None:
     cluster = Cluster(id="c")
     dispatcher = replace(cluster.spec.dispatcher, heartbeat_period=SECOND // 2)
     await world.store.commit([Put(replace(cluster, spec=replace(cluster.spec, dispatcher=dispatcher)))])
@@ -267,14 +267,14 @@ async def test_a_worker_that_falls_silent_loses_its_session_and_its_node_is_down
     await eventually(lambda: {n.status.state for n in world.store.view().all(Node)} == {"down"})
 
 
-async def test_a_manager_that_stops_says_so_first(world: World) -> None:
+async def test_stopping_manager_closes_sessions_with_reason(world: DispatcherHarness) -> None:
     async with world.peer() as peer:
         await peer.hello()
         await world.dispatcher.stop()
         assert await peer.farewell() == "this manager stops"
 
 
-async def test_a_node_hears_of_its_membership_and_of_each_change(world: World) -> None:
+async def test_node_receives_membership_updates(world: DispatcherHarness) -> None:
     cluster = Cluster(id="c", root_ca=RootCA(certificate="pem"), tls_info=TLSInfo(trust_root="pem"))
     boss = Node(id="boss", manager_status=ManagerStatus(addr="10.0.0.1:2377", reachability="reachable"))
     await world.store.commit([Put(cluster), Put(boss)])
@@ -293,7 +293,7 @@ async def test_a_node_hears_of_its_membership_and_of_each_change(world: World) -
         assert set(changed.managers) == {"10.0.0.1:2377", "10.0.0.2:2377"}
 
 
-async def test_strangers_and_nonsense_are_refused_in_a_sentence(world: World) -> None:
+async def test_unknown_nodes_and_invalid_messages_are_rejected_with_reason(world: DispatcherHarness) -> None:
     async with world.peer() as peer:
         await peer.send(wire.Hello(node_id="nobody", description=NodeDescription()))
         assert await peer.farewell() == "node nobody is not part of this cluster"
@@ -319,36 +319,36 @@ async def test_strangers_and_nonsense_are_refused_in_a_sentence(world: World) ->
         assert await peer.farewell() == "a session begins with a Hello in one binary message"
 
 
-async def test_nonsense_later_ends_the_session_only(world: World) -> None:
+async def test_invalid_message_closes_only_its_own_session(world: DispatcherHarness) -> None:
     async with world.peer() as peer, world.peer() as other:
         await peer.hello("n1")
         await other.hello("n2")
         await peer.socket.send_bytes(b"\xc1")
         assert (await peer.farewell()).startswith("invalid message")
         await eventually(lambda: world.dispatcher.sessions == {"n2"})
-        await world.store.commit([Put(task(2, "n2"))])
+        await world.store.commit([Put(make_web_task(2, "n2"))])
         assert isinstance(await other.receive(), wire.Incremental)
 
 
-async def test_what_only_a_newer_worker_says_is_passed_over(world: World) -> None:
+async def test_unknown_message_type_is_ignored(world: DispatcherHarness) -> None:
     async with world.peer() as peer:
         await peer.hello()
         await peer.socket.send_bytes(msgspec.msgpack.encode({"type": "Mood", "good": True}))
-        await world.store.commit([Put(task(2, "n1"))])
+        await world.store.commit([Put(make_web_task(2, "n1"))])
         assert isinstance(await peer.receive(), wire.Incremental)
 
 
-async def test_the_newer_session_of_a_node_stays(world: World) -> None:
+async def test_new_session_replaces_old_session_of_same_node(world: DispatcherHarness) -> None:
     async with world.peer() as old, world.peer() as new:
         await old.hello()
         await new.hello()
         assert await old.farewell() == "the node began a new session"
-        await world.store.commit([Put(task())])
+        await world.store.commit([Put(make_web_task())])
         assert isinstance(await new.receive(), wire.Incremental)
         assert world.dispatcher.sessions == {"n1"}
 
 
-async def test_a_node_that_is_removed_is_sent_away(world: World) -> None:
+async def test_removing_node_closes_its_session(world: DispatcherHarness) -> None:
     async with world.peer() as peer:
         await peer.hello()
         node = world.store.view().get(Node, "n1")
@@ -360,27 +360,27 @@ async def test_a_node_that_is_removed_is_sent_away(world: World) -> None:
 
 # -- logs
 
-WANTED = wire.LogRequest(id="", task_id="", follow=True)
+LOG_REQUEST = wire.LogRequest(id="", task_id="", follow=True)
 
 
-async def request(peer: Peer) -> wire.LogRequest:
+async def receive_log_request(peer: ScriptedWorker) -> wire.LogRequest:
     message = await peer.receive()
     assert isinstance(message, wire.LogRequest)
     return message
 
 
-def chunk(request: wire.LogRequest, text: bytes, **fields: object) -> wire.LogChunk:
+def make_log_chunk(request: wire.LogRequest, text: bytes, **fields: object) -> wire.LogChunk:
     return wire.LogChunk(id=request.id, lines=[(NOW, 1, text)], **fields)  # type: ignore[arg-type]
 
 
-async def test_a_log_comes_from_the_tasks_node(world: World) -> None:
+async def test_logs_are_streamed_from_task_node(world: DispatcherHarness) -> None:
     async with world.peer() as peer:
         await peer.hello()
-        async with aclosing(world.dispatcher.logs(task(), WANTED)) as chunks:
+        async with aclosing(world.dispatcher.logs(make_web_task(), LOG_REQUEST)) as chunks:
             first = asyncio.ensure_future(anext(chunks))
-            asked = await request(peer)
+            asked = await receive_log_request(peer)
             assert (asked.task_id, asked.follow) == ("t1", True)
-            await peer.send(chunk(asked, b"one\n"))
+            await peer.send(make_log_chunk(asked, b"one\n"))
             assert (await first).lines == [(NOW, 1, b"one\n")]
             await peer.send(wire.LogChunk(id=asked.id, end=True))
             assert [c.end async for c in chunks] == [True]
@@ -388,42 +388,42 @@ async def test_a_log_comes_from_the_tasks_node(world: World) -> None:
         assert await peer.receive() == wire.LogCancel(id=asked.id)
 
 
-async def test_a_reader_that_leaves_cancels_the_request(world: World) -> None:
+async def test_canceled_log_reader_cancels_request(world: DispatcherHarness) -> None:
     async with world.peer() as peer:
         await peer.hello()
-        reader = asyncio.ensure_future(anext(world.dispatcher.logs(task(), WANTED)))
-        asked = await request(peer)
+        reader = asyncio.ensure_future(anext(world.dispatcher.logs(make_web_task(), LOG_REQUEST)))
+        asked = await receive_log_request(peer)
         reader.cancel()
         assert await peer.receive() == wire.LogCancel(id=asked.id)
 
 
-async def test_a_lost_connection_ends_the_log_with_a_word(world: World) -> None:
+async def test_lost_connection_ends_log_stream_with_error(world: DispatcherHarness) -> None:
     async with world.peer() as peer:
         await peer.hello()
-        reader = asyncio.ensure_future(anext(world.dispatcher.logs(task(), WANTED)))
-        await request(peer)
+        reader = asyncio.ensure_future(anext(world.dispatcher.logs(make_web_task(), LOG_REQUEST)))
+        await receive_log_request(peer)
     last = await asyncio.wait_for(reader, 30)
     assert (last.end, last.error) == (True, "the connection to the task's node was lost")
 
 
-async def test_a_worker_that_sends_more_than_it_may_is_sent_away(world: World) -> None:
+async def test_exceeding_log_window_closes_session(world: DispatcherHarness) -> None:
     async with world.peer() as peer:
         await peer.hello()
-        async with aclosing(world.dispatcher.logs(task(), WANTED)) as chunks:
+        async with aclosing(world.dispatcher.logs(make_web_task(), LOG_REQUEST)) as chunks:
             reader = asyncio.ensure_future(anext(chunks))
-            asked = await request(peer)
+            asked = await receive_log_request(peer)
             for _ in range(wire.LOG_WINDOW + 3):
-                await peer.send(chunk(asked, b"x"))
+                await peer.send(make_log_chunk(asked, b"x"))
             await reader
             assert await peer.farewell() == "more than 8 chunks of one log at once"
 
 
-async def test_a_log_of_a_node_without_a_session_is_not_to_be_had(world: World) -> None:
+async def test_logs_are_unavailable_for_disconnected_node(world: DispatcherHarness) -> None:
     with pytest.raises(Unavailable, match="node n2 is not connected"):
-        await anext(world.dispatcher.logs(task(2, "n2"), WANTED))
+        await anext(world.dispatcher.logs(make_web_task(2, "n2"), LOG_REQUEST))
 
 
-async def test_times_of_beats_come_back_once_the_leader_surely_knows_them(world: World) -> None:
+async def test_heartbeat_time_is_acknowledged_only_after_quorum_confirmation(world: DispatcherHarness) -> None:
     home = VolumeHome(id="v", spec=VolumeHomeSpec(name="data"), node_id="n1", copies=["n2"])
     await world.store.commit([Put(home)])
     async with world.peer() as peer:

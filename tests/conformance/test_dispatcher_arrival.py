@@ -5,12 +5,12 @@ import pytest
 from common import wire
 from common.errors import Unavailable
 from common.model import Node, NodeDescription
-from tests.conformance.test_dispatcher import World, world  # noqa: F401 (a fixture)
+from tests.conformance.test_dispatcher import DispatcherHarness, world  # noqa: F401 (a fixture)
 from tests.harness.wait import eventually
 
 
-async def test_what_a_node_says_of_itself_meanwhile_stays(
-    world: World,  # noqa: F811
+async def test_description_reported_during_registration_retry_is_kept(
+    world: DispatcherHarness,  # noqa: F811
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     commit, refused = world.store.commit, list[object]()
@@ -26,9 +26,9 @@ async def test_what_a_node_says_of_itself_meanwhile_stays(
         await peer.hello()
         await eventually(lambda: bool(refused))
         await peer.send(wire.Report(description=NodeDescription(hostname="renamed")))
-        await eventually(lambda: _of(world) == ("ready", "renamed"))
+        await eventually(lambda: _node_state_and_hostname(world) == ("ready", "renamed"))
 
 
-def _of(world: World) -> tuple[str, str]:  # noqa: F811
+def _node_state_and_hostname(world: DispatcherHarness) -> tuple[str, str]:  # noqa: F811
     node = world.store.view().get(Node, "n1")
     return (node.status.state, node.description.hostname) if node else ("", "")

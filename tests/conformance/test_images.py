@@ -8,7 +8,7 @@ import pytest
 
 from common.errors import NotFound
 from common.model.container import ContainerConfig
-from tests.harness.image_store import image_store, joined, load
+from tests.harness.image_store import image_store, join_chunks, load
 from tests.harness.images import archive, layer
 from worker.images.base import FileChange, ImageStore
 
@@ -29,7 +29,7 @@ async def test_resolve(store: ImageStore) -> None:
         store.resolve("app:2")
 
 
-async def test_a_roots_life_is_idempotent(store: ImageStore) -> None:
+async def test_rootfs_lifecycle_is_idempotent(store: ImageStore) -> None:
     image = store.resolve("app:1")
     place = await store.prepare("c", image)
     assert await store.prepare("c", image) == place
@@ -44,7 +44,7 @@ async def test_a_roots_life_is_idempotent(store: ImageStore) -> None:
         await store.mount("c")
 
 
-async def test_what_is_written_stays_until_release(store: ImageStore) -> None:
+async def test_rootfs_writes_persist_until_release(store: ImageStore) -> None:
     image = store.resolve("app:1")
     place = await store.prepare("c", image)
     await store.mount("c")
@@ -59,7 +59,7 @@ async def test_what_is_written_stays_until_release(store: ImageStore) -> None:
     assert not (await store.mount("c") / "mine").exists()
 
 
-async def test_containers_do_not_see_each_other(store: ImageStore) -> None:
+async def test_container_writes_are_isolated(store: ImageStore) -> None:
     image = store.resolve("app:1")
     for name in ("a", "b"):
         await store.prepare(name, image)
@@ -68,7 +68,7 @@ async def test_containers_do_not_see_each_other(store: ImageStore) -> None:
     assert (second / "etc/file").read_text() == "abc"
 
 
-async def test_a_root_over_nothing(store: ImageStore) -> None:
+async def test_rootfs_without_image_is_writable(store: ImageStore) -> None:
     await store.prepare("c", None)
     place = await store.mount("c")
     (place / "x").write_text("x")
@@ -82,13 +82,13 @@ async def test_commit_and_export(store: ImageStore) -> None:
     assert store.resolve("app:2") == image
     assert image.config.env == ["A=b"]
     assert image.layers[:-1] == store.resolve("app:1").layers
-    with tarfile.open(fileobj=io.BytesIO(await joined(store.export("c")))) as tar:
+    with tarfile.open(fileobj=io.BytesIO(await join_chunks(store.export("c")))) as tar:
         assert {"etc/file", "new"} <= set(tar.getnames())
 
 
-async def test_in_use(store: ImageStore) -> None:
+async def test_image_is_in_use_until_rootfs_is_released(store: ImageStore) -> None:
     image = store.resolve("app:1")
     await store.prepare("c", image)
-    assert store.in_use()[image.id] == ["c"]
+    assert store.containers_by_image()[image.id] == ["c"]
     await store.release("c")
-    assert image.id not in store.in_use()
+    assert image.id not in store.containers_by_image()

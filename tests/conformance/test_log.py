@@ -17,30 +17,30 @@ from manager.raft import wal
 from manager.raft.core import Config, Entry, HardState, Ready
 from manager.raft.storage import Storage
 from manager.store.log import Log
-from tests.harness.etcd import shared
-from tests.harness.logs import KINDS, Recorder, etcd_log, opener, raft
+from tests.harness.etcd import shared_etcd_cluster
+from tests.harness.logs import LOG_KINDS, Recorder, etcd_log, log_opener, raft
 from tests.harness.wait import eventually
 
-Open = Callable[[], Log]
+LogOpener = Callable[[], Log]
 
 
-@pytest.fixture(params=KINDS)
+@pytest.fixture(params=LOG_KINDS)
 def kind(request: pytest.FixtureRequest) -> str:
     return str(request.param)
 
 
 @pytest.fixture
-def open_log(kind: str, tmp_path: Path) -> Open:
-    return opener(kind, tmp_path)
+def open_log(kind: str, tmp_path: Path) -> LogOpener:
+    return log_opener(kind, tmp_path)
 
 
-async def put(log: Log, machine: Recorder, *entries: bytes) -> None:
+async def run_and_propose(log: Log, machine: Recorder, *entries: bytes) -> None:
     async with log.run(machine):
         for entry in entries:
             await log.propose(entry)
 
 
-async def test_entries_are_applied_in_order_under_the_index_that_the_proposer_gets(open_log: Open) -> None:
+async def test_entries_are_applied_in_order_at_returned_index(open_log: LogOpener) -> None:
     log, machine = open_log(), Recorder()
     async with log.run(machine):
         indices = [await log.propose(b"%d" % n) for n in range(5)]
@@ -48,7 +48,7 @@ async def test_entries_are_applied_in_order_under_the_index_that_the_proposer_ge
     assert indices == sorted(set(indices))
 
 
-async def test_many_proposers_at_once(open_log: Open) -> None:
+async def test_concurrent_proposals_are_applied_in_index_order(open_log: LogOpener) -> None:
     log, machine = open_log(), Recorder()
     async with log.run(machine):
         indices = await asyncio.gather(*(log.propose(b"%d" % n) for n in range(300)))
@@ -56,7 +56,7 @@ async def test_many_proposers_at_once(open_log: Open) -> None:
     assert [index for index, _ in machine.applied] == sorted(indices)
 
 
-async def test_the_proposer_of_a_refused_entry_learns_why(open_log: Open) -> None:
+async def test_rejected_entry_raises_error_to_proposer(open_log: LogOpener) -> None:
     log, machine = open_log(), Recorder()
     async with log.run(machine):
         with pytest.raises(Conflict, match="bad one is refused"):
@@ -65,19 +65,19 @@ async def test_the_proposer_of_a_refused_entry_learns_why(open_log: Open) -> Non
     assert machine.data == [b"good one"]
 
 
-async def test_entries_survive_a_reopening(open_log: Open) -> None:
-    await put(open_log(), Recorder(), b"a", b"b")
-    await put(open_log(), Recorder(), b"c")
+async def test_entries_survive_a_reopening(open_log: LogOpener) -> None:
+    await run_and_propose(open_log(), Recorder(), b"a", b"b")
+    await run_and_propose(open_log(), Recorder(), b"c")
     machine = Recorder()
     async with open_log().run(machine):
         assert machine.data == [b"a", b"b", b"c"]
 
 
-async def test_a_snapshot_stands_for_what_came_before(kind: str, tmp_path: Path) -> None:
-    open_log = opener(kind, tmp_path, snapshot_every=5)
+async def test_state_is_restored_from_snapshot(kind: str, tmp_path: Path) -> None:
+    open_log = log_opener(kind, tmp_path, snapshot_every=5)
     for first in range(0, 60, 12):
         machine = Recorder()
-        await put(open_log(), machine, *(b"%d" % n for n in range(first, first + 12)))
+        await run_and_propose(open_log(), machine, *(b"%d" % n for n in range(first, first + 12)))
         assert machine.data == [b"%d" % n for n in range(first + 12)]
     machine = Recorder()
     async with open_log().run(machine):
@@ -85,22 +85,22 @@ async def test_a_snapshot_stands_for_what_came_before(kind: str, tmp_path: Path)
         assert machine.restored > 30
 
 
-async def test_the_only_member_leads(open_log: Open) -> None:
+async def test_single_member_becomes_leader(open_log: LogOpener) -> None:
     log = open_log()
     assert not log.is_leader()
     assert log.term() == 0
     async with log.run(Recorder()):
-        await log.leadership(True)
+        await log.wait_for_leadership(True)
         assert log.is_leader()
-        assert log.term() == await log.confirm() > 0
+        assert log.term() == await log.confirm_leadership() > 0
         asyncio.get_running_loop().call_soon((others := asyncio.Event()).set)
-        await log.leadership(True)
+        await log.wait_for_leadership(True)
         assert others.is_set(), "whoever asks again and again must give way to others"
         await log.propose(b"as leader", leading=True)
     assert not log.is_leader()
 
 
-async def test_a_barrier_is_behind_what_was_committed_before(open_log: Open) -> None:
+async def test_barrier_waits_for_earlier_commits(open_log: LogOpener) -> None:
     log, machine = open_log(), Recorder()
     async with log.run(machine):
         proposal = asyncio.ensure_future(log.propose(b"x"))
@@ -109,11 +109,11 @@ async def test_a_barrier_is_behind_what_was_committed_before(open_log: Open) -> 
         assert machine.data == [b"x"]
 
 
-async def test_a_closed_log_refuses(open_log: Open) -> None:
+async def test_closed_log_rejects_proposals_and_barriers(open_log: LogOpener) -> None:
     log = open_log()
     with pytest.raises(Unavailable):
         await log.propose(b"early")
-    await put(log, Recorder(), b"x")
+    await run_and_propose(log, Recorder(), b"x")
     with pytest.raises(Unavailable):
         await log.propose(b"late")
     with pytest.raises(Unavailable):
@@ -122,7 +122,7 @@ async def test_a_closed_log_refuses(open_log: Open) -> None:
         await log.barrier()
 
 
-async def test_an_error_of_the_body_comes_out_as_itself(open_log: Open) -> None:
+async def test_exception_in_context_body_propagates_unwrapped(open_log: LogOpener) -> None:
     with pytest.raises(Conflict, match="mine"):
         async with open_log().run(Recorder()):
             raise Conflict("mine")
@@ -131,68 +131,68 @@ async def test_an_error_of_the_body_comes_out_as_itself(open_log: Open) -> None:
 # -- on disk
 
 
-def segments(folder: Path) -> list[Path]:
+def wal_segments(folder: Path) -> list[Path]:
     return sorted((folder / "wal").glob("*.wal"))
 
 
-async def test_a_torn_end_is_cut_off_and_the_log_goes_on(tmp_path: Path) -> None:
+async def test_torn_wal_tail_is_truncated_on_recovery(tmp_path: Path) -> None:
     whole = tmp_path / "whole"
-    await put(raft(whole), Recorder(), b"a", b"b")
-    before = segments(whole)[-1].stat().st_size
-    await put(raft(whole), Recorder(), b"the last one")
-    size = segments(whole)[-1].stat().st_size
+    await run_and_propose(raft(whole), Recorder(), b"a", b"b")
+    before = wal_segments(whole)[-1].stat().st_size
+    await run_and_propose(raft(whole), Recorder(), b"the last one")
+    size = wal_segments(whole)[-1].stat().st_size
     for cut in range(before, size, 7):
         torn = tmp_path / f"torn{cut}"
         shutil.copytree(whole, torn)
-        os.truncate(segments(torn)[-1], cut)
+        os.truncate(wal_segments(torn)[-1], cut)
         machine = Recorder()
-        await put(raft(torn), machine, b"next")
+        await run_and_propose(raft(torn), machine, b"next")
         assert machine.data in ([b"a", b"b", b"next"], [b"a", b"b", b"the last one", b"next"])
         again = Recorder()
         async with raft(torn).run(again):
             assert again.applied == machine.applied
 
 
-async def test_garbage_at_the_end_is_cut_off(tmp_path: Path) -> None:
-    await put(raft(tmp_path), Recorder(), b"a")
-    with segments(tmp_path)[-1].open("ab") as file:
+async def test_trailing_wal_garbage_is_truncated(tmp_path: Path) -> None:
+    await run_and_propose(raft(tmp_path), Recorder(), b"a")
+    with wal_segments(tmp_path)[-1].open("ab") as file:
         file.write(b"SHW1" + bytes(1000))
     machine = Recorder()
-    await put(raft(tmp_path), machine, b"b")
+    await run_and_propose(raft(tmp_path), machine, b"b")
     assert machine.data == [b"a", b"b"]
 
 
-async def test_damage_in_the_middle_is_refused_in_a_sentence(tmp_path: Path) -> None:
-    await put(raft(tmp_path), Recorder(), b"first", b"second", b"third")
-    path = segments(tmp_path)[-1]
+async def test_corrupt_wal_record_gives_clear_error(tmp_path: Path) -> None:
+    await run_and_propose(raft(tmp_path), Recorder(), b"first", b"second", b"third")
+    path = wal_segments(tmp_path)[-1]
     data = bytearray(path.read_bytes())
     data[data.index(b"second")] ^= 1
     path.write_bytes(data)
     with pytest.raises(ShoalError, match=r"is damaged at byte .* join it again"):
-        await put(raft(tmp_path), Recorder())
+        await run_and_propose(raft(tmp_path), Recorder())
 
 
-async def test_a_missing_segment_is_refused_in_a_sentence(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("manager.raft.wal.SEGMENT", 200)
-    await put(raft(tmp_path), Recorder(), *(b"%d" % n for n in range(30)))
-    assert len(segments(tmp_path)) > 3
-    segments(tmp_path)[1].unlink()
+async def test_missing_wal_segment_gives_clear_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("manager.raft.wal.SEGMENT_SIZE", 200)
+    await run_and_propose(raft(tmp_path), Recorder(), *(b"%d" % n for n in range(30)))
+    assert len(wal_segments(tmp_path)) > 3
+    wal_segments(tmp_path)[1].unlink()
     with pytest.raises(ShoalError, match="a segment is missing"):
-        await put(raft(tmp_path), Recorder())
+        await run_and_propose(raft(tmp_path), Recorder())
 
 
-async def test_a_damaged_snapshot_is_refused_in_a_sentence(tmp_path: Path) -> None:
-    await put(raft(tmp_path, snapshot_every=5), Recorder(), *(b"%d" % n for n in range(30)))
+async def test_corrupt_snapshot_gives_clear_error(tmp_path: Path) -> None:
+    await run_and_propose(raft(tmp_path, snapshot_every=5), Recorder(), *(b"%d" % n for n in range(30)))
     path = sorted((tmp_path / "snapshots").glob("*.snap"))[-1]
     data = bytearray(path.read_bytes())
     data[-1] ^= 1
     path.write_bytes(data)
     with pytest.raises(ShoalError, match=r"snapshot .* is damaged"):
-        await put(raft(tmp_path), Recorder())
+        await run_and_propose(raft(tmp_path), Recorder())
 
 
-def test_what_is_cut_off_the_log_stays_forgotten(tmp_path: Path) -> None:
-    def reopened(*readies: Ready) -> list[Entry]:
+def test_truncated_entries_stay_deleted_after_reopen(tmp_path: Path) -> None:
+    def load_then_save(*readies: Ready) -> list[Entry]:
         storage = Storage(tmp_path)
         storage.open()
         entries = storage.load(Config(frozenset(["one"]))).entries
@@ -205,69 +205,69 @@ def test_what_is_cut_off_the_log_stays_forgotten(tmp_path: Path) -> None:
         return Ready([], True, HardState(2, "", 1), None, list(entries), [], [], [], [], cut)
 
     first = [Entry(index, 1, b"x") for index in range(1, 6)]
-    reopened(ready(-1, *first))
-    assert reopened(ready(3)) == first
-    assert reopened(ready(2, Entry(3, 2, b"y"))) == first[:3]
-    assert reopened(ready(0)) == [*first[:2], Entry(3, 2, b"y")]
-    assert reopened() == []
+    load_then_save(ready(-1, *first))
+    assert load_then_save(ready(3)) == first
+    assert load_then_save(ready(2, Entry(3, 2, b"y"))) == first[:3]
+    assert load_then_save(ready(0)) == [*first[:2], Entry(3, 2, b"y")]
+    assert load_then_save() == []
 
 
-async def test_a_half_written_snapshot_does_no_harm(tmp_path: Path) -> None:
-    await put(raft(tmp_path), Recorder(), b"a")
+async def test_partial_snapshot_file_is_discarded(tmp_path: Path) -> None:
+    await run_and_propose(raft(tmp_path), Recorder(), b"a")
     aside = tmp_path / "snapshots" / "00000000000000ff.tmp"
     aside.write_bytes(b"half")
     machine = Recorder()
-    await put(raft(tmp_path), machine)
+    await run_and_propose(raft(tmp_path), machine)
     assert machine.data == [b"a"]
     assert not aside.exists()
 
 
-async def test_two_processes_cannot_use_one_folder(tmp_path: Path) -> None:
+async def test_data_directory_is_locked_exclusively(tmp_path: Path) -> None:
     async with raft(tmp_path).run(Recorder()):
         with pytest.raises(Conflict, match="another manager uses"):
-            await put(raft(tmp_path), Recorder())
+            await run_and_propose(raft(tmp_path), Recorder())
 
 
-async def test_segments_and_snapshots_that_are_not_needed_go(tmp_path: Path) -> None:
-    await put(raft(tmp_path, snapshot_every=5), Recorder(), *(b"%d" % n for n in range(200)))
-    await put(raft(tmp_path, snapshot_every=5), Recorder(), *(b"%d" % n for n in range(20)))
-    assert len(segments(tmp_path)) <= 3
+async def test_obsolete_segments_and_snapshots_are_deleted(tmp_path: Path) -> None:
+    await run_and_propose(raft(tmp_path, snapshot_every=5), Recorder(), *(b"%d" % n for n in range(200)))
+    await run_and_propose(raft(tmp_path, snapshot_every=5), Recorder(), *(b"%d" % n for n in range(20)))
+    assert len(wal_segments(tmp_path)) <= 3
     assert len(list((tmp_path / "snapshots").iterdir())) <= 2
 
 
-async def test_snapshots_come_and_stay_as_is_wished(tmp_path: Path) -> None:
+async def test_snapshot_interval_and_retention_are_configurable(tmp_path: Path) -> None:
     log = raft(tmp_path)
     async with log.run(Recorder()):
-        log.pace(5, 2)
+        log.set_snapshot_policy(5, 2)
         for n in range(50):
             await log.propose(b"%d" % n)
         await eventually(lambda: len(list((tmp_path / "snapshots").glob("*.snap"))) == 3)
 
 
-async def test_what_is_to_be_forgotten_is_not_read_again(tmp_path: Path) -> None:
+async def test_forced_compaction_prevents_replay_in_raft(tmp_path: Path) -> None:
     """An earlier release may not know it."""
     log = raft(tmp_path)
     async with log.run(Recorder()):
         index = await log.propose(b"a")
-        log.forget()
+        log.force_compaction()
         await eventually(lambda: any(int(s.stem, 16) >= index for s in (tmp_path / "snapshots").glob("*.snap")))
     machine = Recorder()
     async with raft(tmp_path).run(machine):
         assert machine.restored >= index
 
 
-async def test_nor_is_it_in_etcd(tmp_path: Path) -> None:
-    log, machine = etcd_log(shared().urls, str(tmp_path)), Recorder()
+async def test_forced_compaction_prevents_replay_in_etcd(tmp_path: Path) -> None:
+    log, machine = etcd_log(shared_etcd_cluster().urls, str(tmp_path)), Recorder()
     async with log.run(Recorder()):
         index = await log.propose(b"a")
-        log.forget()
+        log.force_compaction()
         await log.propose(b"b")
-        await eventually(lambda: log._running().compactor.taken > 0)
-    async with etcd_log(shared().urls, str(tmp_path)).run(machine):
+        await eventually(lambda: log._require_components().compactor.snapshots_taken > 0)
+    async with etcd_log(shared_etcd_cluster().urls, str(tmp_path)).run(machine):
         assert machine.restored >= index
 
 
-async def test_a_full_disk_is_an_error_with_nothing_broken(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_full_disk_fails_proposal_without_corrupting_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     full = False
     real = wal.write_all
 
@@ -292,18 +292,18 @@ async def test_a_full_disk_is_an_error_with_nothing_broken(tmp_path: Path, monke
         assert again.applied == machine.applied
 
 
-async def test_a_failing_disk_brings_the_log_down(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    await put(raft(tmp_path), Recorder(), b"a")
-    monkeypatch.setattr(os, "fdatasync", fail)
+async def test_fsync_error_stops_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    await run_and_propose(raft(tmp_path), Recorder(), b"a")
+    monkeypatch.setattr(os, "fdatasync", raise_io_error)
     with pytest.raises(OSError, match="broken"):
-        await put(raft(tmp_path), Recorder(), b"b")
+        await run_and_propose(raft(tmp_path), Recorder(), b"b")
 
 
-def fail(fd: int) -> None:
+def raise_io_error(fd: int) -> None:
     raise OSError(errno.EIO, "broken")
 
 
-WRITER = """
+WRITER_SCRIPT = """
 import asyncio, sys
 from pathlib import Path
 sys.path.insert(0, "")
@@ -323,7 +323,7 @@ asyncio.run(main())
 
 def write_until_killed(folder: Path, round: int, count: int) -> set[bytes]:
     """Let a process write until it has told of `count` entries, kill it, and return what it had told."""
-    command = [sys.executable, "-c", WRITER, str(folder), str(round)]
+    command = [sys.executable, "-c", WRITER_SCRIPT, str(folder), str(round)]
     with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
         assert process.stdout is not None
         told = {process.stdout.readline().strip() for _ in range(count)}

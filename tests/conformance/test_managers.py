@@ -13,33 +13,33 @@ from msgspec.structs import replace
 
 from common import http, wire
 from common.errors import Unavailable
-from common.identity.client import Limit
+from common.identity.client import RequestTimeout
 from common.identity.tls import Tls
 from common.model import SECOND, Cluster, Node, NodeSpec, Task, TaskState
 from common.model.node import ManagerStatus
 from common.settings import Settings
-from manager.ca.guard import Guard
+from manager.ca.guard import PeerAuthorizer
 from manager.dispatcher import Dispatcher, session
 from manager.remote import managers
 from manager.remote.managers import ConnectedManagers
 from manager.store.base import Change, Put
 from manager.store.memory_log import MemoryLog
 from manager.store.store import StateStore, open_store
-from tests.conformance.test_session import FakeNetworks, lines
-from tests.harness.identities import Root
+from tests.conformance.test_session import FakeNetworks, make_log_lines
+from tests.harness.identities import RootIssuer
 from tests.harness.ports import free_port
-from tests.harness.proxy import Proxy
-from tests.harness.serving import serving, working
+from tests.harness.proxy import FreezableProxy
+from tests.harness.serving import background_tasks, serving
 from tests.harness.tasks import FakeHost, FixedMembership
 from tests.harness.wait import eventually
-from tests.unit.dispatcher.objects import CLUSTER, task
-from worker.session.base import Phase
+from tests.unit.dispatcher.objects import CLUSTER, make_web_task
+from worker.session.base import ContainerPhase
 from worker.session.client import ManagerSession
 
-ROOT = Root()
+ROOT = RootIssuer()
 
 
-class Boss:
+class ManagerServer:
     """One of several managers over the same store; the first leads."""
 
     def __init__(self, name: str, addresses: dict[str, str], store: StateStore) -> None:
@@ -57,13 +57,13 @@ class Boss:
 
     async def start(self) -> None:
         await self._stack.enter_async_context(self.others.open())
-        app = http.application()
-        app.middlewares.append(Guard(self._store, "cluster0").check)
+        app = http.create_application()
+        app.middlewares.append(PeerAuthorizer(self._store, "cluster0").check)
         app.add_routes(self.dispatcher.routes())
         app.on_shutdown.append(self.dispatcher.stop)
         port = int(self.address.rpartition(":")[2])
         await self._stack.enter_async_context(serving(app, port, self.tls.server, cancel=True))
-        await self._stack.enter_async_context(working(self.dispatcher.run()))
+        await self._stack.enter_async_context(background_tasks(self.dispatcher.run()))
 
     async def stop(self) -> None:
         await self._stack.aclose()
@@ -86,8 +86,8 @@ def manager_node(name: str, address: str) -> Node:
     return Node(id=name, spec=NodeSpec(role="manager"), manager_status=status)
 
 
-class World:
-    def __init__(self, folder: Path, store: StateStore, bosses: dict[str, Boss]) -> None:
+class MultiManagerHarness:
+    def __init__(self, folder: Path, store: StateStore, bosses: dict[str, ManagerServer]) -> None:
         self.folder = folder
         self.store = store
         self.bosses = bosses
@@ -98,7 +98,7 @@ class World:
         settings = Settings(root=self.folder / run, state=self.folder)
         engine: Any = SimpleNamespace(settings=settings, networks=FakeNetworks())
         membership = RemoteMembership("n1", managers or [boss.address for boss in self.bosses.values()])
-        async with working(ManagerSession(engine, membership, self.host).run()):
+        async with background_tasks(ManagerSession(engine, membership, self.host).run()):
             yield membership
 
     def holders(self) -> list[str]:
@@ -121,33 +121,33 @@ class World:
 
 
 @pytest.fixture
-async def world(tmp_path: Path) -> AsyncIterator[World]:
+async def world(tmp_path: Path) -> AsyncIterator[MultiManagerHarness]:
     async with open_store(MemoryLog()) as store:
-        await store.commit([*CLUSTER, Put(task())])
+        await store.commit([*CLUSTER, Put(make_web_task())])
         addresses = {name: f"127.0.0.1:{free_port()}" for name in ("a", "b", "c")}
         await store.commit([Put(manager_node(name, address)) for name, address in addresses.items()])
-        bosses = {name: Boss(name, addresses, store) for name in addresses}
+        bosses = {name: ManagerServer(name, addresses, store) for name in addresses}
         for boss in bosses.values():
             await boss.start()
-        yield World(tmp_path, store, bosses)
+        yield MultiManagerHarness(tmp_path, store, bosses)
         for boss in bosses.values():
             await boss.stop()
 
 
-async def test_a_worker_moves_when_its_manager_ends_and_nothing_restarts(world: World) -> None:
+async def test_worker_reconnects_to_another_manager_without_restarting_tasks(world: MultiManagerHarness) -> None:
     async with world.worker():
         first = await world.settled()
         calls = list(world.host.calls)
         await world.bosses[first].stop()
         await eventually(lambda: [name for name in world.holders() if name != first] != [])
-        await world.store.commit([Put(task(2))])
+        await world.store.commit([Put(make_web_task(2))])
         await eventually(lambda: world.state("t2") is TaskState.RUNNING)
         assert [call for call in world.host.calls if call[1] == "t1"] == [c for c in calls if c[1] == "t1"]
 
 
-async def test_a_worker_leaves_a_manager_that_hangs(world: World) -> None:
+async def test_worker_switches_away_from_hung_manager(world: MultiManagerHarness) -> None:
     a, b = world.bosses["a"], world.bosses["b"]
-    async with Proxy(a.address).run() as proxy, world.worker(proxy.address) as membership:
+    async with FreezableProxy(a.address).run() as proxy, world.worker(proxy.address) as membership:
         assert await world.settled() == "a"
         membership._managers.append(b.address)
         proxy.freeze()
@@ -155,14 +155,14 @@ async def test_a_worker_leaves_a_manager_that_hangs(world: World) -> None:
         assert world.node() == "ready"
 
 
-async def test_a_manager_that_hangs_from_the_start_is_passed_over(world: World) -> None:
-    async with Proxy(world.bosses["a"].address).run() as proxy:
+async def test_worker_skips_manager_that_hangs_on_connect(world: MultiManagerHarness) -> None:
+    async with FreezableProxy(world.bosses["a"].address).run() as proxy:
         proxy.freeze()
         async with world.worker(proxy.address, world.bosses["b"].address):
             assert await world.settled() == "b"
 
 
-async def test_a_follower_passes_on_whom_it_hears(world: World) -> None:
+async def test_follower_forwards_heartbeats_to_leader(world: MultiManagerHarness) -> None:
     cluster = Cluster(id="c")
     dispatcher = replace(cluster.spec.dispatcher, heartbeat_period=SECOND)
     await world.store.commit([Put(replace(cluster, spec=replace(cluster.spec, dispatcher=dispatcher)))])
@@ -176,7 +176,7 @@ async def test_a_follower_passes_on_whom_it_hears(world: World) -> None:
     await eventually(lambda: world.node() == "down")
 
 
-async def test_a_manager_that_cannot_reach_the_leader_sends_its_workers_away(world: World) -> None:
+async def test_manager_that_cannot_reach_leader_closes_sessions(world: MultiManagerHarness) -> None:
     b = world.bosses["b"]
     async with world.worker(b.address) as membership:
         assert await world.settled() == "b"
@@ -187,17 +187,19 @@ async def test_a_manager_that_cannot_reach_the_leader_sends_its_workers_away(wor
         assert world.node() == "ready"
 
 
-async def test_what_a_manager_could_not_commit_is_reported_to_the_next(
-    world: World, monkeypatch: pytest.MonkeyPatch
+async def test_uncommitted_status_is_resent_to_next_manager(
+    world: MultiManagerHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def commit(changes: Sequence[Change], *, leading: bool = False) -> int:
         raise Unavailable("no quorum")
 
     stuck = SimpleNamespace(view=world.store.view, commit=commit)
     b = world.bosses["b"]
-    monkeypatch.setattr(b.dispatcher._parts.statuses, "_store", stuck)
+    monkeypatch.setattr(b.dispatcher._context.statuses, "_store", stuck)
     async with world.worker(b.address) as membership:
-        await eventually(lambda: world.host.containers["t1"].phase is Phase.RUNNING if world.host.containers else False)
+        await eventually(
+            lambda: world.host.containers["t1"].phase is ContainerPhase.RUNNING if world.host.containers else False
+        )
         assert world.state() is TaskState.ASSIGNED
         membership._managers.append(world.bosses["c"].address)
         await eventually(lambda: world.state() is TaskState.RUNNING)
@@ -205,21 +207,21 @@ async def test_what_a_manager_could_not_commit_is_reported_to_the_next(
         assert [what for what, _ in world.host.calls] == ["prepare", "start"]
 
 
-async def test_a_cloned_identity_is_refused_and_the_first_stays(world: World) -> None:
+async def test_cloned_node_identity_is_rejected_and_original_keeps_session(world: MultiManagerHarness) -> None:
     a, b = world.bosses["a"].dispatcher, world.bosses["b"].dispatcher
     async with world.worker(world.bosses["a"].address, run="first"):
         assert await world.settled() == "a"
         first = a._sessions["n1"]
         host, world.host = world.host, FakeHost()
         async with world.worker(world.bosses["b"].address, run="second"):
-            session = await _refused(b)
+            session = await _next_rejection_reason(b)
             assert session.startswith("another machine is node n1 too: `swarm leave --force`")
             assert (a._sessions["n1"], world.holders()) == (first, ["a"])
         assert world.host.calls == []
         world.host = host
 
 
-async def _refused(dispatcher: Dispatcher) -> str:
+async def _next_rejection_reason(dispatcher: Dispatcher) -> str:
     """The reason that the dispatcher gives to the next session which it refuses."""
     told: asyncio.Future[str] = asyncio.get_running_loop().create_future()
     refuse = dispatcher._refuse
@@ -235,15 +237,15 @@ async def _refused(dispatcher: Dispatcher) -> str:
     return await asyncio.wait_for(told, 30)
 
 
-async def test_a_daemon_that_was_started_anew_is_let_in_at_once(world: World) -> None:
+async def test_restarted_worker_is_accepted_by_another_manager(world: MultiManagerHarness) -> None:
     async with world.worker(world.bosses["a"].address):
         await world.settled()
     async with world.worker(world.bosses["b"].address):
         await eventually(lambda: world.holders() == ["b"])
 
 
-async def test_a_daemon_whose_machine_died_is_let_in_once_the_old_connection_says_nothing(world: World) -> None:
-    async with Proxy(world.bosses["a"].address).run() as proxy:
+async def test_rebooted_worker_is_accepted_once_old_session_is_silent(world: MultiManagerHarness) -> None:
+    async with FreezableProxy(world.bosses["a"].address).run() as proxy:
         async with world.worker(proxy.address):
             await world.settled()
             proxy.freeze()
@@ -251,51 +253,53 @@ async def test_a_daemon_whose_machine_died_is_let_in_once_the_old_connection_say
             await eventually(lambda: "b" in world.holders())
 
 
-async def test_a_log_is_read_through_any_manager(world: World) -> None:
+async def test_a_log_is_read_through_any_manager(world: MultiManagerHarness) -> None:
     async with world.worker(world.bosses["a"].address):
         await world.settled()
-        world.host.logs["container-of-t1"] = lines(1000)
+        world.host.logs["container-of-t1"] = make_log_lines(1000)
         read = []
-        async with aclosing(world.bosses["c"].dispatcher.logs(task(), wire.LogRequest(id="", task_id=""))) as chunks:
+        async with aclosing(
+            world.bosses["c"].dispatcher.logs(make_web_task(), wire.LogRequest(id="", task_id=""))
+        ) as chunks:
             async for chunk in chunks:
                 assert chunk.error == ""
                 read += [line for _, _, line in chunk.lines]
         assert read == [f"line {number}\n".encode() for number in range(1000)]
     await eventually(lambda: not world.holders())
     with pytest.raises(Unavailable, match="node n1 is not connected"):
-        await anext(world.bosses["c"].dispatcher.logs(task(), wire.LogRequest(id="", task_id="")))
+        await anext(world.bosses["c"].dispatcher.logs(make_web_task(), wire.LogRequest(id="", task_id="")))
 
 
-async def test_a_manager_without_power_holds_up_no_question_to_the_others(
-    world: World, monkeypatch: pytest.MonkeyPatch
+async def test_unresponsive_manager_does_not_block_requests_to_others(
+    world: MultiManagerHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     a, b, c = world.bosses.values()
-    async with Proxy(a.address).run() as proxy, world.worker(b.address):
+    async with FreezableProxy(a.address).run() as proxy, world.worker(b.address):
         await world.settled()
-        world.host.logs["container-of-t1"] = lines(1)
+        world.host.logs["container-of-t1"] = make_log_lines(1)
         c.others._addresses = lambda: [proxy.address, b.address]
         for silent in (False, True):  # with an open connection to it, too
             proxy.freeze() if silent else None
             async with asyncio.timeout(10):
-                chunk = await anext(c.dispatcher.logs(task(), wire.LogRequest(id="", task_id="")))
+                chunk = await anext(c.dispatcher.logs(make_web_task(), wire.LogRequest(id="", task_id="")))
                 assert chunk.lines
-                assert not (await c.dispatcher.examine("n1", wire.NetworkRequest(id=""))).error
+                assert not (await c.dispatcher.check_node_network("n1", wire.NetworkRequest(id=""))).error
         c.others._addresses = lambda: [proxy.address]  # who may have the session, for all that is known
-        monkeypatch.setattr(managers, "FIND", Limit(0.2))
+        monkeypatch.setattr(managers, "PROBE_TIMEOUTS", RequestTimeout(0.2))
         silent = f"no other manager has a session with it, and the manager at {proxy.address} did not answer in time"
         with pytest.raises(Unavailable, match=silent):
-            await c.dispatcher.examine("n1", wire.NetworkRequest(id=""))
+            await c.dispatcher.check_node_network("n1", wire.NetworkRequest(id=""))
 
 
-async def test_a_node_that_answers_late_is_not_one_without_a_session(
-    world: World, monkeypatch: pytest.MonkeyPatch
+async def test_node_timeout_is_distinguished_from_missing_session(
+    world: MultiManagerHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     a, b, _ = world.bosses.values()
-    monkeypatch.setattr(session, "EXAMINATION", 0.0)
+    monkeypatch.setattr(session, "NETWORK_CHECK_TIMEOUT", 0.0)
     async with world.worker(a.address):
         await world.settled()
         with pytest.raises(Unavailable, match="it did not answer within 0 seconds"):
-            await b.dispatcher.examine("n1", wire.NetworkRequest(id=""))
+            await b.dispatcher.check_node_network("n1", wire.NetworkRequest(id=""))
     await eventually(lambda: not world.holders())
     with pytest.raises(Unavailable, match="no manager has a session with it"):
-        await b.dispatcher.examine("n1", wire.NetworkRequest(id=""))
+        await b.dispatcher.check_node_network("n1", wire.NetworkRequest(id=""))

@@ -16,25 +16,25 @@ from common.errors import Unavailable
 from common.model import Config, ConfigSpec, Node, NodeSpec
 from common.model.node import ManagerStatus
 from common.settings import Settings
-from manager.api.server import application
-from manager.etcd.client import Client
-from manager.etcd.keys import Keys
+from manager.api.server import create_local_app
+from manager.etcd.client import EtcdClient
+from manager.etcd.keys import KeyLayout
 from manager.etcd.log import EtcdLog
-from manager.etcd.wire import after, delete
-from manager.migration.endpoints import MIGRATE, Migration, voters
-from manager.migration.following import live
-from manager.migration.places import StorePlace, present_place
+from manager.etcd.wire import delete_op, prefix_end
+from manager.migration.endpoints import MIGRATE_PATH, MigrationEndpoints, require_reachable_managers
+from manager.migration.following import serve_across_migrations
+from manager.migration.places import StoreLocation, current_store_location
 from manager.raft.core import Settings as CoreSettings
 from manager.raft.log import RaftLog
-from manager.raft.node import Options
+from manager.raft.node import RaftOptions
 from manager.store.base import Put
 from manager.store.log import Log
-from manager.store.move import Left, Move
+from manager.store.move import LogRetired, StoreMove
 from manager.store.store import StateStore, open_store
-from tests.harness.etcd import shared
+from tests.harness.etcd import shared_etcd_cluster
 from tests.harness.logs import EtcdOptions
-from tests.harness.raft_group import CallNetwork
-from tests.harness.serving import working
+from tests.harness.raft_group import InProcessNetwork
+from tests.harness.serving import background_tasks
 from tests.harness.wait import eventually
 
 IDS = ("a", "b", "c")
@@ -52,7 +52,7 @@ class Member:
         self._running: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
-        self._running = asyncio.ensure_future(live(self.settings, self.id, self._serve))
+        self._running = asyncio.ensure_future(serve_across_migrations(self.settings, self.id, self._serve))
 
     async def stop(self) -> None:
         assert self._running is not None
@@ -64,9 +64,9 @@ class Member:
         async with AsyncExitStack() as stack:
             store = await stack.enter_async_context(open_store(self.cluster.log(settings, self.id)))
             group = await stack.enter_async_context(asyncio.TaskGroup())
-            group.create_task(store.until_moved())
-            routes = Migration(store, self.settings, self.id).routes()
-            self.server = await stack.enter_async_context(TestServer(application(routes, store)))
+            group.create_task(store.wait_for_migration())
+            routes = MigrationEndpoints(store, self.settings, self.id).routes()
+            self.server = await stack.enter_async_context(TestServer(create_local_app(routes, store)))
             self.store = store
             try:
                 await asyncio.get_running_loop().create_future()
@@ -77,25 +77,25 @@ class Member:
         assert self.server is not None
         async with (
             ClientSession() as session,
-            session.post(self.server.make_url(MIGRATE), json={"store": store, "prefix": prefix}) as response,
+            session.post(self.server.make_url(MIGRATE_PATH), json={"store": store, "prefix": prefix}) as response,
         ):
             return response.status, await response.text()
 
     def serves(self, store: str) -> bool:
-        return self.store is not None and present_place(self.settings).store == store
+        return self.store is not None and current_store_location(self.settings).store == store
 
 
 class Cluster:
     def __init__(self, folder: Path, ids: tuple[str, ...]) -> None:
-        self.network = CallNetwork()
+        self.network = InProcessNetwork()
         self.members = [Member(self, id, folder) for id in ids]
         self.acknowledged: set[str] = set()
         self._count = 0
 
     def log(self, settings: Settings, id: str) -> Log:
         if settings.store != "raft":
-            return EtcdLog(shared().urls, settings.store_prefix, id, options=EtcdOptions(ttl=2))
-        options = Options(tick=0.01, patience=300, snapshot_every=50, core=CoreSettings(election=20, heartbeat=4))
+            return EtcdLog(shared_etcd_cluster().urls, settings.store_prefix, id, options=EtcdOptions(ttl=2))
+        options = RaftOptions(tick=0.01, patience=300, snapshot_every=50, core=CoreSettings(election=20, heartbeat=4))
         address, joins = self.network.address(id), len(self.members) > 1 and id != "a"
         return RaftLog(
             settings.root / "raft",
@@ -160,7 +160,7 @@ class Cluster:
 
 
 @asynccontextmanager
-async def running(folder: Path, ids: tuple[str, ...]) -> AsyncIterator[Cluster]:
+async def running_cluster(folder: Path, ids: tuple[str, ...]) -> AsyncIterator[Cluster]:
     cluster = Cluster(folder, ids)
     try:
         await cluster.form()
@@ -169,20 +169,22 @@ async def running(folder: Path, ids: tuple[str, ...]) -> AsyncIterator[Cluster]:
         await asyncio.gather(*(member.stop() for member in cluster.members))
 
 
-def writing(cluster: Cluster) -> AbstractAsyncContextManager[None]:
-    return working(*(cluster.write(member) for member in cluster.members for _ in range(3)))
+def background_writers(cluster: Cluster) -> AbstractAsyncContextManager[None]:
+    return background_tasks(*(cluster.write(member) for member in cluster.members for _ in range(3)))
 
 
 @pytest.fixture
 def etcd_store() -> Callable[[], str]:
-    return lambda: "etcd://" + ",".join(url.removeprefix("http://") for url in shared().urls)
+    return lambda: "etcd://" + ",".join(url.removeprefix("http://") for url in shared_etcd_cluster().urls)
 
 
 @pytest.mark.parametrize("ids", [("a",), IDS])
-async def test_from_raft_to_etcd_and_back(ids: tuple[str, ...], tmp_path: Path, etcd_store: Callable[[], str]) -> None:
-    async with running(tmp_path, ids) as cluster:
+async def test_migration_from_raft_to_etcd_and_back_keeps_all_writes(
+    ids: tuple[str, ...], tmp_path: Path, etcd_store: Callable[[], str]
+) -> None:
+    async with running_cluster(tmp_path, ids) as cluster:
         first, last = cluster.members[0], cluster.members[-1]
-        async with writing(cluster):
+        async with background_writers(cluster):
             await cluster.writes()
             await cluster.move(last, etcd_store(), str(tmp_path))
             await cluster.writes()
@@ -198,22 +200,24 @@ async def test_from_raft_to_etcd_and_back(ids: tuple[str, ...], tmp_path: Path, 
         status, answer = await first.migrate(etcd_store(), str(tmp_path))
         assert status == 409
         assert "is used in etcd already" in answer
-        async with Client(shared().urls) as client:
-            keys = Keys(str(tmp_path))
-            await client.txn([], [delete(keys.all, after(keys.all))])
+        async with EtcdClient(shared_etcd_cluster().urls) as client:
+            keys = KeyLayout(str(tmp_path))
+            await client.txn([], [delete_op(keys.all, prefix_end(keys.all))])
         await cluster.move(first, etcd_store(), str(tmp_path))
         await cluster.check()
 
 
-async def test_a_manager_that_was_away_finds_the_new_place(tmp_path: Path, etcd_store: Callable[[], str]) -> None:
+async def test_manager_offline_during_migration_finds_new_backend(
+    tmp_path: Path, etcd_store: Callable[[], str]
+) -> None:
     """From etcd, by the entry that ended the log, however long ago that was."""
-    async with running(tmp_path, IDS) as cluster:
+    async with running_cluster(tmp_path, IDS) as cluster:
         first, _, late = cluster.members
         await cluster.move(first, etcd_store(), str(tmp_path))
         await late.stop()
         cluster.members.remove(late)
         await cluster.move(first, "raft")
-        async with writing(cluster):
+        async with background_writers(cluster):
             await cluster.writes()
         cluster.members.append(late)
         await late.start()
@@ -221,7 +225,7 @@ async def test_a_manager_that_was_away_finds_the_new_place(tmp_path: Path, etcd_
         await cluster.check()
 
 
-async def test_a_crash_at_each_step_goes_on_where_it_was(
+async def test_migration_resumes_after_crash_at_each_step(
     tmp_path: Path, etcd_store: Callable[[], str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The managers die after the old log's end, before the new log is filled, and before the place is noted."""
@@ -233,9 +237,9 @@ async def test_a_crash_at_each_step_goes_on_where_it_was(
     def crash(*_: object) -> None:
         raise Crash
 
-    async with running(tmp_path, ("a",)) as cluster:
+    async with running_cluster(tmp_path, ("a",)) as cluster:
         [member] = cluster.members
-        async with writing(cluster):
+        async with background_writers(cluster):
             await cluster.writes()
             for module, name in ((seeding, "fill"), (following, "note_place")):
                 with monkeypatch.context() as patch:
@@ -253,20 +257,20 @@ async def test_a_crash_at_each_step_goes_on_where_it_was(
         await cluster.check()
 
 
-async def test_only_one_of_two_moves_counts(tmp_path: Path, etcd_store: Callable[[], str]) -> None:
-    async with running(tmp_path, ("a",)) as cluster:
+async def test_only_one_of_two_concurrent_migrations_succeeds(tmp_path: Path, etcd_store: Callable[[], str]) -> None:
+    async with running_cluster(tmp_path, ("a",)) as cluster:
         [member] = cluster.members
         answers = await asyncio.gather(*(member.migrate(etcd_store(), f"{tmp_path}/{n}") for n in range(2)))
         assert sorted(status for status, _ in answers) == [200, 503]
         assert any("is moving to etcd" in answer for _, answer in answers)
         await eventually(lambda: member.serves(etcd_store()))
-        async with Client(shared().urls) as client:
-            keys = Keys(f"{tmp_path}/{[status for status, _ in answers].index(503)}")
-            assert not (await client.range(keys.all, after(keys.all))).kvs
+        async with EtcdClient(shared_etcd_cluster().urls) as client:
+            keys = KeyLayout(f"{tmp_path}/{[status for status, _ in answers].index(503)}")
+            assert not (await client.range(keys.all, prefix_end(keys.all))).kvs
 
 
-async def test_what_cannot_move_is_told_in_a_sentence(tmp_path: Path, etcd_store: Callable[[], str]) -> None:
-    async with running(tmp_path, ("a",)) as cluster:
+async def test_invalid_migration_gives_clear_error(tmp_path: Path, etcd_store: Callable[[], str]) -> None:
+    async with running_cluster(tmp_path, ("a",)) as cluster:
         [member] = cluster.members
         for store, prefix, sentence in (
             ("raft", "", "is in its managers already"),
@@ -281,23 +285,23 @@ async def test_what_cannot_move_is_told_in_a_sentence(tmp_path: Path, etcd_store
         away = Node(id="b", spec=NodeSpec(role="manager"), manager_status=ManagerStatus(reachability="unreachable"))
         await member.store.commit([Put(away)])
         with pytest.raises(Unavailable, match="manager b does not answer: bring it back"):
-            voters(member.store.view(), "a")
+            require_reachable_managers(member.store.view(), "a")
 
 
-async def test_a_log_that_was_left_takes_nothing_more_over_its_snapshots_too(tmp_path: Path) -> None:
-    options = Options(tick=0.01, snapshot_every=3, keep=1)
+async def test_migrated_log_rejects_writes_after_snapshot_and_restart(tmp_path: Path) -> None:
+    options = RaftOptions(tick=0.01, snapshot_every=3, keep=1)
     async with open_store(RaftLog(tmp_path / "raft", "a", options=options)) as store:
-        await store.move(Move(store="etcd://a:1", prefix="/x", token="t", number=1))
+        await store.commit_migration(StoreMove(store="etcd://a:1", prefix="/x", token="t", number=1))
         for n in range(10):
-            with pytest.raises(Left, match="is moving to etcd://a:1"):
+            with pytest.raises(LogRetired, match="is moving to etcd://a:1"):
                 await store.commit([Put(Config(id=f"{n}", spec=ConfigSpec(name=f"{n}")))])
     async with open_store(RaftLog(tmp_path / "raft", "a", options=options)) as store:
-        with pytest.raises(Left):
+        with pytest.raises(LogRetired):
             await store.commit([Put(Config(id="x", spec=ConfigSpec(name="x")))])
         assert not store.view().count(Config)
 
 
-def test_places_are_plain_files(tmp_path: Path) -> None:
+def test_store_location_defaults_to_raft_and_has_stable_json(tmp_path: Path) -> None:
     settings = Settings(root=tmp_path)
-    assert present_place(settings) == StorePlace("raft")
-    assert msgspec.json.encode(StorePlace("raft")) == b'{"store":"raft","prefix":"","number":0}'
+    assert current_store_location(settings) == StoreLocation("raft")
+    assert msgspec.json.encode(StoreLocation("raft")) == b'{"store":"raft","prefix":"","number":0}'

@@ -11,14 +11,14 @@ from common.errors import Conflict, Unavailable
 from manager.raft import compactor
 from manager.raft.peers import peers
 from tests.harness.ports import free_port
-from tests.harness.raft_group import CallNetwork, Group, Network, TlsNetwork
+from tests.harness.raft_group import InProcessNetwork, Network, RaftGroup, TlsNetwork
 from tests.harness.wait import eventually
 
 
 @pytest.fixture(params=["calls", "tls"])
 async def network(request: pytest.FixtureRequest) -> AsyncIterator[Network]:
     if request.param == "calls":
-        yield CallNetwork()
+        yield InProcessNetwork()
         return
     network = TlsNetwork("a", "b", "c", "d")
     async with network.run():
@@ -26,25 +26,25 @@ async def network(request: pytest.FixtureRequest) -> AsyncIterator[Network]:
 
 
 @pytest.fixture
-async def group(tmp_path: Path, network: Network) -> AsyncIterator[Group]:
-    made = Group(tmp_path, network)
+async def group(tmp_path: Path, network: Network) -> AsyncIterator[RaftGroup]:
+    made = RaftGroup(tmp_path, network)
     yield made
     network.cut = set()
     await made.close()
 
 
-def numbered(name: str, count: int) -> list[bytes]:
+def numbered_entries(name: str, count: int) -> list[bytes]:
     return [f"{name} {n}".encode() for n in range(count)]
 
 
-async def test_a_group_of_one_grows_to_three_and_all_have_everything(group: Group) -> None:
+async def test_group_grows_from_one_to_three_and_replicates_all_entries(group: RaftGroup) -> None:
     await group.start("a")
-    await group.write("a", *numbered("early", 50))  # by now the log was cut: the others need a snapshot
+    await group.write("a", *numbered_entries("early", 50))  # by now the log was cut: the others need a snapshot
     await group.join("b")
     await group.join("c")
-    await group.write("c", *numbered("late", 10))
+    await group.write("c", *numbered_entries("late", 10))
     await group.equal()
-    assert sorted(group.machines["c"].data) == sorted(numbered("early", 50) + numbered("late", 10))
+    assert sorted(group.machines["c"].data) == sorted(numbered_entries("early", 50) + numbered_entries("late", 10))
     members = group.logs["a"].members()
     assert [(m.id, m.address, m.voter, m.leader, m.reachable) for m in members] == [
         ("a", group.address("a"), True, True, True),
@@ -55,8 +55,10 @@ async def test_a_group_of_one_grows_to_three_and_all_have_everything(group: Grou
     assert group.logs["b"].leader == "a"
 
 
-async def test_many_large_changes_at_once_go_through_a_follower(group: Group, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(peers, "LARGEST", 4 << 20)  # of a frame
+async def test_follower_forwards_many_large_concurrent_proposals(
+    group: RaftGroup, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(peers, "MAX_FRAME_BYTES", 4 << 20)  # of a frame
     await group.begin("a", "b")
     [follower] = await group.others()
     await group.write(follower, *(b"%d" % n + bytes(1 << 19) for n in range(16)))
@@ -64,49 +66,49 @@ async def test_many_large_changes_at_once_go_through_a_follower(group: Group, mo
     assert len(group.machines["a"].data) == 16
 
 
-async def test_large_entries_bring_a_snapshot_early_and_do_not_stay_in_memory(
-    group: Group, monkeypatch: pytest.MonkeyPatch
+async def test_large_entries_trigger_early_snapshot_and_compaction(
+    group: RaftGroup, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(compactor, "SIZE", 1 << 20)
+    monkeypatch.setattr(compactor, "SNAPSHOT_LOG_BYTES", 1 << 20)
     await group.begin("a", "b")
     for n in range(10):  # fewer than make a snapshot worth while by their number
         await group.write("a", b"%d" % n + bytes(1 << 18))
-    await eventually(lambda: all(log.numbers().snapshot > 0 for log in group.logs.values()))
-    assert all(log._running()._core.state.log.offset > 0 for log in group.logs.values())
+    await eventually(lambda: all(log.stats().snapshot > 0 for log in group.logs.values()))
+    assert all(log._require_node()._core.state.log.offset > 0 for log in group.logs.values())
 
 
-async def test_who_waits_to_be_added_has_nothing_and_leads_nothing(group: Group) -> None:
+async def test_joining_member_has_no_config_or_leadership_until_added(group: RaftGroup) -> None:
     log = await group.start("b", joins=True)
     assert not log.is_leader()
     assert log.members() == []
-    joined = asyncio.ensure_future(log.joined())
+    joined = asyncio.ensure_future(log.wait_until_joined())
     await group.start("a")
     await group.logs["a"].add("b", group.address("b"), log.incarnation)
     await joined
     await log.barrier()
 
 
-async def test_adding_again_changes_nothing_but_the_address(group: Group) -> None:
+async def test_readding_member_only_updates_address(group: RaftGroup) -> None:
     await group.begin("a", "b")
-    before = group.logs["a"].numbers().last
+    before = group.logs["a"].stats().last
     await group.logs["a"].add("b", group.address("b"), group.logs["b"].incarnation)
-    assert group.logs["a"].numbers().last == before
+    assert group.logs["a"].stats().last == before
     await group.logs["a"].add("b", "elsewhere.example:2377", group.logs["b"].incarnation)
     assert group.logs["a"].members()[1].address == "elsewhere.example:2377"
 
 
-async def test_only_the_leader_changes_members(group: Group) -> None:
+async def test_only_the_leader_changes_members(group: RaftGroup) -> None:
     await group.begin("a", "b", "c")
     for wish in (group.logs["b"].add("d", "d.example:2377", "x"), group.logs["b"].remove("c")):
         with pytest.raises(Unavailable, match="does not lead"):
             await wish
 
 
-async def test_proposals_go_on_while_a_member_does_not_catch_up(group: Group) -> None:
+async def test_proposals_commit_while_learner_is_unreachable(group: RaftGroup) -> None:
     await group.begin("a", "b")
     adding = asyncio.ensure_future(group.logs["a"].add("c", f"127.0.0.1:{free_port()}", "not there"))
     await eventually(lambda: len(group.logs["a"].members()) == 3)
-    await group.write("b", *numbered("meanwhile", 20))
+    await group.write("b", *numbered_entries("meanwhile", 20))
     assert not adding.done()
     assert not group.logs["a"].members()[2].voter
     adding.cancel()
@@ -114,16 +116,16 @@ async def test_proposals_go_on_while_a_member_does_not_catch_up(group: Group) ->
     assert [m.id for m in group.logs["a"].members()] == ["a", "b"]
 
 
-async def test_who_cannot_be_reached_is_told_of_in_a_sentence(group: Group, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_adding_unreachable_member_gives_clear_error(group: RaftGroup, monkeypatch: pytest.MonkeyPatch) -> None:
     await group.start("a")
-    monkeypatch.setattr(group.logs["a"]._running().membership, "_patience", 20)
+    monkeypatch.setattr(group.logs["a"]._require_node().membership, "_stall_timeout", 20)
     address = f"127.0.0.1:{free_port()}"
     with pytest.raises(Unavailable, match=f"manager c at {address} does not receive the log"):
         await group.logs["a"].add("c", address, "not there")
     assert not group.logs["a"].members()[1].voter
 
 
-async def test_a_follower_leaves(group: Group) -> None:
+async def test_removing_follower_is_idempotent(group: RaftGroup) -> None:
     await group.begin("a", "b", "c")
     await group.logs["a"].remove("c")
     await group.logs["a"].remove("c")
@@ -132,7 +134,7 @@ async def test_a_follower_leaves(group: Group) -> None:
     assert [m.id for m in group.logs["a"].members()] == ["a", "b"]
 
 
-async def test_the_leader_leaves_after_it_handed_over(group: Group) -> None:
+async def test_leader_transfers_leadership_before_removal(group: RaftGroup) -> None:
     await group.begin("a", "b", "c")
     new = "a"
     while new == "a":  # another election may make it the leader again
@@ -145,7 +147,7 @@ async def test_the_leader_leaves_after_it_handed_over(group: Group) -> None:
     assert [m.id for m in group.logs[new].members()] == ["b", "c"]
 
 
-async def test_two_become_one_whoever_leaves(group: Group) -> None:
+async def test_two_member_group_shrinks_to_one_by_removing_leader(group: RaftGroup) -> None:
     await group.begin("a", "b")
     with pytest.raises(Unavailable):
         await group.logs["a"].remove("a")
@@ -155,13 +157,13 @@ async def test_two_become_one_whoever_leaves(group: Group) -> None:
     await group.write("b", b"alone")
 
 
-async def test_the_last_manager_stays(group: Group) -> None:
+async def test_last_manager_cannot_be_removed(group: RaftGroup) -> None:
     await group.start("a")
     with pytest.raises(Conflict, match="a is the last manager"):
         await group.logs["a"].remove("a")
 
 
-async def test_a_removal_that_would_lose_the_quorum_is_refused(group: Group, network: Network) -> None:
+async def test_a_removal_that_would_lose_the_quorum_is_refused(group: RaftGroup, network: Network) -> None:
     await group.begin("a", "b", "c")
     network.cut = {"c"}
     await eventually(lambda: not group.logs["a"].members()[2].reachable)
@@ -171,17 +173,17 @@ async def test_a_removal_that_would_lose_the_quorum_is_refused(group: Group, net
     await group.write("a", b"two are left")
 
 
-async def test_a_clean_stop_hands_over_at_once(group: Group) -> None:
+async def test_graceful_stop_transfers_leadership_immediately(group: RaftGroup) -> None:
     await group.begin("a", "b", "c")
-    term = group.logs["a"].numbers().term
+    term = group.logs["a"].stats().term
     await group.stop("a")
-    assert any(log.numbers().term == term + 1 for log in group.logs.values()), "nobody stood before the old one ended"
+    assert any(log.stats().term == term + 1 for log in group.logs.values()), "nobody stood before the old one ended"
     await group.write(await group.leader(), b"x")
 
 
-async def test_a_member_whose_disk_was_lost_is_added_anew(group: Group) -> None:
+async def test_member_with_lost_disk_must_be_readded(group: RaftGroup) -> None:
     await group.begin("a", "b", "c")
-    await group.write("a", *numbered("kept", 30))
+    await group.write("a", *numbered_entries("kept", 30))
     await group.stop("c")
     shutil.rmtree(group.folder("c"))
     log = await group.start("c", joins=True)
@@ -192,25 +194,25 @@ async def test_a_member_whose_disk_was_lost_is_added_anew(group: Group) -> None:
     assert len(group.machines["c"].data) == 31
 
 
-async def test_a_member_catches_up_while_the_log_is_cut_again_and_again(group: Group) -> None:
+async def test_new_member_catches_up_during_continuous_compaction(group: RaftGroup) -> None:
     await group.start("a")
-    await group.write("a", *numbered("early", 200))
+    await group.write("a", *numbered_entries("early", 200))
 
     async def write() -> None:
         for number in range(100_000):
             await group.logs["a"].propose(b"busy %d" % number)
 
     writing = asyncio.ensure_future(write())
-    before = group.logs["a"].numbers().snapshot
+    before = group.logs["a"].stats().snapshot
     for id in ("b", "c"):
         await asyncio.wait_for(group.join(id), 30)
-    await eventually(lambda: group.logs["a"].numbers().snapshot > before)
+    await eventually(lambda: group.logs["a"].stats().snapshot > before)
     writing.cancel()
     await group.logs["a"].barrier()
     await group.equal()
 
 
-async def test_a_lost_disk_cannot_be_replaced_without_a_quorum(group: Group) -> None:
+async def test_a_lost_disk_cannot_be_replaced_without_a_quorum(group: RaftGroup) -> None:
     await group.begin("a", "b")
     await group.stop("b")
     shutil.rmtree(group.folder("b"))
@@ -219,20 +221,20 @@ async def test_a_lost_disk_cannot_be_replaced_without_a_quorum(group: Group) -> 
         await group.logs["a"].add("b", group.address("b"), log.incarnation)
 
 
-async def test_one_that_is_left_goes_on_alone_and_nothing_is_lost(group: Group, network: Network) -> None:
+async def test_force_new_cluster_keeps_data_and_ignores_former_members(group: RaftGroup, network: Network) -> None:
     await group.begin("a", "b", "c")
-    await group.write("b", *numbered("acknowledged", 30))
+    await group.write("b", *numbered_entries("acknowledged", 30))
     await group.equal()
     network.cut = {"a", "b"}
     await group.stop("c")
     log = await group.start("c", force_new=True)
     assert log.is_leader()
-    assert sorted(group.machines["c"].data) == sorted(numbered("acknowledged", 30))
+    assert sorted(group.machines["c"].data) == sorted(numbered_entries("acknowledged", 30))
     assert [(m.id, m.voter) for m in log.members()] == [("c", True)]
     # The former others come back, and must not lead it astray.
     network.cut = set()
     await group.leader("a", "b")
-    await group.write("c", *numbered("alone", 30))
+    await group.write("c", *numbered_entries("alone", 30))
     assert log.is_leader()
     await group.stop("c")
     again = await group.start("c")
@@ -240,7 +242,7 @@ async def test_one_that_is_left_goes_on_alone_and_nothing_is_lost(group: Group, 
     assert len(group.machines["c"].data) == 60
 
 
-async def test_one_that_stands_alone_grows_again(group: Group) -> None:
+async def test_members_can_join_after_force_new_cluster(group: RaftGroup) -> None:
     await group.begin("a", "b", "c")
     await group.write("a", b"x")
     for id in ("a", "b", "c"):
@@ -254,27 +256,27 @@ async def test_one_that_stands_alone_grows_again(group: Group) -> None:
     assert group.machines["a"].data == [b"x", b"y"]
 
 
-async def test_numbers_of_a_member(group: Group) -> None:
+async def test_member_reports_raft_stats(group: RaftGroup) -> None:
     await group.begin("a", "b")
-    await group.write("b", *numbered("x", 60))
-    numbers = group.logs["a"].numbers()
+    await group.write("b", *numbered_entries("x", 60))
+    numbers = group.logs["a"].stats()
     assert (numbers.leader, numbers.waiting) == ("a", 0)
     assert numbers.applied == numbers.commit == numbers.last > 60
     assert numbers.log_bytes > 0
-    await eventually(lambda: group.logs["a"].numbers().snapshot > 0 and group.logs["a"].numbers().snapshot_bytes > 0)
+    await eventually(lambda: group.logs["a"].stats().snapshot > 0 and group.logs["a"].stats().snapshot_bytes > 0)
 
 
 # -- what other implementations got wrong
 
 
-async def test_each_may_be_killed_and_come_back_while_the_others_go_on(group: Group) -> None:
+async def test_group_survives_kill_and_restart_of_each_member(group: RaftGroup) -> None:
     await group.begin("a", "b", "c")
     acknowledged = []
     for id in ("a", "b", "c"):
         await group.kill(id)
         rest = [other for other in ("a", "b", "c") if other != id]
         leader = await group.leader(*rest)
-        entries = numbered(f"without {id}", 30)  # enough for a snapshot: whoever comes back needs it
+        entries = numbered_entries(f"without {id}", 30)  # enough for a snapshot: whoever comes back needs it
         await group.write(next(other for other in rest if other != leader), *entries)
         acknowledged += entries
         await group.start(id)
@@ -282,7 +284,7 @@ async def test_each_may_be_killed_and_come_back_while_the_others_go_on(group: Gr
     assert sorted(group.machines["a"].data) == sorted(acknowledged)
 
 
-async def test_a_dead_leader_is_followed_by_another_that_commits(group: Group) -> None:
+async def test_new_leader_commits_after_leader_is_killed(group: RaftGroup) -> None:
     """Again and again, until no quorum is left (raftos never committed again)."""
     await group.begin("a", "b", "c", "d")
     for _ in range(2):
@@ -294,7 +296,7 @@ async def test_a_dead_leader_is_followed_by_another_that_commits(group: Group) -
     assert len(group.logs) == 2
 
 
-async def test_two_of_four_commit_nothing(group: Group, network: Network) -> None:
+async def test_two_of_four_commit_nothing(group: RaftGroup, network: Network) -> None:
     await group.begin("a", "b", "c", "d")
     await group.write("a", b"all are there")
     await group.equal()
@@ -310,14 +312,14 @@ async def test_two_of_four_commit_nothing(group: Group, network: Network) -> Non
     await asyncio.gather(*waiting, return_exceptions=True)
 
 
-async def test_a_minority_that_is_cut_off_neither_commits_nor_reads(group: Group, network: Network) -> None:
+async def test_partitioned_minority_neither_commits_nor_reads(group: RaftGroup, network: Network) -> None:
     await group.begin("a", "b", "c")
     old = await group.leader()
     network.cut = {old}
     lost = asyncio.ensure_future(group.logs[old].propose(b"lost"))
     reading = asyncio.ensure_future(group.logs[old].barrier())
     assert group.logs[old].is_leader(), "it does not know yet"
-    confirming = asyncio.ensure_future(group.logs[old].confirm())
+    confirming = asyncio.ensure_future(group.logs[old].confirm_leadership())
     new = await group.leader(*(id for id in group.logs if id != old))
     await group.write(new, b"kept")
     with pytest.raises(Unavailable):
@@ -331,7 +333,7 @@ async def test_a_minority_that_is_cut_off_neither_commits_nor_reads(group: Group
     await group.equal()
 
 
-async def test_a_barrier_on_any_member_is_behind_what_was_acknowledged_on_any_other(group: Group) -> None:
+async def test_barrier_sees_writes_acknowledged_by_other_members(group: RaftGroup) -> None:
     await group.begin("a", "b", "c")
     for number in range(12):
         writer, reader = "abc"[number % 3], "abc"[(number + 1) % 3]

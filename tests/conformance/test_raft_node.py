@@ -13,22 +13,22 @@ import pytest
 from common.errors import Conflict, TooLarge, Unavailable
 from manager.raft.core import Config, Core, InstallSnapshot, Message, Settings
 from manager.raft.core.messages import Heartbeat
-from manager.raft.node import Node, Options
+from manager.raft.node import RaftNode, RaftOptions
 from manager.raft.storage import Storage
 from tests.harness.logs import Recorder
 from tests.harness.wait import eventually
 
 replace = msgspec.structs.replace
 IDS = ("a", "b", "c")
-STALL = 60.0  # seconds at most
-OPTIONS = Options(tick=0.005, patience=400, snapshot_every=20, keep=5, core=Settings(election=20, heartbeat=4))
+MAX_DISK_STALL = 60.0  # seconds at most
+OPTIONS = RaftOptions(tick=0.005, patience=400, snapshot_every=20, keep=5, core=Settings(election=20, heartbeat=4))
 
 
 class Network:
     """Carries messages between the members that are up and not cut off; also the transport of each."""
 
     def __init__(self) -> None:
-        self.nodes: dict[str, Node] = {}
+        self.nodes: dict[str, RaftNode] = {}
         self.cut: set[str] = set()
 
     def send(self, message: Message) -> None:
@@ -39,7 +39,7 @@ class Network:
     ) -> AbstractAsyncContextManager[None]:
         return nullcontext()
 
-    def members(self, config: Config) -> None:
+    def update_members(self, config: Config) -> None:
         pass
 
     async def send_snapshot(self, message: InstallSnapshot, data: Iterator[bytes]) -> None:
@@ -65,7 +65,7 @@ class Group:
         durable = storage.load(Config(voters=frozenset(IDS)))
         if durable.snapshot.index:
             machine.restore(durable.snapshot.index, durable.snapshot.data)
-        node = Node(Core(id, durable, Random(), OPTIONS.core), storage, machine, self.network, OPTIONS)
+        node = RaftNode(Core(id, durable, Random(), OPTIONS.core), storage, machine, self.network, OPTIONS)
         self.machines[id] = machine
         self.network.nodes[id] = node
         self._running[id] = asyncio.ensure_future(node.run()), storage
@@ -103,7 +103,7 @@ async def group(tmp_path: Path) -> AsyncIterator[Group]:
         await made.stop(id)
 
 
-async def write(group: Group, id: str, count: int, name: Callable[[int], str] = str) -> None:
+async def propose_entries(group: Group, id: str, count: int, name: Callable[[int], str] = str) -> None:
     node = group.network.nodes[id]
     await asyncio.gather(*(node.propose(name(n).encode()) for n in range(count)))
 
@@ -111,23 +111,23 @@ async def write(group: Group, id: str, count: int, name: Callable[[int], str] = 
 async def test_writes_through_any_member_reach_all(group: Group) -> None:
     await group.leader()
     for id in IDS:
-        await write(group, id, 10, lambda n, id=id: f"{id}{n}")  # type: ignore[misc]
+        await propose_entries(group, id, 10, lambda n, id=id: f"{id}{n}")  # type: ignore[misc]
     await group.equal()
     assert sorted(group.machines["a"].data) == sorted(f"{id}{n}".encode() for id in IDS for n in range(10))
 
 
-async def test_a_follower_learns_why_its_entry_was_refused(group: Group) -> None:
+async def test_rejection_error_reaches_proposer_on_follower(group: Group) -> None:
     follower = (await group.others())[0]
     with pytest.raises(Conflict, match="bad one"):
         await group.network.nodes[follower].propose(b"bad one")
 
 
-async def test_what_would_keep_the_leader_from_being_heard_is_refused(group: Group) -> None:
+async def test_oversized_proposal_is_rejected(group: Group) -> None:
     with pytest.raises(TooLarge, match="a change of 40 MiB is too large"):
         await group.network.nodes[await group.leader()].propose(bytes(40 << 20))
 
 
-async def test_only_the_leader_commits_what_a_leader_must(group: Group) -> None:
+async def test_leader_only_proposal_is_rejected_on_follower(group: Group) -> None:
     leader, others = await group.leader(), await group.others()
     await group.network.nodes[leader].propose(b"led", leading=True)
     with pytest.raises(Unavailable, match="not the leader any more"):
@@ -137,7 +137,7 @@ async def test_only_the_leader_commits_what_a_leader_must(group: Group) -> None:
     assert group.machines[leader].data == [b"led", b"passed on"]
 
 
-async def by_the_leader(group: Group, data: bytes, but: str = "") -> None:
+async def propose_via_leader(group: Group, data: bytes, but: str = "") -> None:
     """Propose by whoever leads; a busy machine elects anew at any time."""
     while True:
         try:
@@ -147,19 +147,19 @@ async def by_the_leader(group: Group, data: bytes, but: str = "") -> None:
             continue
 
 
-async def test_a_leader_that_was_replaced_takes_nothing_more_as_leader(group: Group) -> None:
+async def test_deposed_leader_rejects_leader_only_proposal(group: Group) -> None:
     leader, others = await group.leader(), await group.others()
     node = group.network.nodes[leader]
     late = asyncio.ensure_future(node.propose(b"late", leading=True))
     node.deliver(Heartbeat(others[0], leader, 1000, 0))
     with pytest.raises(Unavailable, match="not the leader any more"):
         await late
-    await by_the_leader(group, b"next")
+    await propose_via_leader(group, b"next")
     await group.equal()
     assert group.machines[leader].data == [b"next"]
 
 
-async def test_a_follower_reads_what_was_acknowledged_before(group: Group) -> None:
+async def test_follower_barrier_sees_acknowledged_writes(group: Group) -> None:
     leader, others = await group.leader(), await group.others()
     for number in range(20):
         await group.network.nodes[leader].propose(b"%d" % number)
@@ -167,13 +167,13 @@ async def test_a_follower_reads_what_was_acknowledged_before(group: Group) -> No
         assert group.machines[others[number % 2]].data[-1] == b"%d" % number
 
 
-async def test_the_rest_goes_on_without_the_leader_and_it_catches_up_by_a_snapshot(group: Group) -> None:
+async def test_group_survives_leader_stop_and_old_leader_catches_up_by_snapshot(group: Group) -> None:
     old = await group.leader()
-    await write(group, old, 5)
+    await propose_entries(group, old, 5)
     await group.stop(old)
     new = await group.leader()
     for round in range(5):
-        await write(group, new, 60, lambda n, round=round: f"later {round} {n}")  # type: ignore[misc]
+        await propose_entries(group, new, 60, lambda n, round=round: f"later {round} {n}")  # type: ignore[misc]
     await eventually(lambda: group.network.nodes[new]._core.state.log.offset > 10)  # what the old one lacks is cut off
     group.start(old)
     await group.equal()
@@ -181,39 +181,39 @@ async def test_the_rest_goes_on_without_the_leader_and_it_catches_up_by_a_snapsh
     assert group.machines[old].restored > 0
 
 
-async def test_a_leader_that_is_cut_off_steps_down_and_fails_what_waits(group: Group) -> None:
+async def test_partitioned_leader_steps_down_and_fails_pending_proposals(group: Group) -> None:
     old = await group.leader()
     group.network.cut = {old}
     lost = asyncio.ensure_future(group.network.nodes[old].propose(b"lost"))
     with pytest.raises(Unavailable, match="may still commit"):
         await lost
-    await asyncio.wait_for(group.network.nodes[old].leadership(False), 30)
+    await asyncio.wait_for(group.network.nodes[old].wait_for_leadership(False), 30)
     new = await group.leader()
-    await write(group, new, 3)
+    await propose_entries(group, new, 3)
     group.network.cut = set()
     await group.equal()
     assert b"lost" not in group.machines[new].data
 
 
-async def test_a_leader_whose_disk_stalls_is_replaced_and_follows_once_it_goes_on(
+async def test_leader_with_stalled_disk_is_replaced_and_later_catches_up(
     group: Group, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     old = await group.leader()
     storage, goes_on = group.storage(old), threading.Event()
     save = storage.save
-    monkeypatch.setattr(storage, "save", lambda ready: goes_on.wait(STALL) and save(ready))
+    monkeypatch.setattr(storage, "save", lambda ready: goes_on.wait(MAX_DISK_STALL) and save(ready))
     try:
         with pytest.raises(Unavailable, match="may still commit"):
             await group.network.nodes[old].propose(b"stalled", leading=True)
-        await by_the_leader(group, b"next", but=old)
+        await propose_via_leader(group, b"next", but=old)
     finally:
         goes_on.set()
     await group.equal()
     assert group.machines[old].data[-1] == b"next"
 
 
-async def test_all_of_them_come_back_with_all_that_was_acknowledged(group: Group) -> None:
-    await write(group, await group.leader(), 50)
+async def test_acknowledged_writes_survive_restart_of_all_members(group: Group) -> None:
+    await propose_entries(group, await group.leader(), 50)
     for id in IDS:
         await group.stop(id)
     for id in IDS:

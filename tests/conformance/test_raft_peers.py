@@ -12,18 +12,26 @@ from common.identity.tls import SERVER_NAME, Tls
 from manager.raft.core import Config, Entry, InstallSnapshot, Message, Snapshot, encode_message
 from manager.raft.core.messages import Append, Heartbeat
 from manager.raft.peers import Peers, connection, peers
-from manager.raft.peers.wire import OLDEST, PROTOCOL, STREAM, Hello, decode_welcome, encode, pack
-from tests.harness.identities import Root
+from manager.raft.peers.wire import (
+    MIN_PROTOCOL_VERSION,
+    PROTOCOL_VERSION,
+    STREAM_PATH,
+    Hello,
+    decode_welcome,
+    encode,
+    pack_frame,
+)
+from tests.harness.identities import RootIssuer
 from tests.harness.ports import free_port
 from tests.harness.raft_group import TlsNetwork
 from tests.harness.wait import eventually
 
 
-def beat(number: int, sender: str = "a", to: str = "b") -> Heartbeat:
+def make_heartbeat(number: int, sender: str = "a", to: str = "b") -> Heartbeat:
     return Heartbeat(sender, to, number, 0)
 
 
-class Pair:
+class TransportPair:
     """a and b with incarnations 1 and 2; `got` is what arrived at each."""
 
     def __init__(self, network: TlsNetwork) -> None:
@@ -35,7 +43,7 @@ class Pair:
         self.a, self.b = network.transport("a"), network.transport("b")
 
     async def connected(self) -> None:
-        self.a.send(beat(0))
+        self.a.send(make_heartbeat(0))
         await eventually(lambda: self.got["b"] != [])
         self.got["b"].clear()
 
@@ -48,79 +56,79 @@ async def network() -> AsyncIterator[TlsNetwork]:
 
 
 @pytest.fixture
-async def pair(network: TlsNetwork, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Pair]:
+async def pair(network: TlsNetwork, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[TransportPair]:
     for module in (connection, peers):
         monkeypatch.setattr(module, "CONNECT", 30.0)  # what waits for a connection is dropped when that takes too long
-    made = Pair(network)
+    made = TransportPair(network)
     async with (
         made.a.run("1", made.got["a"].append, [].append),
         made.b.run("2", made.got["b"].append, made.lost.append),
     ):
-        made.a.members(made.config)
+        made.a.update_members(made.config)
         yield made
 
 
-async def test_messages_arrive_in_order(pair: Pair) -> None:
+async def test_messages_arrive_in_order(pair: TransportPair) -> None:
     for number in range(500):
-        pair.a.send(beat(number))
+        pair.a.send(make_heartbeat(number))
     await eventually(lambda: len(pair.got["b"]) == 500)
-    assert pair.got["b"] == [beat(number) for number in range(500)]
+    assert pair.got["b"] == [make_heartbeat(number) for number in range(500)]
 
 
-async def test_whoever_was_greeted_can_answer_a_stranger(pair: Pair) -> None:
+async def test_member_can_reply_to_unconfigured_peer_after_handshake(pair: TransportPair) -> None:
     await pair.connected()
-    pair.b.send(beat(1, "b", "a"))  # b was never told of any member
-    await eventually(lambda: pair.got["a"] == [beat(1, "b", "a")])
+    pair.b.send(make_heartbeat(1, "b", "a"))  # b was never told of any member
+    await eventually(lambda: pair.got["a"] == [make_heartbeat(1, "b", "a")])
 
 
-async def test_a_configuration_of_long_ago_says_nothing_of_who_is_heard_now(pair: Pair) -> None:
+async def test_stale_configuration_does_not_override_connected_peer(pair: TransportPair) -> None:
     await pair.connected()
     for addresses, incarnations in (({"a": ""}, {}), (pair.config.addresses, {"a": "an older life"})):
-        pair.b.members(Config(pair.config.voters, addresses=addresses, incarnations=incarnations))
+        pair.b.update_members(Config(pair.config.voters, addresses=addresses, incarnations=incarnations))
         pair.got["a"].clear()
-        pair.b.send(beat(1, "b", "a"))
-        await eventually(lambda: pair.got["a"] == [beat(1, "b", "a")])
+        pair.b.send(make_heartbeat(1, "b", "a"))
+        await eventually(lambda: pair.got["a"] == [make_heartbeat(1, "b", "a")])
 
 
-async def test_messages_for_another_life_are_refused(pair: Pair) -> None:
+async def test_messages_for_another_incarnation_are_rejected(pair: TransportPair) -> None:
     incarnations = {"a": "1", "b": "an older life"}
-    pair.a.members(Config(pair.config.voters, addresses=pair.config.addresses, incarnations=incarnations))
-    pair.a.send(beat(1))
-    await eventually(lambda: pair.b.counts.refused > 0)
-    pair.a.members(pair.config)
+    pair.a.update_members(Config(pair.config.voters, addresses=pair.config.addresses, incarnations=incarnations))
+    pair.a.send(make_heartbeat(1))
+    await eventually(lambda: pair.b.stats.refused > 0)
+    pair.a.update_members(pair.config)
 
-    def again() -> bool:
-        pair.a.send(beat(2))  # what waits while the refusal arrives is dropped
-        return beat(2) in pair.got["b"]
+    def resend_and_check() -> bool:
+        pair.a.send(make_heartbeat(2))  # what waits while the refusal arrives is dropped
+        return make_heartbeat(2) in pair.got["b"]
 
-    await eventually(again)
-    assert beat(1) not in pair.got["b"]
+    await eventually(resend_and_check)
+    assert make_heartbeat(1) not in pair.got["b"]
 
 
-async def test_a_line_that_breaks_is_made_anew(pair: Pair) -> None:
+async def test_broken_connection_is_reestablished(pair: TransportPair) -> None:
     await pair.connected()
     for stream in list(pair.b._streams):
         await stream.close()
     assert pair.lost == ["a"]
 
-    def again() -> bool:
-        pair.a.send(beat(1))
+    def resend_and_check() -> bool:
+        pair.a.send(make_heartbeat(1))
         return pair.got["b"] != []
 
-    await eventually(again)
+    await eventually(resend_and_check)
 
 
-async def test_a_queue_is_bounded_and_drops_the_oldest(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(connection, "LIMIT", 10)
+async def test_a_queue_is_bounded_and_drops_the_oldest(pair: TransportPair, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(connection, "MAX_QUEUED_MESSAGES", 10)
     await pair.connected()
     for number in range(30):
-        pair.a.send(beat(number))  # no turn of the loop in between
+        pair.a.send(make_heartbeat(number))  # no turn of the loop in between
     await eventually(lambda: len(pair.got["b"]) == 10)
-    assert pair.got["b"] == [beat(number) for number in range(20, 30)]
-    assert pair.a.counts.dropped == 20
+    assert pair.got["b"] == [make_heartbeat(number) for number in range(20, 30)]
+    assert pair.a.stats.dropped == 20
 
 
-async def test_the_news_of_a_commit_travels_with_the_next_entries(pair: Pair) -> None:
+async def test_commit_update_is_coalesced_with_next_append(pair: TransportPair) -> None:
     await pair.connected()
     news, entries = Append("a", "b", 1, 5, 1, 5), Append("a", "b", 1, 5, 1, 5, [Entry(6, 1, b"x")])
     later = Append("a", "b", 1, 6, 1, 6)
@@ -130,11 +138,11 @@ async def test_the_news_of_a_commit_travels_with_the_next_entries(pair: Pair) ->
     assert pair.got["b"] == [entries, later]
 
 
-def snapshot() -> InstallSnapshot:
+def make_snapshot_message() -> InstallSnapshot:
     return InstallSnapshot("a", "b", 3, Snapshot(7, 2, Config(frozenset("ab"))))
 
 
-async def test_heartbeats_do_not_wait_behind_a_snapshot(pair: Pair) -> None:
+async def test_heartbeats_do_not_wait_behind_a_snapshot(pair: TransportPair) -> None:
     await pair.connected()
     begun, proceed = threading.Event(), threading.Event()
 
@@ -144,10 +152,10 @@ async def test_heartbeats_do_not_wait_behind_a_snapshot(pair: Pair) -> None:
         assert proceed.wait(10)
         yield b"y"
 
-    sending = asyncio.ensure_future(pair.a.send_snapshot(snapshot(), data()))
+    sending = asyncio.ensure_future(pair.a.send_snapshot(make_snapshot_message(), data()))
     await eventually(begun.is_set)
-    pair.a.send(beat(1))
-    await eventually(lambda: pair.got["b"] == [beat(1)])
+    pair.a.send(make_heartbeat(1))
+    await eventually(lambda: pair.got["b"] == [make_heartbeat(1)])
     proceed.set()
     await sending
     arrived = pair.got["b"][1]
@@ -156,31 +164,33 @@ async def test_heartbeats_do_not_wait_behind_a_snapshot(pair: Pair) -> None:
     assert (arrived.snapshot.index, arrived.snapshot.config.voters) == (7, frozenset("ab"))
 
 
-async def test_a_snapshot_that_breaks_off_does_not_arrive(pair: Pair) -> None:
+async def test_interrupted_snapshot_is_not_delivered(pair: TransportPair) -> None:
     def data() -> Iterator[bytes]:
         yield b"x" * 3_000_000
         raise OSError("the disk fails")
 
     with pytest.raises(Unavailable, match="did not reach b"):
-        await pair.a.send_snapshot(snapshot(), data())
+        await pair.a.send_snapshot(make_snapshot_message(), data())
     await pair.connected()
     assert pair.got["b"] == []
 
 
-async def test_a_snapshot_for_nobody_is_told_so(pair: Pair) -> None:
+async def test_snapshot_to_unreachable_peer_raises_unavailable(pair: TransportPair) -> None:
     address = f"127.0.0.1:{free_port()}"
-    pair.a.members(Config(frozenset("ab"), addresses={"b": address}))
+    pair.a.update_members(Config(frozenset("ab"), addresses={"b": address}))
     with pytest.raises(Unavailable, match=f"did not reach b at {address}"):
-        await pair.a.send_snapshot(snapshot(), iter([b"x"]))
+        await pair.a.send_snapshot(make_snapshot_message(), iter([b"x"]))
 
 
 # -- by hand
 
 
-async def speak(network: TlsNetwork, hello: Hello, *frames: bytes, tls: Tls | None = None) -> aiohttp.WSMessage:
+async def send_raw_frames(
+    network: TlsNetwork, hello: Hello, *frames: bytes, tls: Tls | None = None
+) -> aiohttp.WSMessage:
     """Say `hello` and `frames` to b as `a`; what comes back after the welcome, or in its place."""
     context = (tls or network.tls["a"]).client
-    url = f"https://{network.address('b')}{STREAM}"
+    url = f"https://{network.address('b')}{STREAM_PATH}"
     async with (
         aiohttp.ClientSession() as session,
         session.ws_connect(url, ssl=context, server_hostname=SERVER_NAME) as socket,
@@ -188,7 +198,7 @@ async def speak(network: TlsNetwork, hello: Hello, *frames: bytes, tls: Tls | No
         await socket.send_bytes(encode(hello))
         answer = await socket.receive()
         if answer.type is aiohttp.WSMsgType.BINARY:
-            assert decode_welcome(answer.data).protocol == PROTOCOL
+            assert decode_welcome(answer.data).protocol == PROTOCOL_VERSION
             for frame in frames:
                 await socket.send_bytes(frame)
             answer = await socket.receive()
@@ -198,41 +208,43 @@ async def speak(network: TlsNetwork, hello: Hello, *frames: bytes, tls: Tls | No
 HELLO = Hello("a", "1", "", "b", "2")
 
 
-async def test_nobody_speaks_in_anothers_name(pair: Pair) -> None:
-    answer = await speak(pair.network, Hello("c", "1", "", "b", "2"))
+async def test_sender_id_must_match_certificate(pair: TransportPair) -> None:
+    answer = await send_raw_frames(pair.network, Hello("c", "1", "", "b", "2"))
     assert (answer.data, answer.extra) == (4403, "the certificate is not that of c")
-    answer = await speak(pair.network, HELLO, pack([encode_message(beat(1, "c"))]))
+    answer = await send_raw_frames(pair.network, HELLO, pack_frame([encode_message(make_heartbeat(1, "c"))]))
     assert (answer.data, answer.extra) == (4403, "a sends messages in the name of c")
     assert pair.got["b"] == []
 
 
-async def test_an_unknown_root_ends_in_the_handshake(pair: Pair) -> None:
-    stranger = Tls(Root("stranger").identity("a", roots=[pair.network.root.pem]))
+async def test_certificate_from_unknown_ca_fails_handshake(pair: TransportPair) -> None:
+    stranger = Tls(RootIssuer("stranger").identity("a", roots=[pair.network.root.pem]))
     with pytest.raises((aiohttp.ClientError, OSError)):
-        await speak(pair.network, HELLO, tls=stranger)
+        await send_raw_frames(pair.network, HELLO, tls=stranger)
 
 
-async def test_newer_and_older_protocols(pair: Pair) -> None:
+async def test_protocol_version_negotiation(pair: TransportPair) -> None:
     """The highest that both know is spoken; who knows none of ours is told to upgrade step by step."""
     unknown = encode(["Gossip", "a", "b", 3, {"what": "news"}])
-    newer = Hello("a", "1", "", "b", "2", protocol=PROTOCOL + 3, oldest=OLDEST)
-    asking = asyncio.ensure_future(speak(pair.network, newer, pack([unknown, encode_message(beat(1))])))
-    await eventually(lambda: pair.got["b"] == [beat(1)])
-    assert pair.b.counts.unknown == 1
+    newer = Hello("a", "1", "", "b", "2", protocol=PROTOCOL_VERSION + 3, oldest=MIN_PROTOCOL_VERSION)
+    asking = asyncio.ensure_future(
+        send_raw_frames(pair.network, newer, pack_frame([unknown, encode_message(make_heartbeat(1))]))
+    )
+    await eventually(lambda: pair.got["b"] == [make_heartbeat(1)])
+    assert pair.b.stats.unknown == 1
     asking.cancel()
-    answer = await speak(pair.network, Hello("a", "1", "", "b", "2", protocol=9, oldest=PROTOCOL + 1))
+    answer = await send_raw_frames(pair.network, Hello("a", "1", "", "b", "2", protocol=9, oldest=PROTOCOL_VERSION + 1))
     assert answer.extra is not None
     assert "upgrade step by step" in answer.extra
 
 
-async def test_garbage_ends_the_stream(pair: Pair) -> None:
-    answer = await speak(pair.network, HELLO, b"garbage")
+async def test_invalid_frame_closes_stream(pair: TransportPair) -> None:
+    answer = await send_raw_frames(pair.network, HELLO, b"garbage")
     assert answer.type is aiohttp.WSMsgType.CLOSE
-    assert pair.b.counts.refused == 1
+    assert pair.b.stats.refused == 1
 
 
-async def test_a_member_that_does_not_run_answers_so(network: TlsNetwork) -> None:
+async def test_stopped_member_returns_503(network: TlsNetwork) -> None:
     stopped: Peers = network.transport("b")
-    assert stopped.counts.refused == 0
+    assert stopped.stats.refused == 0
     with pytest.raises(aiohttp.WSServerHandshakeError, match="503"):
-        await speak(network, HELLO)
+        await send_raw_frames(network, HELLO)

@@ -10,38 +10,42 @@ from typing import Any
 import pytest
 
 from common.errors import Conflict, NotFound, ShoalError
-from tests.harness.bundles import Workshop, read_all, runtimes, workshop
+from tests.harness.bundles import RuntimeHarness, installed_runtimes, read_all, runtime_harness
 from tests.harness.wait import eventually
-from worker.runtime.base import Exit
-from worker.runtime.cgroups import Cgroup, hierarchies
+from worker.runtime.base import ExitStatus
+from worker.runtime.cgroups import Cgroup, cgroup_hierarchies
 from worker.runtime.conmon import ConmonRuntime
 from worker.runtime.faults import StartFailed
 
-pytestmark = pytest.mark.parametrize("shop", runtimes(), indirect=True)
+pytestmark = pytest.mark.parametrize("shop", installed_runtimes(), indirect=True)
 # Waits for its terminal's size: resizing is the monitor's work, done some time after it was told.
-SIZED = 'until [ "$(stty size 2>&1)" = "{}" ]; do sleep 0.01; done; echo sized $(tty)'
+WAIT_FOR_TTY_SIZE = 'until [ "$(stty size 2>&1)" = "{}" ]; do sleep 0.01; done; echo sized $(tty)'
 
 
 @pytest.fixture
-async def shop(request: pytest.FixtureRequest) -> AsyncIterator[Workshop]:
-    async with workshop(request.param) as made:
+async def shop(request: pytest.FixtureRequest) -> AsyncIterator[RuntimeHarness]:
+    async with runtime_harness(request.param) as made:
         yield made
-    left = [mount for mount in hierarchies().mounts() if (mount / made.settings.cgroup_root.lstrip("/")).exists()]
+    left = [
+        mount
+        for mount in cgroup_hierarchies().mount_points()
+        if (mount / made.settings.cgroup_root.lstrip("/")).exists()
+    ]
     assert left == []
 
 
-def limit(**resources: Any) -> Any:
+def with_resources(**resources: Any) -> Any:
     return lambda config: config["linux"]["resources"].update(resources)
 
 
-async def test_output_and_exit_code(shop: Workshop) -> None:
+async def test_output_and_exit_code(shop: RuntimeHarness) -> None:
     await shop.run("c", "sh", "-c", "echo out; echo err >&2; exit 3")
     exit = await shop.runtime.wait("c")
     assert (exit.code, exit.oom_killed) == (3, False)
     assert sorted(await shop.lines("c")) == [b"err\n", b"out\n"]
 
 
-async def test_the_process_waits_for_its_start(shop: Workshop) -> None:
+async def test_created_container_does_not_run_until_started(shop: RuntimeHarness) -> None:
     await shop.create("c", "echo", "hi")
     assert await shop.lines("c") == []
     streams = await shop.runtime.attach("c")
@@ -50,13 +54,13 @@ async def test_the_process_waits_for_its_start(shop: Workshop) -> None:
     streams.close()
 
 
-async def test_hooks_that_follow_the_start_are_run(shop: Workshop, tmp_path: Path) -> None:
+async def test_poststart_hooks_run(shop: RuntimeHarness, tmp_path: Path) -> None:
     hooks = {"poststart": [{"path": "/bin/touch", "args": ["touch", str(tmp_path / "ran")]}]}
     await shop.run("c", "sleep", "1000", change=lambda config: config.update(hooks=hooks))
     assert (tmp_path / "ran").exists()
 
 
-async def test_a_process_that_ended_before_its_start_is_not_started(shop: Workshop) -> None:
+async def test_start_fails_if_created_container_was_killed(shop: RuntimeHarness) -> None:
     await shop.create("c", "echo", "hi")
     await shop.runtime.kill("c", 9)
     await shop.runtime.wait("c")
@@ -64,14 +68,14 @@ async def test_a_process_that_ended_before_its_start_is_not_started(shop: Worksh
         await shop.runtime.start("c")
 
 
-async def test_any_number_may_wait_and_again(shop: Workshop) -> None:
+async def test_wait_supports_concurrent_and_repeated_calls(shop: RuntimeHarness) -> None:
     await shop.run("c", "sh", "-c", "exit 5")
     exits = await asyncio.gather(*(shop.runtime.wait("c") for _ in range(20)))
     assert {exit.code for exit in exits} == {5}
     assert await shop.runtime.wait("c") == exits[0]
 
 
-async def test_stdin_until_its_end(shop: Workshop) -> None:
+async def test_stdin_is_forwarded_until_eof(shop: RuntimeHarness) -> None:
     await shop.create("c", "sh", "-c", "wc -c; exit 1", stdin=True, stdin_once=True)
     streams = await shop.runtime.attach("c")
     await shop.runtime.start("c")
@@ -83,8 +87,8 @@ async def test_stdin_until_its_end(shop: Workshop) -> None:
     streams.close()
 
 
-async def test_a_terminal_has_a_size(shop: Workshop) -> None:
-    await shop.create("c", "sh", "-c", SIZED.format("33 77"), tty=True, stdin=True)
+async def test_terminal_can_be_resized(shop: RuntimeHarness) -> None:
+    await shop.create("c", "sh", "-c", WAIT_FOR_TTY_SIZE.format("33 77"), tty=True, stdin=True)
     streams = await shop.runtime.attach("c")
     await shop.runtime.start("c")
     shop.runtime.resize("c", 33, 77)
@@ -94,7 +98,7 @@ async def test_a_terminal_has_a_size(shop: Workshop) -> None:
     assert output[2] == b""
 
 
-async def test_signals(shop: Workshop) -> None:
+async def test_signals(shop: RuntimeHarness) -> None:
     await shop.run("c", "sh", "-c", "trap 'exit 7' USR1; echo ready; while :; do sleep 0.05; done")
     async for _ in shop.runtime.log("c", shop.log("c")).read(follow=True):
         break
@@ -106,48 +110,48 @@ async def test_signals(shop: Workshop) -> None:
         await shop.runtime.pause("c")
 
 
-async def test_a_paused_container_can_be_killed(shop: Workshop) -> None:
+async def test_a_paused_container_can_be_killed(shop: RuntimeHarness) -> None:
     await shop.run("c", "sleep", "1000")
     await shop.runtime.pause("c")
-    assert Cgroup(f"{shop.settings.cgroup_root}/c").frozen()
+    assert Cgroup(f"{shop.settings.cgroup_root}/c").is_freeze_requested()
     await shop.runtime.kill("c", signal.SIGKILL)
     assert (await shop.runtime.wait("c")).code == 137
 
 
-async def test_pause_and_resume(shop: Workshop) -> None:
+async def test_pause_and_resume(shop: RuntimeHarness) -> None:
     await shop.run("c", "sh", "-c", "read x; echo done", stdin=True)
     await shop.runtime.pause("c")
     await shop.runtime.resume("c")
-    assert not Cgroup(f"{shop.settings.cgroup_root}/c").frozen()
+    assert not Cgroup(f"{shop.settings.cgroup_root}/c").is_freeze_requested()
     streams = await shop.runtime.attach("c")
     await streams.write(b"\n")
     assert (await read_all(streams))[1] == b"done\n"
     streams.close()
 
 
-async def test_the_memory_limit_is_told(shop: Workshop) -> None:
-    hungry = limit(memory={"limit": 20 << 20, "swap": 20 << 20})
+async def test_oom_kill_is_reported(shop: RuntimeHarness) -> None:
+    hungry = with_resources(memory={"limit": 20 << 20, "swap": 20 << 20})
     await shop.run("c", "dd", "if=/dev/zero", "of=/dev/null", "bs=200M", change=hungry)
     exit = await shop.runtime.wait("c")
     assert (exit.code, exit.oom_killed) == (137, True)
 
 
-async def test_limits_change_while_it_runs(shop: Workshop) -> None:
-    await shop.run("c", "sleep", "1000", change=limit(memory={"limit": 20 << 20}, pids={"limit": 10}))
+async def test_limits_can_be_updated_while_running(shop: RuntimeHarness) -> None:
+    await shop.run("c", "sleep", "1000", change=with_resources(memory={"limit": 20 << 20}, pids={"limit": 10}))
     assert (await shop.runtime.stats("c"))["memory_stats"]["limit"] == 20 << 20
     await shop.runtime.update("c", {"memory": {"limit": 40 << 20}, "pids": {"limit": 20}})
-    count = Cgroup(f"{shop.settings.cgroup_root}/c").folder("pids") / "pids.current"
+    count = Cgroup(f"{shop.settings.cgroup_root}/c").controller_dir("pids") / "pids.current"
     await eventually(lambda: count.read_text() == "1\n")  # until its program has begun, runc's own threads count
     got = await shop.runtime.stats("c")
     assert (got["memory_stats"]["limit"], got["pids_stats"]["limit"]) == (40 << 20, 20)
     assert got["pids_stats"]["current"] == 1
     assert got["cpu_stats"]["cpu_usage"]["total_usage"] > 0
-    used = await shop.runtime.used("c")
+    used = await shop.runtime.resource_usage("c")
     assert used.cpu >= got["cpu_stats"]["cpu_usage"]["total_usage"]
     assert 0 < used.memory < 40 << 20
 
 
-async def test_all_processes_are_known(shop: Workshop) -> None:
+async def test_pids_lists_all_processes(shop: RuntimeHarness) -> None:
     pid = await shop.run("c", "sh", "-c", "sleep 1000 & echo ready; wait")
     async for _ in shop.runtime.log("c", shop.log("c")).read(follow=True):
         break
@@ -158,7 +162,7 @@ async def test_all_processes_are_known(shop: Workshop) -> None:
     await shop.runtime.wait("c")
 
 
-async def test_an_exec_has_streams_and_a_code(shop: Workshop) -> None:
+async def test_exec_has_streams_and_exit_code(shop: RuntimeHarness) -> None:
     await shop.run("c", "sleep", "1000")
     handle = await shop.runtime.exec("c", shop.exec_spec("e", "sh", "-c", "cat; echo err >&2; exit 4", stdin=True))
     await handle.streams.write(b"in\n")
@@ -169,9 +173,11 @@ async def test_an_exec_has_streams_and_a_code(shop: Workshop) -> None:
     assert list((shop.bundle("c") / "execs").iterdir()) == []
 
 
-async def test_an_exec_with_a_terminal(shop: Workshop) -> None:
+async def test_an_exec_with_a_terminal(shop: RuntimeHarness) -> None:
     await shop.run("c", "sleep", "1000")
-    handle = await shop.runtime.exec("c", shop.exec_spec("e", "sh", "-c", SIZED.format("11 22"), tty=True, stdin=True))
+    handle = await shop.runtime.exec(
+        "c", shop.exec_spec("e", "sh", "-c", WAIT_FOR_TTY_SIZE.format("11 22"), tty=True, stdin=True)
+    )
     handle.resize(11, 22)
     output = await asyncio.wait_for(read_all(handle.streams), 20)
     assert b"sized /dev/pts/" in output[1]
@@ -179,7 +185,7 @@ async def test_an_exec_with_a_terminal(shop: Workshop) -> None:
     assert await handle.wait() == 0
 
 
-async def test_an_exec_ends_with_its_container(shop: Workshop) -> None:
+async def test_exec_is_killed_with_its_container(shop: RuntimeHarness) -> None:
     await shop.run("c", "sleep", "1000")
     handle = await shop.runtime.exec("c", shop.exec_spec("e", "sleep", "1000"))
     handle.streams.close()
@@ -191,11 +197,15 @@ async def test_an_exec_ends_with_its_container(shop: Workshop) -> None:
 
 @pytest.mark.parametrize("tty", [False, True])
 @pytest.mark.parametrize(("command", "code"), [("nope", 127), ("/nope", 127), ("/etc", 126)])
-async def test_what_cannot_be_run_leaves_nothing(shop: Workshop, command: str, code: int, tty: bool) -> None:
+async def test_unexecutable_command_fails_without_leaks(
+    shop: RuntimeHarness, command: str, code: int, tty: bool
+) -> None:
     with pytest.raises(StartFailed) as failed:
         await shop.create("c", command, tty=tty)
     assert failed.value.exit_code == code
-    assert not any((mount / f"{shop.settings.cgroup_root[1:]}/c").exists() for mount in hierarchies().mounts())
+    assert not any(
+        (mount / f"{shop.settings.cgroup_root[1:]}/c").exists() for mount in cgroup_hierarchies().mount_points()
+    )
     assert list(shop.runtime.oci.root.iterdir()) == []
     with pytest.raises(NotFound):
         await shop.runtime.wait("c")
@@ -206,7 +216,7 @@ async def test_what_cannot_be_run_leaves_nothing(shop: Workshop, command: str, c
     assert list((shop.bundle("d") / "execs").iterdir()) == []
 
 
-async def test_a_container_runs_again_in_its_bundle(shop: Workshop) -> None:
+async def test_bundle_can_be_reused(shop: RuntimeHarness) -> None:
     for number in range(3):
         await shop.run("c", "sh", "-c", f"echo {number}; exit {number}")
         assert (await shop.runtime.wait("c")).code == number
@@ -215,7 +225,7 @@ async def test_a_container_runs_again_in_its_bundle(shop: Workshop) -> None:
     assert await shop.lines("c") == [b"0\n", b"1\n", b"2\n"]
 
 
-async def test_a_running_one_is_deleted_only_by_force(shop: Workshop) -> None:
+async def test_deleting_running_container_requires_force(shop: RuntimeHarness) -> None:
     pid = await shop.run("c", "sleep", "1000")
     with pytest.raises(Conflict, match="running"):
         await shop.runtime.delete("c")
@@ -223,16 +233,16 @@ async def test_a_running_one_is_deleted_only_by_force(shop: Workshop) -> None:
     assert not Path(f"/proc/{pid}").exists()
 
 
-async def successor(shop: Workshop) -> ConmonRuntime:
+async def restarted_runtime(shop: RuntimeHarness) -> ConmonRuntime:
     """What a daemon that starts after this one has: no memory, the same folders."""
     runtime = ConmonRuntime(shop.settings)
     await runtime.start_up()
     return runtime
 
 
-async def test_a_new_daemon_finds_what_runs(shop: Workshop) -> None:
+async def test_restarted_daemon_recovers_running_container(shop: RuntimeHarness) -> None:
     pid = await shop.run("c", "sh", "-c", "read x; echo $x; exit 9", stdin=True)
-    runtime = await successor(shop)
+    runtime = await restarted_runtime(shop)
     assert await runtime.recover("c", shop.bundle("c")) == pid
     streams = await runtime.attach("c")
     await streams.write(b"again\n")
@@ -242,23 +252,23 @@ async def test_a_new_daemon_finds_what_runs(shop: Workshop) -> None:
     await runtime.close()
 
 
-async def test_a_new_daemon_learns_how_it_ended(shop: Workshop) -> None:
+async def test_restarted_daemon_recovers_exit_status(shop: RuntimeHarness) -> None:
     await shop.run("c", "sh", "-c", "exit 6")
     exit = await shop.runtime.wait("c")
-    runtime = await successor(shop)
+    runtime = await restarted_runtime(shop)
     assert await runtime.recover("c", shop.bundle("c")) == exit
     await runtime.delete("c")
     await runtime.close()
 
 
-async def test_a_new_daemon_knows_nothing_of_what_never_ran(shop: Workshop) -> None:
+async def test_recover_returns_none_for_container_that_never_ran(shop: RuntimeHarness) -> None:
     shop.bundle("c").mkdir(parents=True)
     assert await shop.runtime.recover("c", shop.bundle("c")) is None
     (shop.bundle("c") / "config.json").write_text("{}")
     assert await shop.runtime.recover("c", shop.bundle("c")) is None
 
 
-async def test_a_container_without_its_monitor_is_ended(shop: Workshop) -> None:
+async def test_container_is_killed_when_conmon_dies(shop: RuntimeHarness) -> None:
     pid = await shop.run("c", "sleep", "1000")
     os.kill(int((shop.bundle("c") / "conmon.pid").read_text()), signal.SIGKILL)
     exit = await asyncio.wait_for(shop.runtime.wait("c"), 30)
@@ -266,7 +276,7 @@ async def test_a_container_without_its_monitor_is_ended(shop: Workshop) -> None:
     assert not Path(f"/proc/{pid}/exe").exists()
 
 
-async def test_a_flood_reaches_all_who_attached(shop: Workshop) -> None:
+async def test_large_output_reaches_all_attached_clients(shop: RuntimeHarness) -> None:
     await shop.create("c", "seq", "1", "200000")
     attached = [await shop.runtime.attach("c") for _ in range(3)]
     await shop.runtime.start("c")
@@ -278,9 +288,9 @@ async def test_a_flood_reaches_all_who_attached(shop: Workshop) -> None:
     assert b"".join(await shop.lines("c")) == expected
 
 
-async def test_attaching_to_what_has_ended_is_refused(shop: Workshop) -> None:
+async def test_attach_and_resize_fail_after_exit(shop: RuntimeHarness) -> None:
     await shop.run("c", "true")
-    ended: Exit = await shop.runtime.wait("c")
+    ended: ExitStatus = await shop.runtime.wait("c")
     assert ended.code == 0
     with pytest.raises(Conflict, match="ended"):
         await shop.runtime.attach("c")

@@ -17,14 +17,14 @@ from common.doctor import Difference
 from common.model import Network, TaskState
 from common.settings import Settings
 from common.wire import Complete, Hello, Incremental, LogChunk, LogRequest, StatusBatch, Welcome
-from tests.harness.serving import serving, working
-from tests.harness.tasks import FakeHost, FixedMembership, network, task, wanted
+from tests.harness.serving import background_tasks, serving
+from tests.harness.tasks import FakeHost, FixedMembership, make_assignments, network, task
 from tests.harness.wait import eventually
 from worker.runtime.base import LogLine
-from worker.session.base import Phase
+from worker.session.base import ContainerPhase
 from worker.session.client import ManagerSession
 
-PATIENCE = 5.0  # seconds
+TIMEOUT = 5.0  # seconds
 
 
 class FakeNetworks:
@@ -63,7 +63,7 @@ class FakeNetworks:
         return [], []
 
 
-class Peer:
+class ScriptedManager:
     """The manager's end of one session."""
 
     def __init__(self, socket: web.WebSocketResponse, hello: Hello) -> None:
@@ -76,7 +76,7 @@ class Peer:
         await self.socket.send_bytes(wire.encode(message))
 
     async def receive(self) -> wire.FromWorker:
-        message = wire.decode_from_worker(await asyncio.wait_for(self.socket.receive_bytes(), PATIENCE))
+        message = wire.decode_from_worker(await asyncio.wait_for(self.socket.receive_bytes(), TIMEOUT))
         if isinstance(message, StatusBatch):
             for update in message.updates:
                 self.states.setdefault(update.task_id, []).append(update.status.state)
@@ -85,7 +85,7 @@ class Peer:
         return message
 
     async def until_closed(self) -> None:
-        async with asyncio.timeout(PATIENCE):
+        async with asyncio.timeout(TIMEOUT):
             while not self.socket.closed:
                 await self.socket.receive()
 
@@ -94,7 +94,7 @@ class Peer:
             await self.receive()
 
 
-class World:
+class SessionHarness:
     """One worker whose daemon can be restarted, and a manager that tests speak for."""
 
     def __init__(self, folder: Path) -> None:
@@ -102,7 +102,7 @@ class World:
         self.host = FakeHost()
         self.networks = FakeNetworks()
         self.membership = FixedMembership("node", self.settings.manager_socket)
-        self.sessions: asyncio.Queue[Peer] = asyncio.Queue()
+        self.sessions: asyncio.Queue[ScriptedManager] = asyncio.Queue()
         self.ended = asyncio.Event()
         self.heartbeat, self.silence = 0.05, 60.0
 
@@ -113,7 +113,7 @@ class World:
         assert isinstance(hello, Hello)
         rhythm = {"heartbeat": self.heartbeat, "silence": self.silence}
         await socket.send_bytes(wire.encode(Welcome(node_id=hello.node_id, **rhythm)))
-        self.sessions.put_nowait(Peer(socket, hello))
+        self.sessions.put_nowait(ScriptedManager(socket, hello))
         await self.ended.wait()
         return socket
 
@@ -132,19 +132,19 @@ class World:
     async def worker(self) -> AsyncIterator[ManagerSession]:
         engine: Any = SimpleNamespace(settings=self.settings, networks=self.networks)
         session = ManagerSession(engine, self.membership, self.host)
-        async with working(session.run()):
+        async with background_tasks(session.run()):
             yield session
 
-    async def peer(self) -> Peer:
-        return await asyncio.wait_for(self.sessions.get(), PATIENCE)
+    async def peer(self) -> ScriptedManager:
+        return await asyncio.wait_for(self.sessions.get(), TIMEOUT)
 
 
 @pytest.fixture
-def world(tmp_path: Path) -> World:
-    return World(tmp_path)
+def world(tmp_path: Path) -> SessionHarness:
+    return SessionHarness(tmp_path)
 
 
-async def test_a_task_comes_up_and_goes(world: World) -> None:
+async def test_assigned_task_is_started_and_removed(world: SessionHarness) -> None:
     async with world.manager(), world.worker():
         peer = await world.peer()
         assert (peer.hello.node_id, peer.hello.digest) == ("node", "")
@@ -153,7 +153,8 @@ async def test_a_task_comes_up_and_goes(world: World) -> None:
         mine = task(networks=("n",))
         await peer.send(
             Complete(
-                sequence=1, assignments=wanted(mine, networks={"n": network("n")}, endpoints={endpoint.id: endpoint})
+                sequence=1,
+                assignments=make_assignments(mine, networks={"n": network("n")}, endpoints={endpoint.id: endpoint}),
             )
         )
         await peer.until_state("t1", TaskState.RUNNING)
@@ -166,64 +167,64 @@ async def test_a_task_comes_up_and_goes(world: World) -> None:
         assert world.networks.endpoints == []
 
 
-async def test_the_worker_goes_on_without_managers_and_catches_up(world: World) -> None:
+async def test_task_exit_during_manager_outage_is_reported_after_reconnect(world: SessionHarness) -> None:
     async with world.worker():
         async with world.manager():
             peer = await world.peer()
-            await peer.send(Complete(sequence=1, assignments=wanted(task())))
+            await peer.send(Complete(sequence=1, assignments=make_assignments(task())))
             await peer.until_state("t1", TaskState.RUNNING)
-        world.host.change("t1", phase=Phase.EXITED, exit_code=1)
-        await eventually(lambda: world.host.containers["t1"].phase is Phase.EXITED)
+        world.host.change("t1", phase=ContainerPhase.EXITED, exit_code=1)
+        await eventually(lambda: world.host.containers["t1"].phase is ContainerPhase.EXITED)
         async with world.manager():
             peer = await world.peer()
-            assert peer.hello.digest == wire.digest(wanted(task()))
+            assert peer.hello.digest == wire.assignments_digest(make_assignments(task()))
             await peer.send(Incremental(sequence=1))
             await peer.until_state("t1", TaskState.FAILED)
 
 
-async def test_a_new_daemon_adopts_before_any_manager_answers(world: World) -> None:
+async def test_restarted_worker_adopts_running_tasks(world: SessionHarness) -> None:
     async with world.manager(), world.worker():
         peer = await world.peer()
-        await peer.send(Complete(sequence=1, assignments=wanted(task())))
+        await peer.send(Complete(sequence=1, assignments=make_assignments(task())))
         await peer.until_state("t1", TaskState.RUNNING)
     calls = list(world.host.calls)
     async with world.worker(), world.manager():
         peer = await world.peer()
         assert peer.hello.digest == ""
-        await peer.send(Complete(sequence=9, assignments=wanted(task())))
+        await peer.send(Complete(sequence=9, assignments=make_assignments(task())))
         await peer.until_state("t1", TaskState.RUNNING)
     assert world.host.calls == calls
 
 
-async def test_containers_of_unknown_tasks_go_only_when_a_manager_has_spoken(world: World) -> None:
-    await world.host.prepare(task("ghost"), wanted())
+async def test_orphan_containers_are_removed_only_after_first_assignments(world: SessionHarness) -> None:
+    await world.host.prepare(task("ghost"), make_assignments())
     async with world.worker(), world.manager():
         peer = await world.peer()
         assert "ghost" in world.host.containers
-        await peer.send(Complete(sequence=1, assignments=wanted()))
+        await peer.send(Complete(sequence=1, assignments=make_assignments()))
         await eventually(lambda: "ghost" not in world.host.containers)
 
 
-async def test_a_disk_that_cannot_be_written_stops_no_task(world: World) -> None:
+async def test_tasks_start_when_state_directory_is_unwritable(world: SessionHarness) -> None:
     world.settings.root.write_text("a file where a folder is needed")
     async with world.manager(), world.worker():
         peer = await world.peer()
-        await peer.send(Complete(sequence=1, assignments=wanted(task())))
+        await peer.send(Complete(sequence=1, assignments=make_assignments(task())))
         await peer.until_state("t1", TaskState.RUNNING)
 
 
-async def test_a_gap_makes_a_new_session(world: World) -> None:
+async def test_sequence_gap_triggers_reconnect(world: SessionHarness) -> None:
     async with world.manager(), world.worker():
         peer = await world.peer()
-        await peer.send(Complete(sequence=1, assignments=wanted()))
-        await peer.send(Incremental(sequence=3, changed=wanted(task())))
+        await peer.send(Complete(sequence=1, assignments=make_assignments()))
+        await peer.send(Incremental(sequence=3, changed=make_assignments(task())))
         await peer.until_closed()
         again = await world.peer()
         assert again.hello.sequence == 1
         assert world.host.calls == []
 
 
-async def test_a_garbled_message_makes_a_new_session(world: World) -> None:
+async def test_invalid_message_triggers_reconnect(world: SessionHarness) -> None:
     async with world.manager(), world.worker():
         peer = await world.peer()
         await peer.socket.send_bytes(b"\xc1garbage")
@@ -231,18 +232,18 @@ async def test_a_garbled_message_makes_a_new_session(world: World) -> None:
         await world.peer()
 
 
-async def test_what_only_a_newer_manager_says_is_passed_over(world: World) -> None:
+async def test_unknown_message_type_is_ignored(world: SessionHarness) -> None:
     async with world.manager(), world.worker():
         peer = await world.peer()
         await peer.socket.send_bytes(msgspec.msgpack.encode({"type": "Mood", "good": True}))
-        await peer.send(Complete(sequence=1, assignments=wanted(task())))
+        await peer.send(Complete(sequence=1, assignments=make_assignments(task())))
         await peer.until_state("t1", TaskState.RUNNING)
 
 
-async def test_another_identity_begins_anew_and_the_old_clusters_tasks_go(world: World) -> None:
+async def test_identity_change_starts_new_session_and_removes_old_tasks(world: SessionHarness) -> None:
     async with world.manager(), world.worker():
         peer = await world.peer()
-        await peer.send(Complete(sequence=1, assignments=wanted(task())))
+        await peer.send(Complete(sequence=1, assignments=make_assignments(task())))
         await peer.until_state("t1", TaskState.RUNNING)
         world.membership.become("other")
         await peer.until_closed()
@@ -250,25 +251,25 @@ async def test_another_identity_begins_anew_and_the_old_clusters_tasks_go(world:
         assert (again.hello.node_id, again.hello.digest) == ("other", "")
         assert again.hello.instance == peer.hello.instance
         assert "t1" in world.host.containers
-        await again.send(Complete(sequence=1, assignments=wanted(task("t2"))))
+        await again.send(Complete(sequence=1, assignments=make_assignments(task("t2"))))
         await again.until_state("t2", TaskState.RUNNING)
         await eventually(lambda: list(world.host.containers) == ["t2"])
 
 
-async def test_a_node_that_leaves_forgets_its_tasks_and_networks(world: World) -> None:
+async def test_leaving_cluster_removes_tasks_and_networks(world: SessionHarness) -> None:
     async with world.manager(), world.worker() as session:
         peer = await world.peer()
-        mine = wanted(task(networks=("n",)), networks={"n": network("n")})
+        mine = make_assignments(task(networks=("n",)), networks={"n": network("n")})
         await peer.send(Complete(sequence=1, assignments=mine))
         await peer.until_state("t1", TaskState.RUNNING)
-        await asyncio.wait_for(session.forget(), PATIENCE)
+        await asyncio.wait_for(session.remove_all_tasks(), TIMEOUT)
         assert (world.host.containers, world.networks.known) == ({}, set())
         again = await world.peer()
-        assert again.hello.digest == wire.digest(wanted())
+        assert again.hello.digest == wire.assignments_digest(make_assignments())
     assert (world.settings.root / "session" / "assignments").exists()
 
 
-async def test_what_a_manager_says_of_the_membership_is_handed_on(world: World) -> None:
+async def test_membership_update_is_forwarded(world: SessionHarness) -> None:
     async with world.manager(), world.worker():
         peer = await world.peer()
         told = wire.MembershipUpdate(role="manager", managers=["10.0.0.1:2377"], renew=True)
@@ -276,7 +277,7 @@ async def test_what_a_manager_says_of_the_membership_is_handed_on(world: World) 
         await eventually(lambda: world.membership.messages == [told])
 
 
-async def test_a_manager_that_falls_silent_is_left(world: World) -> None:
+async def test_worker_reconnects_when_manager_is_silent(world: SessionHarness) -> None:
     world.silence = 0.2
     async with world.manager(), world.worker():
         peer = await world.peer()
@@ -284,7 +285,7 @@ async def test_a_manager_that_falls_silent_is_left(world: World) -> None:
         await world.peer()
 
 
-async def test_a_manager_that_answers_is_kept(world: World) -> None:
+async def test_session_stays_open_while_heartbeats_are_acknowledged(world: SessionHarness) -> None:
     world.silence = 0.4
     async with world.manager(), world.worker():
         peer = await world.peer()
@@ -294,14 +295,14 @@ async def test_a_manager_that_answers_is_kept(world: World) -> None:
         assert world.sessions.empty()
 
 
-async def test_beats_keep_the_session_alive(world: World) -> None:
+async def test_worker_sends_periodic_heartbeats(world: SessionHarness) -> None:
     async with world.manager(), world.worker():
         peer = await world.peer()
         assert isinstance(await peer.receive(), wire.Beat)
         assert isinstance(await peer.receive(), wire.Beat)
 
 
-async def test_a_faster_rhythm_begins_at_once(world: World) -> None:
+async def test_shorter_heartbeat_interval_applies_immediately(world: SessionHarness) -> None:
     world.heartbeat = 3600.0
     async with world.manager(), world.worker():
         peer = await world.peer()
@@ -310,17 +311,19 @@ async def test_a_faster_rhythm_begins_at_once(world: World) -> None:
             assert isinstance(await peer.receive(), wire.Beat)
 
 
-def lines(count: int) -> list[LogLine]:
+def make_log_lines(count: int) -> list[LogLine]:
     return [LogLine(time.time_ns(), 1 + number % 2, f"line {number}\n".encode()) for number in range(count)]
 
 
 @pytest.mark.parametrize(("options", "expected"), [({}, 3000), ({"tail": 10}, 10), ({"stderr": False}, 1500)])
-async def test_logs_are_sent_in_chunks_and_closed(world: World, options: dict[str, Any], expected: int) -> None:
+async def test_logs_are_sent_in_chunks_and_closed(
+    world: SessionHarness, options: dict[str, Any], expected: int
+) -> None:
     async with world.manager(), world.worker():
         peer = await world.peer()
-        await peer.send(Complete(sequence=1, assignments=wanted(task())))
+        await peer.send(Complete(sequence=1, assignments=make_assignments(task())))
         await peer.until_state("t1", TaskState.RUNNING)
-        world.host.logs["container-of-t1"] = lines(3000)
+        world.host.logs["container-of-t1"] = make_log_lines(3000)
         await peer.send(LogRequest(id="r", task_id="t1", **options))
         while not (peer.chunks and peer.chunks[-1].end):
             await peer.receive()
@@ -328,10 +331,10 @@ async def test_logs_are_sent_in_chunks_and_closed(world: World, options: dict[st
         assert [chunk.error for chunk in peer.chunks if chunk.error] == []
 
 
-async def test_a_log_that_cannot_be_read_says_why(world: World) -> None:
+async def test_unreadable_log_returns_error_chunk(world: SessionHarness) -> None:
     async with world.manager(), world.worker():
         peer = await world.peer()
-        await peer.send(Complete(sequence=1, assignments=wanted(task())))
+        await peer.send(Complete(sequence=1, assignments=make_assignments(task())))
         await peer.until_state("t1", TaskState.RUNNING)
         await peer.send(LogRequest(id="r", task_id="t1"))
         while not peer.chunks:

@@ -30,13 +30,13 @@ from common.model.service import NetworkAttachmentConfig, SecretReference
 from manager.store.base import Delete, Event, Put
 from manager.store.log import Log
 from manager.store.store import StateStore, open_store
-from tests.harness.logs import KINDS, opener
+from tests.harness.logs import LOG_KINDS, log_opener
 
 replace = msgspec.structs.replace
 START = datetime(2024, 5, 1, tzinfo=UTC)
 
 
-class Clock:
+class TickingClock:
     def __init__(self) -> None:
         self.now = START
 
@@ -45,27 +45,27 @@ class Clock:
         return self.now
 
 
-@pytest.fixture(params=KINDS)
+@pytest.fixture(params=LOG_KINDS)
 def open_log(request: pytest.FixtureRequest, tmp_path: Path) -> Callable[[], Log]:
-    return opener(request.param, tmp_path, snapshot_every=7)
+    return log_opener(request.param, tmp_path, snapshot_every=7)
 
 
 @pytest.fixture
 async def store(open_log: Callable[[], Log]) -> AsyncIterator[StateStore]:
-    async with open_store(open_log(), Clock()) as opened:
+    async with open_store(open_log(), TickingClock()) as opened:
         yield opened
 
 
-def secret(id: str, name: str = "", data: bytes = b"x") -> Secret:
+def make_secret(id: str, name: str = "", data: bytes = b"x") -> Secret:
     return Secret(id=id, spec=SecretSpec(name=name or id, data=data))
 
 
-def task(id: str, **fields: object) -> Task:
+def make_task(id: str, **fields: object) -> Task:
     return Task(id=id, **{"service_id": "s", "slot": 1, **fields})  # type: ignore[arg-type]
 
 
-async def test_a_commit_stamps_version_and_times(store: StateStore) -> None:
-    revision = await store.commit([Put(secret("a"))])
+async def test_commit_sets_version_and_timestamps(store: StateStore) -> None:
+    revision = await store.commit([Put(make_secret("a"))])
     first = store.view().get(Secret, "a")
     assert first is not None
     assert first.version.index == revision == store.view().revision
@@ -78,44 +78,50 @@ async def test_a_commit_stamps_version_and_times(store: StateStore) -> None:
     assert second.spec.labels == {"k": "v"}
 
 
-async def test_records_survive_snapshots_and_restarts(open_log: Callable[[], Log]) -> None:
-    async with open_store(open_log(), Clock()) as store:
+async def test_audit_records_survive_snapshots_and_restarts(open_log: Callable[[], Log]) -> None:
+    async with open_store(open_log(), TickingClock()) as store:
         for number in range(10):
-            await store.commit([Put(secret(f"s{number}"))], record=b"%d" % number)
-        told = store.trail()
+            await store.commit([Put(make_secret(f"s{number}"))], record=b"%d" % number)
+        told = store.audit_entries()
     assert [kept.record for kept in told] == [b"%d" % number for number in range(10)]
-    async with open_store(open_log(), Clock()) as store:
+    async with open_store(open_log(), TickingClock()) as store:
         await store.barrier()
-        assert store.trail() == told
+        assert store.audit_entries() == told
 
 
-async def test_a_leader_commits_as_such(store: StateStore) -> None:
-    await store.leadership(True)
-    revision = await store.commit([Put(secret("a"))], leading=True)
+async def test_leader_only_commit_succeeds_on_leader(store: StateStore) -> None:
+    await store.wait_for_leadership(True)
+    revision = await store.commit([Put(make_secret("a"))], leading=True)
     assert store.view().revision == revision
 
 
 async def test_stale_changes_conflict_and_change_nothing(store: StateStore) -> None:
-    await store.commit([Put(secret("a"))])
+    await store.commit([Put(make_secret("a"))])
     old = store.view().get(Secret, "a")
     assert old is not None
     await store.commit([Put(old)])
     revision = store.view().revision
-    for change in (Put(old), Delete(old), Put(secret("a", "other")), Delete(secret("none")), Put(replace(old, id="b"))):
+    for change in (
+        Put(old),
+        Delete(old),
+        Put(make_secret("a", "other")),
+        Delete(make_secret("none")),
+        Put(replace(old, id="b")),
+    ):
         with pytest.raises(VersionConflict, match=r"update out of sequence: secret .* read it again"):
-            await store.commit([Put(secret("new")), change])
+            await store.commit([Put(make_secret("new")), change])
     assert store.view().revision == revision
     assert [s.id for s in store.view().all(Secret)] == ["a"]
     assert store.view().find(Secret, "name", "new") == []
 
 
-async def test_names_are_unique_per_kind_whatever_their_case(store: StateStore) -> None:
-    await store.commit([Put(secret("a", "Password"))])
+async def test_names_are_unique_per_kind_case_insensitively(store: StateStore) -> None:
+    await store.commit([Put(make_secret("a", "Password"))])
     with pytest.raises(VersionConflict, match="secret PASSWORD already exists"):
-        await store.commit([Put(secret("b", "PASSWORD"))])
+        await store.commit([Put(make_secret("b", "PASSWORD"))])
     await store.commit([Put(Service(id="s", spec=ServiceSpec(name="password")))])
     assert [s.id for s in store.view().find(Secret, "name", "pAssword")] == ["a"]
-    assert await store.commit([Put(task("t1", name="x")), Put(task("t2", name="x"))])
+    assert await store.commit([Put(make_task("t1", name="x")), Put(make_task("t2", name="x"))])
 
 
 async def test_nodes_without_a_name_do_not_collide(store: StateStore) -> None:
@@ -126,16 +132,16 @@ async def test_nodes_without_a_name_do_not_collide(store: StateStore) -> None:
     assert store.view().count(Node) == 2
 
 
-async def test_a_name_is_free_again_within_the_transaction_that_frees_it(store: StateStore) -> None:
-    await store.commit([Put(secret("a", "name"))])
+async def test_name_can_be_reused_in_transaction_that_deletes_it(store: StateStore) -> None:
+    await store.commit([Put(make_secret("a", "name"))])
     old = store.view().get(Secret, "a")
     assert old is not None
-    await store.commit([Delete(old), Put(secret("b", "name"))])
+    await store.commit([Delete(old), Put(make_secret("b", "name"))])
     assert [s.id for s in store.view().find(Secret, "name", "name")] == ["b"]
 
 
-async def test_of_concurrent_changes_one_wins(store: StateStore) -> None:
-    await store.commit([Put(secret("a"))])
+async def test_exactly_one_concurrent_update_succeeds(store: StateStore) -> None:
+    await store.commit([Put(make_secret("a"))])
     seen = store.view().get(Secret, "a")
     assert seen is not None
     results = await asyncio.gather(*(store.commit([Put(seen)]) for _ in range(10)), return_exceptions=True)
@@ -144,20 +150,20 @@ async def test_of_concurrent_changes_one_wins(store: StateStore) -> None:
 
 
 async def test_watchers_see_each_commit_once_in_order(store: StateStore) -> None:
-    await store.commit([Put(secret("before"))])
+    await store.commit([Put(make_secret("before"))])
     watch = store.watch()
-    await asyncio.gather(*(store.commit([Put(secret(f"s{n}"))]) for n in range(50)))
+    await asyncio.gather(*(store.commit([Put(make_secret(f"s{n}"))]) for n in range(50)))
     first = store.view().get(Secret, "s0")
     assert first is not None
-    await store.commit([Delete(first), Put(secret("last"))])
+    await store.commit([Delete(first), Put(make_secret("last"))])
     events = [await anext(watch) for _ in range(51)]
     revisions = [event.revision for event in events]
     assert revisions == sorted(set(revisions))
     assert {event.changes[0].object.id for event in events[:-1]} == {f"s{n}" for n in range(50)}
-    assert_last(events[-1], first)
+    assert_delete_then_create(events[-1], first)
 
 
-def assert_last(event: Event, deleted: Secret) -> None:
+def assert_delete_then_create(event: Event, deleted: Secret) -> None:
     removal, creation = event.changes
     assert (removal.before, removal.after) == (deleted, None)
     assert creation.before is None
@@ -167,14 +173,14 @@ def assert_last(event: Event, deleted: Secret) -> None:
 async def test_a_commit_that_conflicts_makes_no_event(store: StateStore) -> None:
     watch = store.watch()
     with pytest.raises(VersionConflict):
-        await store.commit([Put(secret("x")), Delete(secret("none"))])
-    await store.commit([Put(secret("y"))])
+        await store.commit([Put(make_secret("x")), Delete(make_secret("none"))])
+    await store.commit([Put(make_secret("y"))])
     event = await anext(watch)
     assert [changed.object.id for changed in event.changes] == ["y"]
 
 
-async def test_an_empty_commit_is_no_commit(store: StateStore) -> None:
-    revision = await store.commit([Put(secret("x"))])
+async def test_empty_commit_does_not_advance_revision(store: StateStore) -> None:
+    revision = await store.commit([Put(make_secret("x"))])
     assert await store.commit([]) == revision
 
 
@@ -183,8 +189,8 @@ async def test_tasks_are_found_by_their_indices(store: StateStore) -> None:
     spec = TaskSpec(container_spec=ContainerSpec(secrets=[SecretReference(secret_id="sec")]))
     await store.commit(
         [
-            Put(task("t1", node_id="n", networks_attachments=(attachment,), spec=spec)),
-            Put(task("t2", slot=0, node_id="n")),
+            Put(make_task("t1", node_id="n", networks_attachments=(attachment,), spec=spec)),
+            Put(make_task("t2", slot=0, node_id="n")),
         ]
     )
     found = {
@@ -203,7 +209,7 @@ async def test_tasks_are_found_by_their_indices(store: StateStore) -> None:
 
 
 async def test_indices_follow_changes_and_removals(store: StateStore) -> None:
-    await store.commit([Put(task("t"))])
+    await store.commit([Put(make_task("t"))])
     old = store.view().get(Task, "t")
     assert old is not None
     await store.commit([Put(replace(old, node_id="n", status=TaskStatus(state=TaskState.ASSIGNED)))])
@@ -215,7 +221,7 @@ async def test_indices_follow_changes_and_removals(store: StateStore) -> None:
     assert store.view().count(Task) == 0
 
 
-async def test_services_and_networks_are_found_by_what_they_refer_to(store: StateStore) -> None:
+async def test_services_and_networks_are_found_by_their_indices(store: StateStore) -> None:
     template = TaskSpec(
         container_spec=ContainerSpec(secrets=[SecretReference(secret_id="sec")]),
         networks=[NetworkAttachmentConfig(target="net")],
@@ -231,10 +237,10 @@ async def test_services_and_networks_are_found_by_what_they_refer_to(store: Stat
         view.find(Network, "no such index", "x")
 
 
-async def test_everything_is_there_after_a_reopening(open_log: Callable[[], Log]) -> None:
+async def test_state_survives_reopen(open_log: Callable[[], Log]) -> None:
     async with open_store(open_log()) as store:
         for number in range(30):
-            await store.commit([Put(secret(f"s{number}", data=bytes([number]))), Put(task(f"t{number}"))])
+            await store.commit([Put(make_secret(f"s{number}", data=bytes([number]))), Put(make_task(f"t{number}"))])
         gone = store.view().get(Secret, "s3")
         assert gone is not None
         await store.commit([Delete(gone)])
@@ -248,9 +254,9 @@ async def test_everything_is_there_after_a_reopening(open_log: Callable[[], Log]
         assert len(view.find(Task, "service", "s")) == 30
 
 
-async def test_a_closed_store_takes_no_change(open_log: Callable[[], Log]) -> None:
+async def test_closed_store_rejects_commits(open_log: Callable[[], Log]) -> None:
     async with open_store(open_log()) as store:
-        await store.leadership(True)
+        await store.wait_for_leadership(True)
         await store.barrier()
     with pytest.raises(Unavailable):
-        await store.commit([Put(secret("late"))])
+        await store.commit([Put(make_secret("late"))])

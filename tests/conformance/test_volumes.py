@@ -10,10 +10,10 @@ import pytest
 
 from common.errors import Conflict, InvalidArgument, NotFound, ShoalError
 from common.settings import Settings
-from tests.harness.image_store import sweep, tree
+from tests.harness.image_store import list_tree, unmount_and_remove
 from worker.images.overlay import mounts_below
 from worker.node.events import EventBus
-from worker.volumes.local import ANONYMOUS, LocalVolumes
+from worker.volumes.local import ANONYMOUS_LABEL, LocalVolumes
 
 TMPFS = {"type": "tmpfs", "device": "tmpfs", "o": "size=1m,mode=0750"}
 
@@ -22,7 +22,7 @@ TMPFS = {"type": "tmpfs", "device": "tmpfs", "o": "size=1m,mode=0750"}
 def root() -> Iterator[Path]:
     folder = Path(tempfile.mkdtemp(prefix="shoal-volumes-", dir="/dev/shm"))
     yield folder
-    sweep(folder)
+    unmount_and_remove(folder)
 
 
 @pytest.fixture
@@ -33,7 +33,7 @@ async def volumes(root: Path) -> AsyncIterator[LocalVolumes]:
     await made.close()
 
 
-async def again(root: Path) -> LocalVolumes:
+async def restarted_driver(root: Path) -> LocalVolumes:
     """What a new daemon makes of the same folder."""
     made = LocalVolumes(Settings(root=root), EventBus())
     await made.start_up()
@@ -55,11 +55,11 @@ async def test_create_is_idempotent(volumes: LocalVolumes) -> None:
 async def test_an_empty_name_is_an_anonymous_volume(volumes: LocalVolumes) -> None:
     info = await volumes.create("")
     assert len(info.name) == 64
-    assert ANONYMOUS in (info.labels or {})
+    assert ANONYMOUS_LABEL in (info.labels or {})
 
 
 @pytest.mark.parametrize("name", ["../x", "a/b", ".hidden", "-x", "a b", "x" * 256])
-async def test_bad_names(volumes: LocalVolumes, name: str) -> None:
+async def test_invalid_names_are_rejected(volumes: LocalVolumes, name: str) -> None:
     with pytest.raises(InvalidArgument, match="invalid characters"):
         await volumes.create(name)
 
@@ -69,7 +69,7 @@ async def test_other_drivers_are_refused(volumes: LocalVolumes) -> None:
         await volumes.create("x", driver="nfs-plugin")
 
 
-async def test_users_protect_a_volume(volumes: LocalVolumes) -> None:
+async def test_volume_in_use_cannot_be_removed(volumes: LocalVolumes) -> None:
     await volumes.create("data")
     folder = await volumes.acquire("data", "c1")
     assert await volumes.acquire("data", "c2") == folder
@@ -86,7 +86,7 @@ async def test_users_protect_a_volume(volumes: LocalVolumes) -> None:
         await volumes.remove("data")
 
 
-async def test_options_are_mounted_while_used(volumes: LocalVolumes, root: Path) -> None:
+async def test_volume_with_mount_options_is_mounted_only_while_in_use(volumes: LocalVolumes, root: Path) -> None:
     await volumes.create("t", options=TMPFS)
     assert mounts_below(root) == []
     folder = await volumes.acquire("t", "c1")
@@ -95,7 +95,7 @@ async def test_options_are_mounted_while_used(volumes: LocalVolumes, root: Path)
     assert folder.stat().st_mode & 0o777 == 0o750
     await volumes.release("t", "c1")
     assert mounts_below(root) == [folder]
-    await volumes.rest("t", "c2")
+    await volumes.deactivate("t", "c2")
     assert mounts_below(root) == []
     assert volumes.users("t") == ["c2"]
     await volumes.acquire("t", "c2")
@@ -105,7 +105,7 @@ async def test_options_are_mounted_while_used(volumes: LocalVolumes, root: Path)
     assert volumes.users("t") == []
 
 
-async def test_a_bound_folder_keeps_its_data(volumes: LocalVolumes) -> None:
+async def test_removing_bind_volume_keeps_host_data(volumes: LocalVolumes) -> None:
     place = Path(tempfile.mkdtemp(dir="/dev/shm"))
     try:
         (place / "x").write_text("data")
@@ -119,7 +119,7 @@ async def test_a_bound_folder_keeps_its_data(volumes: LocalVolumes) -> None:
         shutil.rmtree(place)
 
 
-async def test_what_cannot_be_mounted_has_no_user(volumes: LocalVolumes) -> None:
+async def test_failed_mount_does_not_register_user(volumes: LocalVolumes) -> None:
     await volumes.create("b", options={"type": "none", "device": "/not/there", "o": "bind"})
     with pytest.raises(ShoalError, match=r"failed to mount local volume: .*/not/there"):
         await volumes.acquire("b", "c")
@@ -127,7 +127,7 @@ async def test_what_cannot_be_mounted_has_no_user(volumes: LocalVolumes) -> None
     await volumes.remove("b")
 
 
-async def test_fill_copies_everything_once(volumes: LocalVolumes, tmp_path: Path) -> None:
+async def test_volume_is_populated_from_image_once_with_metadata(volumes: LocalVolumes, tmp_path: Path) -> None:
     source = tmp_path / "image"
     (source / "sub").mkdir(parents=True)
     (source / "sub/file").write_text("x")
@@ -137,25 +137,25 @@ async def test_fill_copies_everything_once(volumes: LocalVolumes, tmp_path: Path
     (source / "sub/file").chmod(0o4711)
     os.setxattr(source / "sub/file", "trusted.test", b"v")
     await volumes.create("data")
-    await volumes.fill("data", source)
+    await volumes.populate("data", source)
     folder = await volumes.acquire("data", "c")
     status = folder.stat()
     assert (status.st_uid, status.st_gid, status.st_mode & 0o7777) == (1000, 1001, 0o750)
-    assert tree(folder) == {"sub", "sub/file", "link"}
+    assert list_tree(folder) == {"sub", "sub/file", "link"}
     assert (folder / "sub/file").stat().st_mode & 0o7777 == 0o4711
     assert os.getxattr(folder / "sub/file", "trusted.test") == b"v"
     (folder / "sub/file").write_text("mine")
-    await volumes.fill("data", source)
+    await volumes.populate("data", source)
     assert (folder / "sub/file").read_text() == "mine"
 
 
-async def test_a_new_daemon_finds_volumes_and_mounts(volumes: LocalVolumes, root: Path) -> None:
+async def test_restarted_daemon_recovers_volumes_and_mounts(volumes: LocalVolumes, root: Path) -> None:
     await volumes.create("kept", labels={"a": "b"})
     for name, user in (("used", "c1"), ("unused", "c2")):
         await volumes.create(name, options=TMPFS)
         await volumes.acquire(name, user)
     (root / "volumes" / ".new-half" / "_data").mkdir(parents=True)
-    new = await again(root)
+    new = await restarted_driver(root)
     await new.recover({"used": ["c1"], "unused": ["c2"], "kept": []}, running=["c1"])
     assert [info.name for info in new.list()] == ["kept", "unused", "used"]
     assert (new.users("used"), new.users("unused")) == (["c1"], ["c2"])

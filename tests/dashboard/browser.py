@@ -8,7 +8,7 @@ from urllib.parse import urlsplit
 from playwright.sync_api import Browser, BrowserContext, ConsoleMessage, Page, expect, sync_playwright
 
 # A browser for tests asks nobody but the page's server.
-FLAGS = [
+CHROMIUM_FLAGS = [
     "--headless",
     "--disable-gpu",
     "--disable-quic",
@@ -20,37 +20,37 @@ FLAGS = [
 ]
 PHONE = {"viewport": {"width": 360, "height": 740}, "is_mobile": True, "has_touch": True}
 
-Visit = Callable[..., Page]
+PageOpener = Callable[..., Page]
 
 
 @contextmanager
 def chromium() -> Iterator[Browser]:
     with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=shutil.which("chromium"), args=FLAGS)
+        browser = playwright.chromium.launch(executable_path=shutil.which("chromium"), args=CHROMIUM_FLAGS)
         yield browser
         browser.close()
 
 
-def _watch(context: BrowserContext, host: str, faults: list[str]) -> None:
-    def told(message: ConsoleMessage) -> None:
+def _collect_errors(context: BrowserContext, host: str, faults: list[str]) -> None:
+    def on_console_message(message: ConsoleMessage) -> None:
         # An answer that is an error is for the page to show, and so is a server that is away; the browser notes each.
         if message.type == "error" and not message.text.startswith(
             ("Failed to load resource", "WebSocket connection to")
         ):
             faults.append(message.text)
 
-    context.on("console", told)
+    context.on("console", on_console_message)
     context.on("weberror", lambda error: faults.append(str(error.error)))
-    context.on("request", lambda request: faults.extend(_foreign(request.url, host)))
+    context.on("request", lambda request: faults.extend(_foreign_request_errors(request.url, host)))
 
 
-def _foreign(url: str, host: str) -> list[str]:
+def _foreign_request_errors(url: str, host: str) -> list[str]:
     found = urlsplit(url)
     return [f"a request to {url}"] if found.scheme not in ("blob", "data") and found.netloc != host else []
 
 
 @contextmanager
-def visits(browser: Browser) -> Iterator[Visit]:
+def checked_pages(browser: Browser) -> Iterator[PageOpener]:
     """Opens addresses, each in a profile of its own. Afterwards none may have asked another host, broken the server's policy or thrown."""
     faults: list[str] = []
     contexts = []
@@ -59,9 +59,11 @@ def visits(browser: Browser) -> Iterator[Visit]:
         context = browser.new_context(**{"viewport": {"width": 1280, "height": 800}, **options})
         context.set_default_timeout(90_000)
         contexts.append(context)
-        _watch(context, urlsplit(address).netloc, faults)
+        _collect_errors(context, urlsplit(address).netloc, faults)
         page = context.new_page()
-        page.on("websocket", lambda socket: faults.extend(_foreign(socket.url, urlsplit(address).netloc)))
+        page.on(
+            "websocket", lambda socket: faults.extend(_foreign_request_errors(socket.url, urlsplit(address).netloc))
+        )
         page.goto(address)
         return page
 
@@ -71,7 +73,7 @@ def visits(browser: Browser) -> Iterator[Visit]:
     assert not faults, "\n".join(faults)
 
 
-def go(page: Page, *parts: str) -> None:
+def navigate(page: Page, *parts: str) -> None:
     """To another page of the dashboard, without loading it again."""
     path = "/".join(parts)
     page.evaluate("hash => { location.hash = hash }", f"#/{path}")

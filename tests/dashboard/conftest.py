@@ -8,9 +8,9 @@ import pytest
 from aiohttp import web
 from playwright.sync_api import Browser, Page, expect
 
-from tests.dashboard.browser import Visit, chromium, visits
-from tests.dashboard.mock import BUILT, Mock, invented
-from tests.dashboard.real import DESK, turn, window
+from tests.dashboard.browser import PageOpener, checked_pages, chromium
+from tests.dashboard.mock import DASHBOARD_DIST, MockDashboardServer, generate_cluster
+from tests.dashboard.real import DESKTOP, open_dashboard, open_route
 from tests.harness.daemon import Daemon
 
 expect.set_options(timeout=90_000)  # what must come about, also on a busy machine
@@ -18,37 +18,37 @@ expect.set_options(timeout=90_000)  # what must come about, also on a busy machi
 
 @pytest.fixture(scope="session")
 def browser() -> Iterator[Browser]:
-    assert (BUILT / "index.html").exists(), "the page is not built: make dashboard"
+    assert (DASHBOARD_DIST / "index.html").exists(), "the page is not built: make dashboard"
     with chromium() as made:
         yield made
 
 
 @pytest.fixture
-def visit(browser: Browser) -> Iterator[Visit]:
-    with visits(browser) as made:
+def visit(browser: Browser) -> Iterator[PageOpener]:
+    with checked_pages(browser) as made:
         yield made
 
 
 @pytest.fixture(scope="module")
 def opened(shoald: Daemon, browser: Browser) -> Iterator[Page]:
     """`shoal dashboard` of the module's node, as its user sees it."""
-    with window(browser, shoald) as made:
+    with open_dashboard(browser, shoald) as made:
         yield made
 
 
 @pytest.fixture
 def page(opened: Page, request: pytest.FixtureRequest) -> Page:
     """The same at the module's PLACE, as if it had just been opened."""
-    opened.set_viewport_size(DESK)
+    opened.set_viewport_size(DESKTOP)
     opened.emulate_media(color_scheme="light")
-    turn(opened, request.module.PLACE, fresh=True)
+    open_route(opened, request.module.PLACE, fresh=True)
     return opened
 
 
-class Served:
+class MockServerThread:
     """A mock server in a thread of its own."""
 
-    def __init__(self, mock: Mock) -> None:
+    def __init__(self, mock: MockDashboardServer) -> None:
         self.mock = mock
         self.loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self.loop.run_forever)
@@ -95,12 +95,12 @@ class Served:
 
 
 @pytest.fixture
-def serve() -> Iterator[Callable[..., Served]]:
+def serve() -> Iterator[Callable[..., MockServerThread]]:
     """Serves an invented cluster with so many tasks."""
-    made: list[Served] = []
+    made: list[MockServerThread] = []
 
-    def start(tasks: int, **options: object) -> Served:
-        served = Served(Mock(invented(tasks, **options)))
+    def start(tasks: int, **options: object) -> MockServerThread:
+        served = MockServerThread(MockDashboardServer(generate_cluster(tasks, **options)))
         made.append(served)
         return served
 

@@ -15,14 +15,14 @@ from pathlib import Path
 from aiohttp import web
 
 from common import http, rights, tickets
-from common.dashboard import HEADERS, SIGN_IN, TICKET
+from common.dashboard import SECURITY_HEADERS, SIGN_IN_PATH, TICKET_PATH
 
-BUILT = Path(__file__).parents[2] / "dashboard" / "dist"
+DASHBOARD_DIST = Path(__file__).parents[2] / "dashboard" / "dist"
 NAMES = ["web", "api", "worker", "db", "cache", "mail", "search", "queue", "metrics", "proxy"]
 STACKS = ["shop", "blog", "billing", "intranet"]
 
 
-def invented(tasks, nodes=None, seed=1):
+def generate_cluster(tasks, nodes=None, seed=1):
     """A cluster as the first line of the watch tells it, with a few things wrong."""
     rng = random.Random(seed)
     now = int(time.time())
@@ -95,7 +95,7 @@ def invented(tasks, nodes=None, seed=1):
     return {"nodes": hosts, "services": services, "tasks": all_tasks, "stacks": stacks}
 
 
-def addresses(cluster):
+def generate_routes(cluster):
     """The services' web addresses as the API has them: one waits for its certificate, one gets none, and one node leads to none."""
     now = datetime.now(UTC)
     taken = {"host-3": "nginx has port 443"}
@@ -127,7 +127,7 @@ def addresses(cluster):
     return found
 
 
-def volumes(cluster):
+def generate_volumes(cluster):
     """Of the first services: one with copies, one that moves, one whose node is away, one with data of an earlier home."""
     now, hosts = datetime.now(UTC), cluster["nodes"]
     states = [
@@ -156,7 +156,7 @@ def volumes(cluster):
     return found
 
 
-class Mock:
+class MockDashboardServer:
     """Serves one invented cluster. Tests change it by `change`, and cut all streams by `cut`."""
 
     def __init__(self, cluster):
@@ -164,7 +164,7 @@ class Mock:
         self.revision = 1
         self.streams = set()  # a queue of lines for each watcher; None ends it
         self.token = None  # where one must log in: what opens the door
-        self.tickets = tickets.Tickets()
+        self.tickets = tickets.TicketStore()
         self.role = "admin"
 
     def app(self):
@@ -172,15 +172,15 @@ class Mock:
         app.router.add_get("/dashboard/", self._index)
         app.router.add_get("/dashboard/session", self._session)
         app.router.add_post("/dashboard/session", self._enter)
-        app.router.add_get(SIGN_IN, self._provider)
-        app.router.add_post(TICKET, self._ticket)
+        app.router.add_get(SIGN_IN_PATH, self._provider)
+        app.router.add_post(TICKET_PATH, self._ticket)
         app.router.add_get("/shoal/v1/cluster/watch", self._watch)
         app.router.add_get("/shoal/v1/cluster/usage", self._usage)
         app.router.add_get("/shoal/v1/cluster/volumes", self._volumes)
         app.router.add_get("/volumes", self._own_volumes)
         app.router.add_get("/shoal/v1/cluster/web", self._web)
         app.router.add_get("/shoal/v1/cluster/web/settings", self._web_settings)
-        app.router.add_static("/dashboard/", BUILT)
+        app.router.add_static("/dashboard/", DASHBOARD_DIST)
         app.router.add_route("*", "/{path:.*}", self._rest)
         app.on_shutdown.append(self._stop)
         return app
@@ -205,26 +205,26 @@ class Mock:
     @web.middleware
     async def _guard(self, request, handler):
         file = (
-            request.path.startswith("/dashboard/") and request.path not in ("/dashboard/session", TICKET)
-        ) or request.path == SIGN_IN
-        shown = tickets.bearer(request) or self.tickets.take(tickets.shown(request)).decode()
+            request.path.startswith("/dashboard/") and request.path not in ("/dashboard/session", TICKET_PATH)
+        ) or request.path == SIGN_IN_PATH
+        shown = tickets.bearer_token(request) or self.tickets.redeem(tickets.request_ticket_key(request)).decode()
         if self.token and not file and shown != self.token:
             return web.json_response({"message": "No user has this token."}, status=401)
         response = await handler(request)
         if not response.prepared:
-            response.headers.update(HEADERS)
+            response.headers.update(SECURITY_HEADERS)
         return response
 
     async def _index(self, _request):
-        return web.FileResponse(BUILT / "index.html")
+        return web.FileResponse(DASHBOARD_DIST / "index.html")
 
     async def _ticket(self, request):
-        ticket, key = tickets.new(request.query["for"])
-        self.tickets.keep(key, self.token.encode())
+        ticket, key = tickets.new_ticket(request.query["for"])
+        self.tickets.add(key, self.token.encode())
         return web.json_response({"ticket": ticket})
 
     async def _session(self, _request):
-        known = {"name": "ann", "role": self.role, "stacks": ["shop"], "allowed": rights.allowed(self.role)}
+        known = {"name": "ann", "role": self.role, "stacks": ["shop"], "allowed": rights.allowed_routes(self.role)}
         user = known if self.token else None
         return web.json_response({"user": user, "server": "host-1", "version": "0.2.0"})
 
@@ -235,7 +235,7 @@ class Mock:
         return web.json_response({"token": self.token})
 
     async def _watch(self, request):
-        response = http.in_pieces(request, headers={"Content-Type": "application/x-ndjson"})
+        response = http.create_stream_response(request, headers={"Content-Type": "application/x-ndjson"})
         await response.prepare(request)
         queue = asyncio.Queue()
         self.streams.add(queue)
@@ -250,10 +250,10 @@ class Mock:
         return response
 
     async def _web(self, _request):
-        return web.json_response(addresses(self.cluster))
+        return web.json_response(generate_routes(self.cluster))
 
     async def _volumes(self, _request):
-        return web.json_response(volumes(self.cluster))
+        return web.json_response(generate_volumes(self.cluster))
 
     async def _own_volumes(self, _request):
         return web.json_response({"Volumes": [{"Name": "cache"}]})
@@ -264,7 +264,7 @@ class Mock:
         return web.json_response({**texts, **unset, "Trusted": ["10.1.0.0/16"], "ProxyProtocol": False})
 
     async def _usage(self, request):
-        response = http.in_pieces(request, headers={"Content-Type": "application/x-ndjson"})
+        response = http.create_stream_response(request, headers={"Content-Type": "application/x-ndjson"})
         await response.prepare(request)
         with contextlib.suppress(ConnectionError):  # the page has gone
             while True:
@@ -296,7 +296,7 @@ class Mock:
         return web.json_response({"message": f"The mock has no {request.path}."}, status=404)
 
 
-async def _disturb(mock):
+async def _simulate_task_failures(mock):
     """Lets one task after another fail and start again, so that the page has something to show."""
     while True:
         task = random.choice([task for task in mock.cluster["tasks"] if task["state"] == "running"])
@@ -316,13 +316,13 @@ async def main():
     options.add_argument("--token", help="log in by this token")
     options.add_argument("--still", action="store_true", help="nothing changes by itself")
     chosen = options.parse_args()
-    mock = Mock(invented(chosen.tasks))
+    mock = MockDashboardServer(generate_cluster(chosen.tasks))
     mock.token = chosen.token
     runner = web.AppRunner(mock.app())
     await runner.setup()
     await web.TCPSite(runner, "127.0.0.1", chosen.port).start()
     print(f"http://127.0.0.1:{chosen.port}/dashboard/")  # noqa: T201
-    await (asyncio.Event().wait() if chosen.still else _disturb(mock))
+    await (asyncio.Event().wait() if chosen.still else _simulate_task_failures(mock))
 
 
 if __name__ == "__main__":

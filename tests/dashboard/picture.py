@@ -12,7 +12,7 @@ from examples.lab.cluster import Cluster
 from examples.lab.hosts import REPO, Lab
 from examples.lab.layout import Blueprint, Folder
 from tests.dashboard.browser import chromium
-from tests.dashboard.real import turn, window
+from tests.dashboard.real import open_dashboard, open_route
 from tests.harness.images import archive, busybox_layer
 
 SHOP = Path(__file__).with_name("shop.yaml")
@@ -27,13 +27,13 @@ IMAGES = (
     "registry.example/shop/search:5.1.2",
     "registry.example/shop/web:4.12.0",
 )
-SIZE = {"width": 1180, "height": 620}
-PATIENCE = 180_000  # ms
-WATCHED = 60_000  # ms: for curves that show something
+VIEWPORT = {"width": 1180, "height": 620}
+TIMEOUT = 180_000  # ms
+CHART_WARMUP = 60_000  # ms: for curves that show something
 
 
 @contextmanager
-def shop(name: str, managers: int, workers: int) -> Iterator[Lab]:
+def shop_cluster(name: str, managers: int, workers: int) -> Iterator[Lab]:
     """A cluster with the shop's stack."""
     lab = Lab.up(Folder.named(name), Blueprint(managers=managers, workers=workers))
     try:
@@ -51,24 +51,24 @@ def shop(name: str, managers: int, workers: int) -> Iterator[Lab]:
         lab.down()
 
 
-def take(page: Page) -> None:
+def take_screenshots(page: Page) -> None:
     """What is wrong and where everything runs; and a log of the whole stack."""
-    page.set_viewport_size(SIZE)
-    turn(page, "services")
-    expect(page.get_by_role("row").filter(has_text="running")).to_have_count(8, timeout=PATIENCE)
-    turn(page, "")
-    expect(page.get_by_text("shop_mail keeps failing")).to_be_visible(timeout=PATIENCE)
-    page.wait_for_timeout(WATCHED)
+    page.set_viewport_size(VIEWPORT)
+    open_route(page, "services")
+    expect(page.get_by_role("row").filter(has_text="running")).to_have_count(8, timeout=TIMEOUT)
+    open_route(page, "")
+    expect(page.get_by_text("shop_mail keeps failing")).to_be_visible(timeout=TIMEOUT)
+    page.wait_for_timeout(CHART_WARMUP)
     page.screenshot(path=REPO / "docs/dashboard.png")
-    turn(page, "logs?stack=shop")
-    expect(page.locator(".logs-line.warn").first).to_be_visible(timeout=PATIENCE)
+    open_route(page, "logs?stack=shop")
+    expect(page.locator(".logs-line.warn").first).to_be_visible(timeout=TIMEOUT)
     page.screenshot(path=REPO / "docs/dashboard-logs.png")
 
 
 if __name__ == "__main__":
     with (
-        shop("picture", 3, 3) as lab,
+        shop_cluster("picture", 3, 3) as lab,
         chromium() as browser,
-        window(browser, SimpleNamespace(url=lab.managers[0].url)) as page,
+        open_dashboard(browser, SimpleNamespace(url=lab.managers[0].url)) as page,
     ):
-        take(page)
+        take_screenshots(page)

@@ -8,17 +8,17 @@ from contextlib import contextmanager
 
 from playwright.sync_api import Browser, Locator, Page, expect
 
-from tests.dashboard.browser import visits
+from tests.dashboard.browser import checked_pages
 from tests.harness.daemon import REPO, Daemon, daemon
 from tests.harness.images import busybox_archive
 from tests.harness.services import Services
 
-DESK, PHONE = {"width": 1280, "height": 800}, {"width": 360, "height": 740}
-MARKUP = "<b>bold</b><img src=x onerror=window.broken=1><script>window.broken=2</script>"
+DESKTOP, PHONE = {"width": 1280, "height": 800}, {"width": 360, "height": 740}
+XSS_PAYLOAD = "<b>bold</b><img src=x onerror=window.broken=1><script>window.broken=2</script>"
 
 
 @contextmanager
-def node(*flags: str) -> Iterator[tuple[Daemon, Services]]:
+def running_node(*flags: str) -> Iterator[tuple[Daemon, Services]]:
     """One that has the image of the services."""
     with daemon(*flags) as made:
         made.docker("load", "-i", str(busybox_archive()))
@@ -43,16 +43,16 @@ def _dashboard(shoald: Daemon) -> Iterator[str]:
 
 
 @contextmanager
-def window(browser: Browser, shoald: Daemon) -> Iterator[Page]:
+def open_dashboard(browser: Browser, shoald: Daemon) -> Iterator[Page]:
     """Whatever was done there, no markup of users has become a part of the page."""
-    with _dashboard(shoald) as address, visits(browser) as visit:
-        page = visit(address, viewport=DESK, permissions=["clipboard-read", "clipboard-write"])
+    with _dashboard(shoald) as address, checked_pages(browser) as visit:
+        page = visit(address, viewport=DESKTOP, permissions=["clipboard-read", "clipboard-write"])
         expect(page.locator("main h1")).to_be_visible()
         yield page
         assert not page.evaluate("() => window.broken")
 
 
-def turn(page: Page, place: str, *, fresh: bool = False) -> None:
+def open_route(page: Page, place: str, *, fresh: bool = False) -> None:
     """To a page by its address behind the #/. `fresh`: nothing is left of what was done there."""
     page.evaluate("hash => { location.hash = hash }", f"#/{place}")
     if fresh:
@@ -60,7 +60,7 @@ def turn(page: Page, place: str, *, fresh: bool = False) -> None:
     expect(page.locator("main h1")).to_be_visible()
 
 
-def choose(page: Page, label: str, option: str) -> None:
+def select_by_label(page: Page, label: str, option: str) -> None:
     page.get_by_label(label, exact=True).select_option(label=option)
 
 

@@ -5,9 +5,9 @@ import re
 import pytest
 from playwright.sync_api import expect
 
-from tests.dashboard.browser import go
-from tests.dashboard.real import MARKUP, button, window
-from tests.harness.cluster import team
+from tests.dashboard.browser import navigate
+from tests.dashboard.real import XSS_PAYLOAD, button, open_dashboard
+from tests.harness.cluster import daemon_cluster
 from tests.harness.images import busybox_archive
 from tests.harness.ports import free_port
 from tests.harness.registry import docker_registry
@@ -18,7 +18,7 @@ from tests.harness.wait import until
 @pytest.fixture(scope="module")
 def cluster():
     """A manager and a worker, both with the image of the services."""
-    with team(1, 1) as made:
+    with daemon_cluster(1, 1) as made:
         for one in made.daemons:
             one.docker("load", "-i", str(busybox_archive()))
         yield made
@@ -26,7 +26,7 @@ def cluster():
 
 @pytest.fixture(scope="module")
 def page(cluster, browser):
-    with window(browser, cluster[0]) as opened:
+    with open_dashboard(browser, cluster[0]) as opened:
         yield opened
 
 
@@ -42,17 +42,17 @@ def services(cluster):
     )
 
 
-def replicas(services, name):
+def desired_replicas(services, name):
     return services.inspect(name)["Spec"]["Mode"]["Replicated"]["Replicas"]
 
 
-def test_what_is_wrong_comes_first_with_its_reason(page, services):
+def test_overview_lists_failures_first_with_reason(page, services):
     """The reason holds markup: it is what the user told the container to run."""
-    go(page, "")
+    navigate(page, "")
     expect(page.get_by_role("heading", name="All is well")).to_be_visible()
     expect(page.locator(".overview-box")).to_have_count(2)
     services.create("fine", "--replicas", "2")
-    services.create("broken", "--restart-condition", "none", command=(MARKUP,))
+    services.create("broken", "--restart-condition", "none", command=(XSS_PAYLOAD,))
     wrong = page.get_by_role("region", name="What is wrong")
     expect(wrong.get_by_role("link").first).to_contain_text("broken is down")
     expect(wrong.get_by_role("link").first).to_contain_text("<b>bold</b>")
@@ -64,14 +64,14 @@ def test_what_is_wrong_comes_first_with_its_reason(page, services):
 
 def test_scaling(page, services):
     id = services.create("web")
-    go(page, "services", id)
+    navigate(page, "services", id)
     tasks = page.get_by_role("table", name="Tasks over time, by slot")
     expect(tasks.get_by_text("running")).to_have_count(1)
     button(page, "Scale").click()
     page.get_by_label("Tasks", exact=True).fill("3")
     button(page, "Run 3 tasks").click()
     expect(tasks.get_by_text("running")).to_have_count(3)
-    assert replicas(services, "web") == 3
+    assert desired_replicas(services, "web") == 3
 
 
 def test_approving_an_update(cluster, page, services):
@@ -79,7 +79,7 @@ def test_approving_an_update(cluster, page, services):
     id = services.create("web", "--replicas", "2", "--update-monitor", "100ms")
     services.until_running("web", 2)
     cluster[0].shoal("service", "update", "--update-canary", "1", "--env-add", "V=2", "web")
-    go(page, "services", id)
+    navigate(page, "services", id)
     expect(page.locator("h1 + *")).to_contain_text("to approve")
     versions = page.get_by_role("table", name="Versions side by side")
     expect(versions.get_by_role("row", name=re.compile("New 1 0 0"))).to_be_visible()
@@ -92,7 +92,7 @@ def test_approving_an_update(cluster, page, services):
 def test_running_a_job_now(cluster, page, services):
     job = ("--name", "backup", "--schedule", "@yearly", "busybox", "sh", "-c", "echo no room; exit 28")
     id = cluster[0].shoal("service", "create", "--detach", "--no-resolve-image", *job).stdout.strip()
-    go(page, "services", id)
+    navigate(page, "services", id)
     expect(page.get_by_text("Next run")).to_be_visible()
     button(page, "Run now").click()
     runs = page.get_by_role("table", name="Last runs")
@@ -105,7 +105,7 @@ def test_rebalancing(cluster, page, services):
     services.create("web", "--replicas", "2", "--update-monitor", "100ms")
     services.until_running("web", 2)
     manager.docker("node", "update", "--availability", "active", worker)
-    go(page, "nodes")
+    navigate(page, "nodes")
     button(page, "Rebalance").click()
     dialog = page.get_by_role("dialog")
     expect(dialog.get_by_role("row", name=re.compile(r"web\.\d"))).to_have_count(1)
@@ -116,9 +116,9 @@ def test_rebalancing(cluster, page, services):
     manager.shoal("swarm", "update", "--rebalance=false")
 
 
-def test_accounts_for_registries_come_and_go(cluster, page):
+def test_registry_credentials_list_tracks_login_and_logout(cluster, page):
     manager, port = cluster[0], free_port()
-    go(page, "images")
+    navigate(page, "images")
     row = page.get_by_role("table", name="Accounts for registries").get_by_role(
         "row", name=f"localhost:{port} ok robot"
     )
@@ -132,11 +132,11 @@ def test_accounts_for_registries_come_and_go(cluster, page):
 def test_updating_and_rolling_back(page, services):
     """One sees what changes before."""
     id = services.create("web", "--env", "MODE=fast", "--env", "KEPT=1")
-    go(page, "services", id)
+    navigate(page, "services", id)
     button(page, "Update").click()
     dialog = page.get_by_role("dialog")
     expect(dialog.get_by_text("Nothing changes yet.")).to_be_visible()
-    dialog.get_by_label("Environment").fill(f"MODE={MARKUP}\nKEPT=1")
+    dialog.get_by_label("Environment").fill(f"MODE={XSS_PAYLOAD}\nKEPT=1")
     dialog.get_by_label("Tasks", exact=True).fill("2")
     plan = dialog.locator(".plan")
     expect(plan).to_contain_text("environment.MODE")
@@ -145,8 +145,8 @@ def test_updating_and_rolling_back(page, services):
     button(dialog, "Update").click()
     expect(dialog).to_be_hidden()
     spec = services.inspect("web")["Spec"]
-    assert spec["TaskTemplate"]["ContainerSpec"]["Env"] == [f"MODE={MARKUP}", "KEPT=1"]
-    assert replicas(services, "web") == 2
+    assert spec["TaskTemplate"]["ContainerSpec"]["Env"] == [f"MODE={XSS_PAYLOAD}", "KEPT=1"]
+    assert desired_replicas(services, "web") == 2
 
     button(page, "Roll back").click()
     expect(dialog.get_by_text("fast")).to_be_visible()
@@ -160,7 +160,7 @@ def test_all_settings_are_shown_and_kept(page, services):
     id = services.create_of(
         {"Env": ["A=1"], "Ulimits": [{"Name": "nofile", "Soft": 5, "Hard": 6}], "Hostname": "www"}, Name="web"
     )
-    go(page, "services", id)
+    navigate(page, "services", id)
     expect(page.get_by_role("region", name="Program")).to_contain_text("sleep 100000")
     expect(page.get_by_role("region", name="Other")).to_contain_text("nofile")
     button(page, "Update").click()
@@ -179,8 +179,8 @@ def test_all_settings_are_shown_and_kept(page, services):
     expect(page.get_by_role("region", name="Limits")).to_contain_text("64M")
 
 
-def test_a_secret_and_who_uses_it(page, cluster, services):
-    go(page, "secrets")
+def test_create_secret_show_its_services_and_remove_it(page, cluster, services):
+    navigate(page, "secrets")
     button(page, "Create").click()
     dialog = page.get_by_role("dialog")
     dialog.get_by_label("Name").fill("password")
@@ -198,9 +198,9 @@ def test_a_secret_and_who_uses_it(page, cluster, services):
     assert cluster[0].ask("/secrets") == []
 
 
-def test_a_container_outside_of_services(page, cluster):
+def test_standalone_container_logs_stop_start_and_remove(page, cluster):
     cluster[0].launch("own", "sh", "-c", "echo here I am; sleep 100000")
-    go(page, "containers")
+    navigate(page, "containers")
     page.get_by_role("link", name="own").click()
     expect(page.locator("h1")).to_have_text("own")
     page.get_by_role("link", name="Logs", exact=True).last.click()
@@ -214,10 +214,10 @@ def test_a_container_outside_of_services(page, cluster):
     expect(page.get_by_text("No containers outside of services")).to_be_visible()
 
 
-def test_another_image(page, services):
+def test_update_to_missing_image_shows_error(page, services):
     """No registry has it: the tag stays as it was written, and the page shows why no task runs."""
     id = services.create("web")
-    go(page, "services", id)
+    navigate(page, "services", id)
     button(page, "Update").click()
     page.get_by_label("Image").fill("localhost:1/none:2")
     button(page.get_by_role("dialog"), "Update").click()
@@ -228,7 +228,7 @@ def test_another_image(page, services):
 
 def test_restarting_and_removing(page, services):
     id = services.create("web")
-    go(page, "services", id)
+    navigate(page, "services", id)
     expect(page.get_by_text("running, 1 of 1")).to_be_visible()
     before = page.locator("tbody a").first.get_attribute("href")
     button(page, "Restart").click()
@@ -240,9 +240,9 @@ def test_restarting_and_removing(page, services):
     assert services.api.services() == []
 
 
-def test_a_task_and_those_before_it(page, services):
+def test_task_page_shows_slot_history(page, services):
     id = services.create("web", command=("sh", "-c", "sleep 1; exit 3"))
-    go(page, "services", id)
+    navigate(page, "services", id)
     expect(page.locator(".services-strip a.bad").first).to_be_attached()
     page.locator("tbody a").first.click()
     expect(page.locator("h1")).to_have_text("web.1")
@@ -254,7 +254,7 @@ def test_events_of_tasks_on_other_nodes(page, cluster, services):
     worker = cluster.node_id(cluster[1])
     services.create("web", "--constraint", f"node.id=={worker}", "--health-cmd", "true", "--health-interval", "100ms")
     services.until_running("web", 1)
-    go(page, "events")
+    navigate(page, "events")
     rows = page.get_by_role("table", name="Events").locator("tbody tr")
     expect(rows.filter(has_text="task running")).to_contain_text("web.1")
     (container,) = cluster[1].docker("ps", "-q").split()
@@ -263,11 +263,11 @@ def test_events_of_tasks_on_other_nodes(page, cluster, services):
     expect(rows.filter(has_text="container exec")).to_have_count(0)
 
 
-def test_a_node(page, cluster, services):
+def test_pause_drain_and_activate_node(page, cluster, services):
     """Paused, drained and active again; its tasks move."""
     worker = cluster.node_id(cluster[1])
     services.create("web", "--replicas", "4")
-    go(page, "nodes", worker)
+    navigate(page, "nodes", worker)
     tasks = page.get_by_role("table", name="Tasks")
     expect(tasks.get_by_text("running").first).to_be_visible()
     button(page, "Pause").click()
@@ -279,9 +279,9 @@ def test_a_node(page, cluster, services):
     expect(page.get_by_text("yes", exact=True)).to_be_visible()
 
 
-def test_a_nodes_role(page, cluster):
+def test_promote_and_demote_node(page, cluster):
     worker = cluster.node_id(cluster[1])
-    go(page, "nodes", worker)
+    navigate(page, "nodes", worker)
     button(page, "Promote").click()
     button(page.get_by_role("dialog"), "Promote").click()
     expect(button(page, "Demote")).to_be_visible()
@@ -292,28 +292,28 @@ def test_a_nodes_role(page, cluster):
     cluster.until_nodes(cluster[0], 2, managers=1)
 
 
-def test_usage(page, cluster, services):
+def test_usage_charts_show_cpu_and_memory(page, cluster, services):
     services.create("busy", command=("sh", "-c", "while :; do :; done"))
-    go(page, "usage")
+    navigate(page, "usage")
     chart = page.get_by_role("img", name=re.compile(r"^busy: [0-9.]+ cores"))
     expect(chart).to_be_visible()
     expect(page.get_by_role("img", name=re.compile(r"^Memory: [0-9.]+ [MG]iB"))).to_be_visible()
 
 
-def test_the_last_days(page, cluster):
+def test_usage_history_chart(page, cluster):
     def has_history():
         return any(node["Points"] for node in cluster[0].ask("/shoal/v1/cluster/usage/history")["Nodes"])
 
     # The page loads the history only once, and nodes report their usage every 5 minutes.
     until(has_history, "a node has reported its usage", timeout=330, every=0.5)
-    go(page, "usage")
+    navigate(page, "usage")
     button(page, "Nodes").click()
     button(page, "Day").click()
     expect(page.get_by_role("img", name=re.compile(r"^.+: [0-9.]+ cores")).first).to_be_visible()
 
 
-def test_messages(page, cluster):
-    go(page, "notify")
+def test_add_test_and_remove_notification_receiver(page, cluster):
+    navigate(page, "notify")
     button(page, "Add").click()
     dialog = page.get_by_role("dialog")
     dialog.get_by_label("Name").fill("ops")
@@ -328,7 +328,7 @@ def test_messages(page, cluster):
     expect(page.get_by_text("Nobody is told when something fails")).to_be_visible()
 
 
-def test_a_stack(page, cluster, services, tmp_path):
+def test_stack_rollback_and_removal(page, cluster, services, tmp_path):
     """Its revisions, what going back changes, and its end."""
     file = tmp_path / "compose.yaml"
     for mode in ("one", "two"):
@@ -337,7 +337,7 @@ def test_a_stack(page, cluster, services, tmp_path):
         )
         done = cluster[0].shoal("up", "-d", "-f", str(file), "-p", "shop")
         assert done.returncode == 0, done.stderr
-    go(page, "stacks")
+    navigate(page, "stacks")
     page.get_by_role("link", name="shop", exact=True).click()
     expect(page.get_by_role("link", name="shop_web")).to_be_visible()
     button(page, "Go back to it").click()
@@ -354,11 +354,11 @@ def test_a_stack(page, cluster, services, tmp_path):
     expect(page.get_by_text("No stacks yet")).to_be_visible()
 
 
-def test_a_volume_from_its_copy_to_another_node_and_its_end(cluster, page, services, tmp_path):
+def test_volume_replication_backup_move_and_removal(cluster, page, services, tmp_path):
     node = cluster[0]
     node.ask("/shoal/v1/volumes/targets", method="POST", body={"Name": "nas", "Repository": str(tmp_path / "nas")})
     services.create("db", "--mount", "type=volume,source=data,target=/data,volume-label=shoal.copies=1")
-    go(page, "volumes")
+    navigate(page, "volumes")
     row = page.get_by_role("table", name="Volumes").locator("tbody tr").filter(has_text="data")
     expect(row).to_contain_text("copied")
     row.get_by_role("link", name="data", exact=True).click()
@@ -371,17 +371,17 @@ def test_a_volume_from_its_copy_to_another_node_and_its_end(cluster, page, servi
     button(dialog, "Back up").click()
     expect(page.get_by_text("data is saved in nas.")).to_be_visible()
 
-    def homes():
+    def primary_ids():
         return [one["HomeID"] for one in node.ask("/shoal/v1/cluster/volumes") if one["Name"] == "data"]
 
-    before = homes()
+    before = primary_ids()
     button(page, "Move").click()
     button(dialog, "Move").click()
-    until(lambda: homes() != before, "it is on the other node")
+    until(lambda: primary_ids() != before, "it is on the other node")
     expect(button(page, "Move")).to_be_visible()
 
     services.remove_all()
     button(page, "Remove").click()
     button(dialog, "Remove").click()
     expect(page.get_by_text("data is removed.")).to_be_visible()
-    until(lambda: not homes(), "it is gone")
+    until(lambda: not primary_ids(), "it is gone")

@@ -5,18 +5,18 @@ from collections.abc import Iterator
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.dashboard.real import button, node, turn
+from tests.dashboard.real import button, open_route, running_node
 from tests.harness.daemon import Daemon
 from tests.harness.wait import until
 
-FILE = """services:
+COMPOSE_FILE = """services:
   web:
     image: busybox
     command: sleep 100000
     environment: {COLOUR: "<b>red</b>"}
 """
 INSPECT = ("service", "inspect", "--format", "{{.Spec.TaskTemplate.ContainerSpec.Env}}")
-WRONG = """services:
+INVALID_COMPOSE_FILE = """services:
   web:
     image: busybox
     ports: [many]
@@ -28,11 +28,11 @@ PLACE = "deploy"  # where the fixture `page` is
 
 @pytest.fixture(scope="module")
 def shoald() -> Iterator[Daemon]:
-    with node() as (made, _):
+    with running_node() as (made, _):
         yield made
 
 
-def plan(page: Page, stack: str, text: str) -> None:
+def show_plan(page: Page, stack: str, text: str) -> None:
     page.get_by_label("Stack", exact=True).fill(stack)
     page.get_by_label("Compose file").fill(text)
     button(page, "Show the plan").click()
@@ -43,27 +43,27 @@ def deploy(page: Page, stack: str) -> None:
     expect(page.get_by_text(f"{stack} is as wanted.")).to_be_visible()
 
 
-def test_what_is_wrong_has_its_line(page: Page) -> None:
-    plan(page, "shop", WRONG)
+def test_compose_errors_link_to_their_line(page: Page) -> None:
+    show_plan(page, "shop", INVALID_COMPOSE_FILE)
     wrong = page.locator(".deploy-wrong li")
     expect(wrong.filter(has_text="invalid port 'many'")).to_be_visible()
     button(page, "Line 5").click()
     editor = page.get_by_label("Compose file")
     read_selection = "(area) => area.value.slice(area.selectionStart, area.selectionEnd)"
     until(lambda: editor.evaluate(read_selection) == "    networks: [nowhere]", "the editor selects line 5")
-    plan(page, "shop", "services:\n\tweb: {}")
+    show_plan(page, "shop", "services:\n\tweb: {}")
     expect(wrong).to_contain_text("indent with spaces, not with tabs")
 
 
-def test_a_stack_is_planned_deployed_changed_and_goes_back(page: Page, shoald: Daemon) -> None:
+def test_stack_is_planned_deployed_updated_and_rolled_back(page: Page, shoald: Daemon) -> None:
     before = shoald.docker("service", "ls", "-q")
-    plan(page, "shop", FILE)
+    show_plan(page, "shop", COMPOSE_FILE)
     steps = page.locator(".plan li")
     expect(steps.filter(has_text="service shop_web")).to_have_class("create")
     assert shoald.docker("service", "ls", "-q") == before, "a plan changes nothing"
     deploy(page, "shop")
 
-    plan(page, "shop", FILE.replace("red", "blue"))
+    show_plan(page, "shop", COMPOSE_FILE.replace("red", "blue"))
     expect(steps).to_have_count(1)
     expect(steps.locator("del")).to_have_text("<b>red</b>")
     expect(steps.locator("ins")).to_have_text("<b>blue</b>")
@@ -78,9 +78,9 @@ def test_a_stack_is_planned_deployed_changed_and_goes_back(page: Page, shoald: D
 
 
 def test_the_file_of_a_stack_can_be_edited(page: Page) -> None:
-    plan(page, "blog", FILE)
+    show_plan(page, "blog", COMPOSE_FILE)
     deploy(page, "blog")
-    turn(page, "deploy?stack=blog", fresh=True)
+    open_route(page, "deploy?stack=blog", fresh=True)
     button(page, "Edit its file").click()
     text = page.get_by_label("Compose file")
     expect(text).to_have_value(
@@ -91,7 +91,7 @@ def test_the_file_of_a_stack_can_be_edited(page: Page) -> None:
     expect(button(page, "Deploy blog")).to_have_count(0)
 
 
-def test_a_draft_stays_while_one_looks_elsewhere(page: Page) -> None:
+def test_draft_survives_navigation(page: Page) -> None:
     page.get_by_label("Compose file").fill("services:")
     page.get_by_label("Compose file").press("End")
     page.keyboard.press("Enter")

@@ -7,20 +7,20 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.dashboard.real import MARKUP, button, choose, node
+from tests.dashboard.real import XSS_PAYLOAD, button, running_node, select_by_label
 from tests.harness.daemon import Daemon
 from tests.harness.wait import until
 
-TALK = f"""
+COUNTER_SCRIPT = f"""
 i=0
 while true; do
   i=$((i+1))
   printf 'count %d \\033[32mgreen\\033[0m\\n' $i
-  echo '{MARKUP}' >&2
+  echo '{XSS_PAYLOAD}' >&2
   sleep 0.3
 done"""
 
-JSON = """
+JSON_LOG_SCRIPT = """
 echo '{"level":"error","msg":"no answer of <b>db</b>","status":500}'
 echo '{"level":"info","msg":"served","status":200}'
 sleep 100000"""
@@ -30,10 +30,10 @@ PLACE = "logs"  # where the fixture `page` is
 
 @pytest.fixture(scope="module")
 def shoald() -> Iterator[Daemon]:
-    with node() as (made, services):
-        services.create("talk", "--replicas", "2", command=("sh", "-c", TALK))
+    with running_node() as (made, services):
+        services.create("talk", "--replicas", "2", command=("sh", "-c", COUNTER_SCRIPT))
         services.create("many", command=("sh", "-c", "seq 1 60000; sleep 100000"))
-        services.create("json", "--label", "com.docker.stack.namespace=shop", command=("sh", "-c", JSON))
+        services.create("json", "--label", "com.docker.stack.namespace=shop", command=("sh", "-c", JSON_LOG_SCRIPT))
         services.create("once", "--restart-condition", "none", command=("echo", "said once"))
         services.create("screen", "--tty", command=("sh", "-c", "echo on a screen; sleep 100000"))
         services.until_running("talk", 2)
@@ -44,26 +44,26 @@ def shoald() -> Iterator[Daemon]:
         yield made
 
 
-def counts(page: Page, name: str) -> list[int]:
+def rendered_counters(page: Page, name: str) -> list[int]:
     """What the task with this name has counted, as far as it is in sight."""
     texts = page.locator(".logs-line", has=page.locator(".logs-task", has_text=name)).all_inner_texts()
     return [int(found[1]) for text in texts if (found := re.search(r"count (\d+)", text))]
 
 
-def test_a_service_is_followed_and_markup_is_text(page: Page) -> None:
-    choose(page, "Service", "talk")
+def test_service_log_streams_and_escapes_markup(page: Page) -> None:
+    select_by_label(page, "Service", "talk")
     lines = page.locator(".logs-text")
-    expect(lines.filter(has_text=MARKUP).first).to_be_visible()
+    expect(lines.filter(has_text=XSS_PAYLOAD).first).to_be_visible()
     assert page.locator(".logs-lines :is(b, img, script)").count() == 0
-    expect(page.locator(".logs-line.stderr").first).to_contain_text(MARKUP)
+    expect(page.locator(".logs-line.stderr").first).to_contain_text(XSS_PAYLOAD)
     expect(page.locator(".logs-text .ink-2").first).to_have_text("green")
     expect(page.locator(".logs-task").filter(has_text="talk.2").first).to_be_visible()
-    last = max(until(lambda: counts(page, "talk.1"), "the page shows lines of talk.1"))
-    until(lambda: max(counts(page, "talk.1")) > last, "new lines appear by themselves, at the end")
+    last = max(until(lambda: rendered_counters(page, "talk.1"), "the page shows lines of talk.1"))
+    until(lambda: max(rendered_counters(page, "talk.1")) > last, "new lines appear by themselves, at the end")
 
 
-def test_searching_marks_and_filters(page: Page) -> None:
-    choose(page, "Service", "talk")
+def test_search_highlights_and_filters_lines(page: Page) -> None:
+    select_by_label(page, "Service", "talk")
     search = page.get_by_label("Search in the log")
     search.fill("COUNT 2 ")
     expect(page.locator("output")).to_have_text("2 lines")
@@ -74,14 +74,14 @@ def test_searching_marks_and_filters(page: Page) -> None:
     expect(page.locator(".logs-line[data-line]")).to_have_count(2)
 
 
-def test_a_stack_with_levels_and_fields(page: Page) -> None:
-    choose(page, "Service", "All of shop")
+def test_stack_logs_filter_by_level_and_field(page: Page) -> None:
+    select_by_label(page, "Service", "All of shop")
     lines = page.locator(".logs-line[data-line]")
     expect(lines.filter(has_text="json.1")).to_have_count(2)
     expect(page.locator(".logs-line.error")).to_contain_text("no answer of <b>db</b> status=500")
-    choose(page, "Levels", "Errors")
+    select_by_label(page, "Levels", "Errors")
     expect(lines).to_have_count(1)
-    choose(page, "Levels", "All levels")
+    select_by_label(page, "Levels", "All levels")
     page.locator(".field", has_text="status=200").click()
     expect(lines).to_have_count(1)
     expect(lines).to_contain_text("served")
@@ -90,8 +90,8 @@ def test_a_stack_with_levels_and_fields(page: Page) -> None:
     expect(page.get_by_label("Search in the log")).to_be_focused()
 
 
-def test_one_task_is_told_from_the_others(page: Page) -> None:
-    choose(page, "Service", "talk")
+def test_logs_filter_by_task(page: Page) -> None:
+    select_by_label(page, "Service", "talk")
     task = page.get_by_label("Task", exact=True)
     task.select_option(index=1)
     expect(page.locator(".logs-line[data-line]").first).to_be_visible()
@@ -99,23 +99,23 @@ def test_one_task_is_told_from_the_others(page: Page) -> None:
     assert "task=" in page.url
 
 
-def test_pause_holds_the_lines_and_goes_on_with_all(page: Page, shoald: Daemon) -> None:
+def test_pause_freezes_output_until_resumed(page: Page, shoald: Daemon) -> None:
     def count_logged_lines() -> int:
         return shoald.docker("service", "logs", "--raw", "talk").count("\n")
 
-    choose(page, "Service", "talk")
-    until(lambda: counts(page, "talk.1"), "the page shows lines of talk.1")
+    select_by_label(page, "Service", "talk")
+    until(lambda: rendered_counters(page, "talk.1"), "the page shows lines of talk.1")
     button(page, "Pause").click()
     expect(page.locator(".logs-state")).to_contain_text("Paused")
-    before, logged = counts(page, "talk.1"), count_logged_lines()
+    before, logged = rendered_counters(page, "talk.1"), count_logged_lines()
     until(lambda: count_logged_lines() > logged + 6, "the tasks have logged more lines", every=0.3)
-    assert counts(page, "talk.1") == before
+    assert rendered_counters(page, "talk.1") == before
     button(page, "Go on").click()
-    until(lambda: max(counts(page, "talk.1")) > max(before) + 2, "it goes on")
+    until(lambda: max(rendered_counters(page, "talk.1")) > max(before) + 2, "it goes on")
 
 
-def test_many_lines_are_kept_few_are_drawn_and_the_place_stays(page: Page) -> None:
-    choose(page, "Service", "many")
+def test_long_log_is_virtualized_and_keeps_scroll_position(page: Page) -> None:
+    select_by_label(page, "Service", "many")
     expect(page.locator(".logs-line[data-line]").last).to_contain_text("60000")
     assert page.locator(".logs-line").count() < 150
     log = page.get_by_role("region", name="Log")
@@ -130,8 +130,8 @@ def test_many_lines_are_kept_few_are_drawn_and_the_place_stays(page: Page) -> No
 
 
 def test_download_has_the_lines_as_text(page: Page, tmp_path: Path) -> None:
-    choose(page, "Service", "talk")
-    until(lambda: counts(page, "talk.1"), "the page shows lines of talk.1")
+    select_by_label(page, "Service", "talk")
+    until(lambda: rendered_counters(page, "talk.1"), "the page shows lines of talk.1")
     expect(page.locator(".logs-line.stderr").first).to_be_attached()
     with page.expect_download() as download:
         button(page, "Download").click()
@@ -139,29 +139,29 @@ def test_download_has_the_lines_as_text(page: Page, tmp_path: Path) -> None:
     text = (tmp_path / "log").read_text()
     assert download.value.suggested_filename == "talk.log"
     assert re.search(r"^20\S+Z talk\.1 count 1 green$", text, re.MULTILINE)
-    assert f"stderr {MARKUP}\n" in text
+    assert f"stderr {XSS_PAYLOAD}\n" in text
 
 
-def test_terminals_and_tasks_that_have_ended_have_logs(page: Page) -> None:
-    choose(page, "Service", "screen")
+def test_tty_tasks_and_exited_tasks_have_logs(page: Page) -> None:
+    select_by_label(page, "Service", "screen")
     expect(page.locator(".logs-text").filter(has_text="on a screen")).to_be_visible()
-    choose(page, "Service", "once")
+    select_by_label(page, "Service", "once")
     page.get_by_label("Task", exact=True).select_option(index=1)
     expect(page.locator(".logs-text").filter(has_text="said once")).to_be_visible()
     expect(page.locator(".logs-state")).to_contain_text("It has ended")
 
 
-def test_a_lost_connection_is_told_and_no_line_is_missing_afterwards(page: Page, shoald: Daemon) -> None:
-    choose(page, "Service", "talk")
-    until(lambda: counts(page, "talk.1"), "lines are there")
+def test_lost_connection_is_shown_and_log_resumes_without_gaps(page: Page, shoald: Daemon) -> None:
+    select_by_label(page, "Service", "talk")
+    until(lambda: rendered_counters(page, "talk.1"), "lines are there")
     shoald.kill()
     expect(page.locator(".logs-state")).to_contain_text("Connection lost")
     expect(page.locator(".lost")).to_be_visible()
-    last = max(counts(page, "talk.1"))
+    last = max(rendered_counters(page, "talk.1"))
     shoald.start()
-    until(lambda: max(counts(page, "talk.1")) > last + 3, "the log goes on", timeout=60)
+    until(lambda: max(rendered_counters(page, "talk.1")) > last + 3, "the log goes on", timeout=60)
     page.get_by_label("Search in the log").fill("count")
     page.get_by_label("Only matches").check()
-    found = counts(page, "talk.1")
+    found = rendered_counters(page, "talk.1")
     assert found == [*range(found[0], found[0] + len(found))]
     expect(page.locator(".lost")).to_have_count(0)

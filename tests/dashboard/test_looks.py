@@ -8,20 +8,20 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.dashboard.real import PHONE, button, choose, node, turn
+from tests.dashboard.real import PHONE, button, open_route, running_node, select_by_label
 from tests.harness.daemon import Daemon
 from tests.harness.machine import run
 from tests.harness.services import Services
 
 PLACE = ""  # the fixture `page` starts at the overview
 REGISTRY = "127.0.0.1:5000"
-PLACES = ("logs", "terminal", "events", "events?by=user", "deploy", "images", "images/team%2Fapp", "network")
-FAINT = (Path(__file__).parent / "contrast.js").read_text()
+ROUTES = ("logs", "terminal", "events", "events?by=user", "deploy", "images", "images/team%2Fapp", "network")
+CONTRAST_SCRIPT = (Path(__file__).parent / "contrast.js").read_text()
 
 
 @pytest.fixture(scope="module")
 def shoald() -> Iterator[Daemon]:
-    with node("--registry", REGISTRY) as (made, services):
+    with running_node("--registry", REGISTRY) as (made, services):
         for tag in ("1.0", "2.0"):
             made.docker("tag", "busybox", f"{REGISTRY}/team/app:{tag}")
             made.docker("push", "--quiet", f"{REGISTRY}/team/app:{tag}")
@@ -30,8 +30,8 @@ def shoald() -> Iterator[Daemon]:
         yield made
 
 
-def test_events_come_by_themselves_and_can_be_searched(shoald: Daemon, page: Page) -> None:
-    turn(page, "events")
+def test_events_update_live_and_are_searchable(shoald: Daemon, page: Page) -> None:
+    open_route(page, "events")
     rows = page.get_by_role("table", name="Events").locator("tbody tr")
     expect(rows.filter(has_text="service create")).to_contain_text("web")
     shoald.docker("service", "update", "--detach", "--replicas", "2", "web")
@@ -43,15 +43,15 @@ def test_events_come_by_themselves_and_can_be_searched(shoald: Daemon, page: Pag
     page.keyboard.press("Escape")
     expect(page.get_by_role("dialog")).to_have_count(0)
     page.get_by_label("Search in events").fill("")
-    choose(page, "Kind", "image")
+    select_by_label(page, "Kind", "image")
     expect(rows.filter(has_text="service")).to_have_count(0)
     expect(rows.first).to_be_visible()
     with closing(Services(shoald)) as services:
         services.until_running("web", 2)  # a task that is still starting would change the network during the next test
 
 
-def test_who_changed_what(shoald: Daemon, page: Page) -> None:
-    turn(page, "events")
+def test_audit_log_shows_user_and_change(shoald: Daemon, page: Page) -> None:
+    open_route(page, "events")
     button(page, "Who changed what").click()
     rows = page.get_by_role("table", name="Events").locator("tbody tr")
     expect(rows.filter(has_text="create service web")).to_contain_text("root@")
@@ -59,8 +59,8 @@ def test_who_changed_what(shoald: Daemon, page: Page) -> None:
     expect(rows.filter(has_text="Labels")).to_be_visible()
 
 
-def test_images_of_the_registry_and_who_uses_them(shoald: Daemon, page: Page) -> None:
-    turn(page, "images")
+def test_registry_tags_can_be_listed_removed_and_pruned(shoald: Daemon, page: Page) -> None:
+    open_route(page, "images")
     page.get_by_role("link", name="team/app").click()
     rows = page.get_by_role("table", name="Tags").locator("tbody tr")
     expect(rows).to_have_count(2)
@@ -78,10 +78,10 @@ def test_images_of_the_registry_and_who_uses_them(shoald: Daemon, page: Page) ->
     expect(page.get_by_text("Removed 0 images and 0 layers")).to_be_visible()  # what has just come stays
 
 
-def test_the_doctor_finds_and_repairs(shoald: Daemon, page: Page) -> None:
+def test_doctor_finds_and_repairs_downed_bridge(shoald: Daemon, page: Page) -> None:
     bridge = shoald.docker("network", "ls", "-qf", "name=ingress", "--no-trunc").strip()[:12]
     run("ip", "-n", shoald.netns, "link", "set", f"br-{bridge}", "down")
-    turn(page, "network")
+    open_route(page, "network")
     broken = page.locator(".doctor-list li.error")
     expect(broken.first).to_contain_text("Next: shoal doctor --repair")
     expect(page.locator(".doctor-list li").first).to_have_class("error")
@@ -94,11 +94,11 @@ def test_the_doctor_finds_and_repairs(shoald: Daemon, page: Page) -> None:
 
 
 @pytest.mark.parametrize("scheme", ["light", "dark"])
-def test_every_page_fits_a_phone_and_can_be_read(page: Page, scheme: str) -> None:
+def test_pages_fit_phone_width_and_have_enough_contrast(page: Page, scheme: str) -> None:
     page.emulate_media(color_scheme=scheme)
     page.set_viewport_size(PHONE)
-    for place in PLACES:
-        turn(page, place)
+    for place in ROUTES:
+        open_route(page, place)
         page.wait_for_timeout(300)
         assert page.evaluate("() => document.documentElement.scrollWidth <= innerWidth"), place
-        assert page.evaluate(FAINT) == [], place
+        assert page.evaluate(CONTRAST_SCRIPT) == [], place

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import expect
 
-from tests.dashboard.browser import PHONE, go
+from tests.dashboard.browser import PHONE, navigate
 
 PAGES = [
     "/",
@@ -34,17 +34,17 @@ PAGES = [
     "/images",
     "/network",
 ]
-CONTRAST = (Path(__file__).parent / "contrast.js").read_text().partition("\n")[2].rstrip(";\n")
-MARKUP = "<img src=x onerror='window.broken=true'><b>bold</b>"
+CONTRAST_SCRIPT = (Path(__file__).parent / "contrast.js").read_text().partition("\n")[2].rstrip(";\n")
+XSS_PAYLOAD = "<img src=x onerror='window.broken=true'><b>bold</b>"
 
 
-def test_10_000_tasks(visit, serve):
+def test_dashboard_handles_10_000_tasks(visit, serve):
     """All are in sight at a glance, lists draw what is seen, and a change arrives without a question."""
     served = serve(10_000)
     page = visit(served.address)
     expect(page.locator(".overview-box")).to_have_count(200)
     expect(page.get_by_text("200 nodes, 400 services")).to_be_visible()
-    go(page, "tasks")
+    navigate(page, "tasks")
     expect(page.locator("main").get_by_text("10,000 tasks")).to_be_visible()
     table = page.get_by_role("table", name="Tasks")
     expect(table).to_have_attribute("aria-rowcount", "10001")
@@ -65,7 +65,7 @@ def test_10_000_tasks(visit, serve):
     assert asked == []
 
 
-def test_a_lost_connection(visit, serve):
+def test_lost_connection_is_shown_and_recovers(visit, serve):
     """The page says that it is old, keeps what it knows, and is right again by itself."""
     served = serve(30)
     page = visit(served.address)
@@ -85,7 +85,7 @@ def test_lists_show_states_at_every_width(visit, serve, width):
     served = serve(60)
     page = visit(served.address, viewport={"width": width, "height": 800})
     for place in ("services", "nodes", "web", "tasks"):
-        go(page, place)
+        navigate(page, place)
         state = page.get_by_role("columnheader", name="State")
         assert state.bounding_box()["width"] >= 90, place
     page.get_by_label("Search tasks").fill("nothing like this")
@@ -93,7 +93,7 @@ def test_lists_show_states_at_every_width(visit, serve, width):
 
 
 # Where each page is at the moment in which its title comes.
-_NOTE_PLACES = """() => {
+_RECORD_SCROLL_POSITIONS = """() => {
   const title = () => document.querySelector("h1").textContent;
   let last = title();
   window.places = {};
@@ -103,12 +103,12 @@ _NOTE_PLACES = """() => {
 }"""
 
 
-def test_a_page_begins_at_its_top_and_the_way_back_leads_to_where_one_was(visit, serve):
+def test_navigation_resets_scroll_and_back_restores_it(visit, serve):
     served = serve(400)
     page = visit(f"{served.address}#/tasks", **PHONE)
     expect(page.locator("tbody a").first).to_be_visible()
     page.evaluate("scrollTo(0, 6000)")
-    page.evaluate(_NOTE_PLACES)
+    page.evaluate(_RECORD_SCROLL_POSITIONS)
     row = page.locator('tr[aria-rowindex="155"] a').first  # one in sight: which is the last changes with each scroll
     expect(row).to_be_in_viewport(ratio=1)
     name = row.inner_text()
@@ -121,7 +121,7 @@ def test_a_page_begins_at_its_top_and_the_way_back_leads_to_where_one_was(visit,
     assert page.evaluate("places") == {name: 0, "Tasks": 6000}, "no page is ever shown at another place"
 
 
-def test_users_texts_are_texts(visit, serve):
+def test_user_supplied_text_is_escaped(visit, serve):
     """Whatever is a name or a reason in the cluster."""
     served = serve(12)
     for kind, field in (
@@ -131,20 +131,20 @@ def test_users_texts_are_texts(visit, serve):
         ("services", "image"),
         ("stacks", "by"),
     ):
-        served.mock.cluster[kind][0][field] = MARKUP
-    served.mock.cluster["services"][0]["stack"] = MARKUP
-    served.mock.cluster["stacks"][0]["name"] = MARKUP
-    served.mock.cluster["tasks"][0] |= {"error": MARKUP, "state": "failed"}
+        served.mock.cluster[kind][0][field] = XSS_PAYLOAD
+    served.mock.cluster["services"][0]["stack"] = XSS_PAYLOAD
+    served.mock.cluster["stacks"][0]["name"] = XSS_PAYLOAD
+    served.mock.cluster["tasks"][0] |= {"error": XSS_PAYLOAD, "state": "failed"}
     page = visit(served.address)
     for path in PAGES:
-        go(page, path[1:])
+        navigate(page, path[1:])
         assert page.locator("main b, main img").count() == 0, path
         assert not page.evaluate("window.broken")
-    go(page, "services", "service0000")
-    expect(page.locator("h1")).to_have_text(MARKUP)
+    navigate(page, "services", "service0000")
+    expect(page.locator("h1")).to_have_text(XSS_PAYLOAD)
 
 
-def test_a_role_has_its_buttons(visit, serve):
+def test_buttons_match_role_permissions(visit, serve):
     """Who may change one stack is offered nothing that the server would refuse."""
     served = serve(12)
     served.mock.token, served.mock.role = "secret", "deploy"
@@ -160,7 +160,7 @@ def test_a_role_has_its_buttons(visit, serve):
         ("volumes", "Volumes", []),
         ("volumes/shop_web_data", "shop_web_data", []),
     ):
-        go(page, place)
+        navigate(page, place)
         expect(page.locator("h1")).to_have_text(name)
         expect(page.locator("header button")).to_have_text(buttons)
     links = page.get_by_role("navigation", name="Pages")
@@ -168,7 +168,7 @@ def test_a_role_has_its_buttons(visit, serve):
     expect(links.get_by_role("link", name="Messages")).to_have_count(0)
 
 
-def test_a_session_that_ends_leads_to_the_login(visit, serve):
+def test_expired_session_shows_login(visit, serve):
     served = serve(12)
     page = visit(served.address)
     expect(page.get_by_text("3 nodes")).to_be_visible()
@@ -177,7 +177,7 @@ def test_a_session_that_ends_leads_to_the_login(visit, serve):
     expect(page.get_by_label("Your token")).to_be_visible()
 
 
-def test_the_keyboard_alone(visit, serve):
+def test_keyboard_only_navigation(visit, serve):
     """Over the navigation, into a list, to a dialog and back."""
     served = serve(12)
     page = visit(f"{served.address}#/services")
@@ -206,7 +206,7 @@ def test_the_keyboard_alone(visit, serve):
     expect(button).to_be_focused()
 
 
-def test_going_anywhere_by_name(visit, serve):
+def test_command_palette_navigates_by_name(visit, serve):
     served = serve(60)
     page = visit(served.address)
     expect(page.locator("h1")).to_be_visible()
@@ -221,19 +221,19 @@ def test_going_anywhere_by_name(visit, serve):
 
 
 @pytest.mark.parametrize("scheme", ["light", "dark"])
-def test_each_page_fits_a_phone_and_can_be_read(visit, serve, scheme):
+def test_pages_fit_phone_width_and_have_enough_contrast(visit, serve, scheme):
     """At 360 pixels nothing sticks out at the side, and each text has contrast enough."""
     served = serve(60)
     page = visit(served.address, color_scheme=scheme, **PHONE)
     found = {}
     for path in PAGES:
-        go(page, path[1:])
+        navigate(page, path[1:])
         wide = page.evaluate("document.documentElement.scrollWidth - screen.width")
-        found[path] = [*([f"{wide} pixels too wide"] if wide > 0 else []), *page.evaluate(CONTRAST)]
+        found[path] = [*([f"{wide} pixels too wide"] if wide > 0 else []), *page.evaluate(CONTRAST_SCRIPT)]
     assert {path: faults for path, faults in found.items() if faults} == {}
 
 
-def test_the_colours_that_one_chooses(visit, serve):
+def test_color_scheme_choice_survives_reload(visit, serve):
     served = serve(12)
     page = visit(served.address, color_scheme="light")
     page.get_by_role("button", name="Colours: system. Change to light").click()
@@ -243,14 +243,14 @@ def test_the_colours_that_one_chooses(visit, serve):
     assert page.evaluate("getComputedStyle(document.documentElement).colorScheme") == "dark"
 
 
-def test_an_action_that_is_refused_says_why(visit, serve):
+def test_rejected_action_shows_error(visit, serve):
     served = serve(12)
     page = visit(f"{served.address}#/nodes/node0000")
     page.get_by_role("button", name="Pause").click()
     expect(page.get_by_role("status").get_by_text("The mock has no /nodes/node0000.")).to_be_visible()
 
 
-def test_what_an_earlier_home_had_is_removed_after_a_question(visit, serve):
+def test_removing_data_of_former_primary_requires_confirmation(visit, serve):
     page = visit(f"{serve(12).address}#/volumes")
     page.get_by_role("row").filter(has_text="set aside").get_by_role("link").first.click()
     page.get_by_role("button", name="Remove data.before-2").click()

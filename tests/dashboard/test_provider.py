@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Browser, Page, expect
 
-from tests.dashboard.browser import FLAGS
-from tests.dashboard.real import button, node
+from tests.dashboard.browser import CHROMIUM_FLAGS
+from tests.dashboard.real import button, running_node
 from tests.harness.daemon import REPO, Daemon
 
 HERE = Path(__file__).parent
@@ -46,10 +46,10 @@ def _approve(page: Page, name: str = "") -> None:
     page.get_by_role("button", name="Continue").click()
 
 
-def test_somebody_signs_in(browser: Browser, tmp_path: Path) -> None:
+def test_oidc_sign_in_from_dashboard_and_cli(browser: Browser, tmp_path: Path) -> None:
     program = tmp_path / "chromium"
     (tmp_path / "secret").write_text("a secret: 1%\n")
-    with node() as (shoald, _), _provider(shoald):
+    with running_node() as (shoald, _), _provider(shoald):
         shoald.docker("swarm", "init", "--advertise-addr", shoald.address)
         shoald.stop()
         shoald.flags = (
@@ -59,7 +59,7 @@ def test_somebody_signs_in(browser: Browser, tmp_path: Path) -> None:
         shoald.start()
         program.write_text(f'#!/bin/sh\nexec {" ".join(shoald.inside("chromium"))} "$@"\n')
         program.chmod(0o755)
-        with closing(browser.browser_type.launch(executable_path=program, args=FLAGS)) as there:
+        with closing(browser.browser_type.launch(executable_path=program, args=CHROMIUM_FLAGS)) as there:
             page = there.new_context(ignore_https_errors=True).new_page()
             page.goto(f"https://{shoald.address}:2376/dashboard/#/nodes")
             button(page, "Sign in by 127.0.0.1").click()
@@ -68,13 +68,13 @@ def test_somebody_signs_in(browser: Browser, tmp_path: Path) -> None:
             assert page.url == f"https://{shoald.address}:2376/dashboard/#/nodes"
             page.reload()
             expect(button(page, "Log out ann")).to_be_visible()
-            _login(shoald, page, tmp_path)
+            _check_cli_login(shoald, page, tmp_path)
             page.goto(f"https://{shoald.address}:2376/dashboard/")
             shoald.shoal("user", "rm", "ann")
             expect(page.get_by_label("Your token")).to_be_visible()
 
 
-def _login(shoald: Daemon, page: Page, folder: Path) -> None:
+def _check_cli_login(shoald: Daemon, page: Page, folder: Path) -> None:
     """`shoal login`, whose browser is the page's."""
     authority = folder / "ca.pem"
     authority.write_text(shoald.docker("swarm", "ca"))
@@ -95,10 +95,10 @@ def _login(shoald: Daemon, page: Page, folder: Path) -> None:
         said, _ = process.communicate(timeout=60)
     assert said == "Signed in as ann. Use the cluster by `shoal --context team`\n"
 
-    def ask(*arguments: str) -> subprocess.CompletedProcess[str]:
+    def run_cli(*arguments: str) -> subprocess.CompletedProcess[str]:
         options = {"cwd": REPO, "env": environment, "capture_output": True, "text": True, "check": False}
         return subprocess.run([*shoal, "--context", "team", *arguments], **options)
 
-    assert json.loads(ask("node", "ls", "--json").stdout.splitlines()[0])
-    assert "user ann has the role view" in ask("service", "rm", "none").stderr
+    assert json.loads(run_cli("node", "ls", "--json").stdout.splitlines()[0])
+    assert "user ann has the role view" in run_cli("service", "rm", "none").stderr
     assert shoald.shoal("user", "tokens", "ann", "--format", "{{.Kind}}").stdout.split() == ["dashboard", "login"]

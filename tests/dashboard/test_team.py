@@ -5,13 +5,13 @@ from pathlib import Path
 
 from playwright.sync_api import Browser, expect
 
-from tests.dashboard.browser import FLAGS, visits
-from tests.dashboard.real import button, choose, node
+from tests.dashboard.browser import CHROMIUM_FLAGS, checked_pages
+from tests.dashboard.real import button, running_node, select_by_label
 
 
-def test_a_token_stays_in_its_tab(browser: Browser, tmp_path: Path) -> None:
+def test_token_is_scoped_to_its_browser_tab(browser: Browser, tmp_path: Path) -> None:
     program = tmp_path / "chromium"
-    with node() as (shoald, services):
+    with running_node() as (shoald, services):
         shoald.docker("swarm", "init", "--advertise-addr", shoald.address)
         shoald.stop()
         shoald.flags = ("--hosts", shoald.url, "--hosts", "tcp://0.0.0.0:2376", "--dashboard")
@@ -23,8 +23,8 @@ def test_a_token_stays_in_its_tab(browser: Browser, tmp_path: Path) -> None:
         program.chmod(0o755)
         host = f"https://{shoald.address}:2376"
         address = f"{host}/dashboard/"
-        there = browser.browser_type.launch(executable_path=program, args=FLAGS)
-        with closing(there), visits(there) as visit:
+        there = browser.browser_type.launch(executable_path=program, args=CHROMIUM_FLAGS)
+        with closing(there), checked_pages(there) as visit:
             page = visit(address, ignore_https_errors=True)
             page.context.add_cookies([{"name": "shoal_token", "value": token, "url": host}])  # of an earlier release
             page.reload()
@@ -42,7 +42,7 @@ def test_a_token_stays_in_its_tab(browser: Browser, tmp_path: Path) -> None:
             expect(lost).to_be_hidden()
             page.goto(f"{address}#/terminal")
             page.reload()
-            choose(page, "Service", "web")
+            select_by_label(page, "Service", "web")
             button(page, "Open").click()
             expect(page.locator(".xterm-rows")).to_contain_text("/ #")
             assert page.context.cookies() == []

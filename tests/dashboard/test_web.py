@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.dashboard.real import button, node, turn
+from tests.dashboard.real import button, open_route, running_node
 from tests.harness.daemon import Daemon
 from tests.harness.machine import run
 from tests.harness.pebble import Pebble, pebble
@@ -21,7 +21,7 @@ HOST = "shop.example.com"
 
 @pytest.fixture(scope="module")
 def made() -> Iterator[tuple[Daemon, Services]]:
-    with node() as found:
+    with running_node() as found:
         yield found
 
 
@@ -45,13 +45,13 @@ def authority(shoald: Daemon, tmp_path: Path) -> Iterator[Pebble]:
         yield running
 
 
-def ask(shoald: Daemon) -> None:
+def send_requests(shoald: Daemon) -> None:
     """A few requests, as people's browsers send them."""
     command = ["curl", "-sk", "--max-time", "10", "--connect-to", "::127.0.0.1:", *[f"https://{HOST}/"] * 20]
     subprocess.run(shoald.inside(*command), stdout=subprocess.DEVNULL, check=False)
 
 
-def test_an_address_from_its_service_to_a_new_certificate(
+def test_route_shows_certificate_and_traffic_and_can_be_renewed(
     made: tuple[Daemon, Services], authority: Pebble, page: Page
 ) -> None:
     shoald, services = made
@@ -80,11 +80,11 @@ def test_an_address_from_its_service_to_a_new_certificate(
 
     requests = page.get_by_role("img", name="Requests: ")
 
-    def counted() -> bool:
-        ask(shoald)
+    def shows_request_rate() -> bool:
+        send_requests(shoald)
         return (requests.get_attribute("aria-label") or "").endswith(("/s", "/min"))
 
-    until(counted, "the page shows requests")
+    until(shows_request_rate, "the page shows requests")
     (before,) = shoald.ask(PATH)
     button(page, "Renew certificate").click()
     expect(page.get_by_text(f"The cluster asks for a new certificate for {HOST}.")).to_be_visible()
@@ -96,7 +96,7 @@ def test_an_address_from_its_service_to_a_new_certificate(
     expect(page.locator("h1")).to_have_text(HOST)
 
 
-def test_a_node_whose_port_somebody_else_has(made: tuple[Daemon, Services], page: Page) -> None:
+def test_proxy_port_conflict_is_shown_until_resolved(made: tuple[Daemon, Services], page: Page) -> None:
     """The page says so by itself, and what to do."""
     shoald, services = made
     script = "import http.server as h; h.HTTPServer(('127.0.0.1', 443), h.BaseHTTPRequestHandler).serve_forever()"
@@ -104,7 +104,7 @@ def test_a_node_whose_port_somebody_else_has(made: tuple[Daemon, Services], page
     try:
         until(lambda: "127.0.0.1:443" in run(*shoald.inside("ss", "-Hltn")), "it has the port")
         services.create_of({"Command": [*WEB]}, Name="plain", Web=[{"Host": HOST, "Port": 80, "TLS": "off"}])
-        turn(page, "web")
+        open_route(page, "web")
         notice = page.locator(".notice")
         expect(notice).to_contain_text("443")
         expect(notice).to_contain_text("let DNS name other nodes")

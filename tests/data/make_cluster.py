@@ -33,13 +33,13 @@ from typing import Any
 
 from examples.lab.host import Host
 from examples.lab.layout import OUTSIDE
-from tests.harness.api import Connection
+from tests.harness.api import UnixHttpConnection
 from tests.harness.images import archive, layer
-from tests.harness.lab import ask
-from tests.harness.machine import within
-from tests.harness.pebble import BINDING, pebble
+from tests.harness.lab import call_host_api
+from tests.harness.machine import run_in_netns
+from tests.harness.pebble import EAB_CREDENTIALS, pebble
 from tests.harness.release import VersionedLab, booted_lab
-from tests.harness.repositories import Repository
+from tests.harness.repositories import GitRepository
 
 DATA = Path(__file__).resolve().parent
 ROOT = "/var/lib/shoal"
@@ -179,12 +179,12 @@ class _UpstreamHandler(SimpleHTTPRequestHandler):
 
 
 def bridge_namespace(lab: VersionedLab) -> Path:
-    return Path(f"/proc/{lab.rack.alive().pid}/ns/net")
+    return Path(f"/proc/{lab.rack.require_init().pid}/ns/net")
 
 
 @contextmanager
 def serve_upstream(lab: VersionedLab, directory: Path) -> Iterator[UpstreamServer]:
-    with within(bridge_namespace(lab), lambda: UpstreamServer(directory)) as server:
+    with run_in_netns(bridge_namespace(lab), lambda: UpstreamServer(directory)) as server:
         thread = threading.Thread(target=server.serve_forever)
         thread.start()
         try:
@@ -196,7 +196,7 @@ def serve_upstream(lab: VersionedLab, directory: Path) -> Iterator[UpstreamServe
 
 def request_stream(host: Host, method: str, path: str, body: bytes = b"", **headers: str) -> str:
     """Return the whole body of a streaming endpoint. Such an endpoint reports errors in the body."""
-    with closing(Connection(Path(host.url.removeprefix("unix://")), timeout=300)) as connection:
+    with closing(UnixHttpConnection(Path(host.url.removeprefix("unix://")), timeout=300)) as connection:
         connection.request(method, path, body, headers)
         return connection.getresponse().read().decode()
 
@@ -328,7 +328,9 @@ class FixtureWriter:
         self.shoal(f"up --wait -p {name} -f {file}")
 
     def shop_volume(self) -> dict[str, Any]:
-        return next(volume for volume in ask(self.manager, f"{CLUSTER_API}/volumes") if volume["Name"] == "shop_data")
+        return next(
+            volume for volume in call_host_api(self.manager, f"{CLUSTER_API}/volumes") if volume["Name"] == "shop_data"
+        )
 
     def create_replicated_volume(self) -> None:
         self.deploy_stack("shop", SHOP_COMPOSE, 1, after="40s")
@@ -345,12 +347,12 @@ class FixtureWriter:
         self.deploy_stack("shop", SHOP_COMPOSE, 2, after="1h")
 
     def follow_repository(self) -> None:
-        repository = Repository(self.upstream.directory / "blog")
+        repository = GitRepository(self.upstream.directory / "blog")
         repository.commit({"deploy/compose.yaml": BLOG_COMPOSE % 1})
         self.shoal("secret create git-token -", stdin=f"{UPSTREAM_USER}:{UPSTREAM_PASSWORD}")
         options = "--path deploy/compose.yaml --branch main --every 10s --secret git-token -p blog"
         self.shoal(f"stack follow {options} http://{UPSTREAM}/blog/.git")
-        self.wait_for("the commit is deployed", lambda: ask(self.manager, "/services/blog_web"))
+        self.wait_for("the commit is deployed", lambda: call_host_api(self.manager, "/services/blog_web"))
 
     def create_credentials(self) -> None:
         token = self.shoal("user create ci --role deploy --stack shop --web *.shop.example.com --token")
@@ -369,12 +371,13 @@ class FixtureWriter:
     def configure_acme(self, directory: str, roots: str) -> None:
         options = f"--acme {directory} --acme-roots {self.write_host_file('roots.pem', roots)} --email ops@example.com"
         self.shoal(
-            f"web update {options} --trusted 10.77.0.0/30 --account {BINDING[0]} --account-key-file -", stdin=BINDING[1]
+            f"web update {options} --trusted 10.77.0.0/30 --account {EAB_CREDENTIALS[0]} --account-key-file -",
+            stdin=EAB_CREDENTIALS[1],
         )
 
     def wait_for_certificates(self) -> None:
         def has_certificates() -> bool:
-            routes = ask(self.manager, f"{CLUSTER_API}/web")
+            routes = call_host_api(self.manager, f"{CLUSTER_API}/web")
             return all(route["Until"] for route in routes if "example.com" in route["Address"])
 
         self.wait_for("all routes have certificates", has_certificates, timeout=300)
@@ -386,15 +389,16 @@ class FixtureWriter:
     def flush_usage(self) -> None:
         def has_service_usage() -> bool:
             return any(
-                service.get("Points") for service in ask(self.manager, f"{CLUSTER_API}/usage/history")["Services"]
+                service.get("Points")
+                for service in call_host_api(self.manager, f"{CLUSTER_API}/usage/history")["Services"]
             )
 
         self.wait_for("the nodes report their services' usage", has_service_usage, timeout=660)
         process = self.manager.manager
-        process.send(signal.SIGTERM)  # a manager writes its usage file when it exits
-        self.wait_for("the manager exits", lambda: not process.alive())
+        process.send_signal(signal.SIGTERM)  # a manager writes its usage file when it exits
+        self.wait_for("the manager exits", lambda: not process.is_alive())
         self.cluster.until_ready()
-        self.recorded["usage"] = ask(self.manager, f"{CLUSTER_API}/usage/history")
+        self.recorded["usage"] = call_host_api(self.manager, f"{CLUSTER_API}/usage/history")
 
     def store_every_kind_in_snapshot_and_log(self) -> None:
         """Take a Raft snapshot, then write each record kind again. A `Volume` record is a removal that a node has yet to do."""
@@ -403,14 +407,14 @@ class FixtureWriter:
         self.wait_for("the manager lists the volumes", lambda: "removed-2" in self.shoal("volume ls --cluster"))
         self.record_responses(self.worker)
         self.worker.stop()
-        ask(self.manager, f"{CLUSTER_API}/volumes/removed-1", method="DELETE")
+        call_host_api(self.manager, f"{CLUSTER_API}/volumes/removed-1", method="DELETE")
         snapshots = self.manager.root / ROOT[1:] / "raft/snapshots"
         before = set(snapshots.iterdir())
         self.shoal("swarm update --snapshot-interval 10")
         self.shoal("swarm update --task-history-limit 4")
         self.wait_for("a snapshot is taken", lambda: set(snapshots.iterdir()) - before)
         self.shoal("swarm update --snapshot-interval 9000")
-        ask(self.manager, f"{CLUSTER_API}/volumes/removed-2", method="DELETE")
+        call_host_api(self.manager, f"{CLUSTER_API}/volumes/removed-2", method="DELETE")
         self.shoal("node update --label-add disk=ssd manager1")
         self.shoal("user update ci --stack shop --stack blog --web *.shop.example.com")
         self.shoal(f"notify add chat http://{UPSTREAM}/hooks/chat --as slack --only disk")
@@ -423,7 +427,7 @@ class FixtureWriter:
         self.wait_for_certificates()
 
     def record_responses(self, host: Host) -> None:
-        responses = {path: ask(host, path) for path in RECORDED_REQUESTS[host.name]}
+        responses = {path: call_host_api(host, path) for path in RECORDED_REQUESTS[host.name]}
         self.recorded.setdefault("responses", {})[host.name] = responses
 
     def save(self) -> None:

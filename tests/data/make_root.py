@@ -20,7 +20,7 @@ from examples.lab.layout import Blueprint, Folder  # noqa: E402
 from tests.harness.images import archive, layer  # noqa: E402
 
 
-def program() -> bytes:
+def compile_tiny_binary() -> bytes:
     """A static program of some kilobytes that says "stored words" and waits."""
     target = Path("/dev/shm") / f"tiny-{os.getpid()}"
     flags = ["-nostdlib", "-static", "-Os", "-s", "-fno-asynchronous-unwind-tables", "-Wl,--build-id=none"]
@@ -30,7 +30,7 @@ def program() -> bytes:
     return data
 
 
-def context(dockerfile: str) -> bytes:
+def make_build_context(dockerfile: str) -> bytes:
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w") as tar:
         for name, text in (("Dockerfile", dockerfile), ("note", "from the context\n")):
@@ -45,7 +45,13 @@ def main(version: str) -> None:
     lab = Lab.up(folder, Blueprint(managers=1, workers=0, disk=1 << 28, flags=["--layer-format", "files"]))
     try:
         host = lab.managers[0]
-        files = {"tiny": program(), "etc": None, "etc/words": b"in the image\n", "data": None, "data/first": b"1\n"}
+        files = {
+            "tiny": compile_tiny_binary(),
+            "etc": None,
+            "etc/words": b"in the image\n",
+            "data": None,
+            "data/first": b"1\n",
+        }
         tiny = archive([layer(files)], ["tiny:latest"], {"Cmd": ["/tiny"]})
         (folder.path / "tiny.tar").write_bytes(tiny)
         host.docker("load", "-i", str(folder.path / "tiny.tar"))
@@ -55,7 +61,7 @@ def main(version: str) -> None:
         def docker(*arguments: str, stdin: str | None = None) -> None:
             host.docker(*arguments, stdin=stdin)
 
-        (folder.path / "context.tar").write_bytes(context("FROM tiny\nCOPY note /note\nLABEL built=yes\n"))
+        (folder.path / "context.tar").write_bytes(make_build_context("FROM tiny\nCOPY note /note\nLABEL built=yes\n"))
         curl = ["curl", "-sS", "--fail", "--unix-socket", host.url[7:], "-T", str(folder.path / "context.tar")]
         subprocess.run(
             [*curl, "-X", "POST", "http://d/build?t=localhost:5000/built:1"], check=True, capture_output=True

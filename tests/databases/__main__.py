@@ -14,15 +14,15 @@ from pathlib import Path
 from statistics import median
 
 from tests.databases.inside.engines import ENGINES
-from tests.databases.rounds import FAULTS, Rounds
-from tests.databases.world import World, world
+from tests.databases.rounds import FAULTS, RoundRunner
+from tests.databases.world import BankCluster, bank_cluster
 
-KINDS = ("copies", "losses", "moves", "restores")
+ROUND_KINDS = ("copies", "losses", "moves", "restores")
 
 
 def main() -> int:
     parser = argparse.ArgumentParser("python -m tests.databases", description=__doc__)
-    for what in KINDS:
+    for what in ROUND_KINDS:
         parser.add_argument(f"--{what}", type=int, default=3, help=f"how many {what} are tried at least")
     parser.add_argument("--each", type=int, default=1, help="databases of each kind")
     parser.add_argument("--kinds", default=",".join(ENGINES), help="kinds of databases, separated by commas")
@@ -35,36 +35,40 @@ def main() -> int:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("ended by a signal"))  # with the lab taken down
     began = time.monotonic()
 
-    def say(text: str) -> None:
+    def log_progress(text: str) -> None:
         print(f"{time.monotonic() - began:7.1f} {text}", flush=True)
 
     names = [f"{kind}{number}" for number in range(1, given.each + 1) for kind in given.kinds.split(",")]
-    with world(given.disk, names, given.accounts, given.pace) as made:
+    with bank_cluster(given.disk, names, given.accounts, given.pace) as made:
         try:
-            rounds = Rounds(made, given.seed, [*filter(None, given.faults.split(","))], say)
+            rounds = RoundRunner(made, given.seed, [*filter(None, given.faults.split(","))], log_progress)
             rounds.prepare()
             done = Counter[str]()
-            while left := [what for what in KINDS if done[what] < getattr(given, what)]:
+            while left := [what for what in ROUND_KINDS if done[what] < getattr(given, what)]:
                 for what in left:
                     done[what] += getattr(rounds, what)()
                     rounds.settle()
-                    say(f"all sums are right after {', '.join(f'{count} {what}' for what, count in done.items())}")
-            say(f"faults: {dict(rounds.faults)}; the leader changed {len(rounds.leaders) - 1} times at least")
-            say(f"{sum(made.history(name).setbacks for name in names)} starts lacked the transfers after their copy")
+                    log_progress(
+                        f"all sums are right after {', '.join(f'{count} {what}' for what, count in done.items())}"
+                    )
+            log_progress(f"faults: {dict(rounds.faults)}; the leader changed {len(rounds.leaders) - 1} times at least")
+            log_progress(
+                f"{sum(made.history(name).setbacks for name in names)} starts lacked the transfers after their copy"
+            )
             if still := made.stood_still():
-                say(f"containers stood still for copies for {max(still.values()):.2%} of the time at most")
+                log_progress(f"containers stood still for copies for {max(still.values()):.2%} of the time at most")
             if found := made.stops():
-                say(
+                log_progress(
                     f"programs that were moved or restarted did not run for {median(found):.1f} s, {max(found):.1f} s at most"
                 )
         except BaseException as error:
-            say(f"seed {given.seed} failed: {error}")
-            _keep(made)
+            log_progress(f"seed {given.seed} failed: {error}")
+            _save_logs(made)
             raise
     return 0
 
 
-def _keep(made: World) -> None:
+def _save_logs(made: BankCluster) -> None:
     folder = Path(tempfile.mkdtemp(prefix="shoal-databases-"))
     shutil.copytree(made.folder / "ledger", folder / "ledger")
     for host in made.made.hosts:

@@ -14,16 +14,16 @@ from typing import Any
 
 from examples.lab.host import REPO
 from examples.lab.layout import LabError
-from tests.databases.ledger import Line
-from tests.databases.world import BANK, World, kind, volume
+from tests.databases.ledger import LedgerEntry
+from tests.databases.world import BANK_COMMAND, BankCluster, engine_of, volume_name
 
-VOLUMES = "var/lib/shoal/volumes"
-_COPIES = f"{VOLUMES}/.copies"
-_ALONE = 'mount -t tmpfs tmpfs /tmp && mount --bind "$0" /mnt && exec env DATA=/mnt "$@"'
+VOLUMES_DIR = "var/lib/shoal/volumes"
+_REPLICAS_DIR = f"{VOLUMES_DIR}/.copies"
+_ISOLATION_SCRIPT = 'mount -t tmpfs tmpfs /tmp && mount --bind "$0" /mnt && exec env DATA=/mnt "$@"'
 
 
-class Looks:
-    def __init__(self, world: World) -> None:
+class ReplicaChecker:
+    def __init__(self, world: BankCluster) -> None:
         self._world = world
         self._seen: set[str] = set()
 
@@ -34,14 +34,14 @@ class Looks:
     def _places(self, name: str) -> Iterator[Path]:
         for host in self._world.made.hosts:
             with suppress(LabError):  # it is off
-                yield host.root / _COPIES / volume(name)
+                yield host.root / _REPLICAS_DIR / volume_name(name)
 
     def _look(self, name: str, place: Path) -> bool:
-        kept = _settled(place)
+        kept = _read_replica_metadata(place)
         if not kept or kept["id"] in self._seen:
             return False
         with self._taken(place / "data") as folder:
-            if folder is None or _settled(place) != kept:  # it became another one meanwhile
+            if folder is None or _read_replica_metadata(place) != kept:  # it became another one meanwhile
                 return False
             self._seen.add(kept["id"])
             found = self._start(name, folder)
@@ -49,7 +49,7 @@ class Looks:
         assert not wrong, f"{name}, the copy of {kept['taken']} in {place}: {wrong}"
         return True
 
-    def start(self, name: str, data: Path) -> Line:
+    def start(self, name: str, data: Path) -> LedgerEntry:
         """What the database finds in a folder of a host that nobody writes to. Raises LabError where the host went off."""
         with self._taken(data) as folder:
             if folder is None:
@@ -65,25 +65,25 @@ class Looks:
         finally:
             shutil.rmtree(folder, ignore_errors=True)
 
-    def _start(self, name: str, folder: Path) -> Line:
+    def _start(self, name: str, folder: Path) -> LedgerEntry:
         command = [
             "unshare",
             "--mount",
             "sh",
             "-c",
-            _ALONE,
+            _ISOLATION_SCRIPT,
             folder,
             *self._world.environment,
-            *BANK,
-            kind(name),
+            *BANK_COMMAND,
+            engine_of(name),
             "check",
         ]
         said = subprocess.run(command, cwd=REPO, capture_output=True, text=True, check=False)
         assert said.returncode == 0, f"{name} does not start from its copy: {said.stderr}"
-        return Line(run="", at=time.time(), **json.loads(said.stdout))
+        return LedgerEntry(run="", at=time.time(), **json.loads(said.stdout))
 
 
-def _settled(place: Path) -> dict[str, Any]:
+def _read_replica_metadata(place: Path) -> dict[str, Any]:
     """What it says of itself; nothing where it is not complete, or changes just now."""
     try:
         if [*place.glob("run-*/commit.json")]:

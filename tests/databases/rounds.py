@@ -12,38 +12,38 @@ from contextlib import contextmanager, suppress
 from typing import TypeVar
 
 from examples.lab.layout import LabError
-from tests.chaos.faults import Faults
+from tests.chaos.faults import FaultInjector
 from tests.chaos.schedule import Fault
-from tests.databases.looks import VOLUMES, Looks
-from tests.databases.world import AFTER, World, volume
-from tests.harness.lab import ask
+from tests.databases.looks import VOLUMES_DIR, ReplicaChecker
+from tests.databases.world import FAILOVER_AFTER, BankCluster, volume_name
+from tests.harness.lab import call_host_api
 from tests.harness.wait import until
 
 T = TypeVar("T")
-Say = Callable[[str], None]
-LOSSES = ("power cut", "cut off", "cut off, out", "kill shoald and cut off")
+ProgressLogger = Callable[[str], None]
+HOST_LOSS_FAULTS = ("power cut", "cut off", "cut off, out", "kill shoald and cut off")
 FAULTS = ("power cut", "cut off", "kill shoald", "kill manager", "restart", "full disk", "lossy")
-_PATIENCE = 180.0  # seconds for what has to come about once nothing is wrong any more
-_CALM = 20.0  # seconds between faults that come one after another
-_TARGET = "spare"
+_RECOVERY_TIMEOUT = 180.0  # seconds for what has to come about once nothing is wrong any more
+_FAULT_INTERVAL = 20.0  # seconds between faults that come one after another
+_BACKUP_TARGET = "spare"
 
 
-class Rounds:
-    def __init__(self, world: World, seed: int, faults: Sequence[str], say: Say) -> None:
+class RoundRunner:
+    def __init__(self, world: BankCluster, seed: int, faults: Sequence[str], say: ProgressLogger) -> None:
         self._world = world
         self._made = world.made
         self._random = random.Random(seed)
         self._say = say
         self._kinds = faults
-        self._looks = Looks(world)
-        self._faults = Faults(world.made, say)
+        self._looks = ReplicaChecker(world)
+        self._faults = FaultInjector(world.made, say)
         self.faults = Counter[str]()
         self.leaders: list[str] = []
 
     def copies(self) -> int:
         """As they come, each minute or so, while something fails."""
         self._disturb()
-        return until(self._looks.new, "there are new copies", timeout=_PATIENCE)
+        return until(self._looks.new, "there are new copies", timeout=_RECOVERY_TIMEOUT)
 
     def losses(self) -> int:
         """A host is lost, as far as the cluster can know, and all of its volumes go on from their copies."""
@@ -52,11 +52,13 @@ class Rounds:
         names = [name for name, one in world.volumes().items() if one["Home"] == host]
         before = {name: world.started(name) for name in names}
         for name, since in before.items():
-            wait(lambda: world.has_copy(name, without=host, since=since), f"{name} has a copy", timeout=_PATIENCE)  # noqa: B023
-        for loss in self._random.choice(LOSSES).split(" and "):
+            wait(
+                lambda: world.has_copy(name, without=host, since=since), f"{name} has a copy", timeout=_RECOVERY_TIMEOUT
+            )  # noqa: B023
+        for loss in self._random.choice(HOST_LOSS_FAULTS).split(" and "):
             self._begin(loss, host)
         for name, since in before.items():
-            wait(lambda: world.started(name) > since, f"{name} goes on elsewhere", timeout=AFTER + 60)  # noqa: B023
+            wait(lambda: world.started(name) > since, f"{name} goes on elsewhere", timeout=FAILOVER_AFTER + 60)  # noqa: B023
         return len(names)
 
     def moves(self) -> int:
@@ -68,15 +70,15 @@ class Rounds:
             for name, one in world.volumes().items()
         }
         for name, goal in goals.items():
-            wait(lambda: self._move(name, goal), f"{name} may move to {goal}", timeout=_PATIENCE)  # noqa: B023
+            wait(lambda: self._move(name, goal), f"{name} may move to {goal}", timeout=_RECOVERY_TIMEOUT)  # noqa: B023
         self._disturb()
         for name in goals:
-            wait(lambda: not world.volumes()[name]["Moving"], f"{name} has moved", timeout=_PATIENCE)  # noqa: B023
+            wait(lambda: not world.volumes()[name]["Moving"], f"{name} has moved", timeout=_RECOVERY_TIMEOUT)  # noqa: B023
         return sum(world.volumes()[name]["Home"] == goal for name, goal in goals.items())
 
     def _move(self, name: str, goal: str) -> bool:
         """Managers hear late that a full disk has room again, and refuse until then. Raises LabError."""
-        self._made.managers[0].shoal("volume", "move", "--detach", volume(name), goal)
+        self._made.managers[0].shoal("volume", "move", "--detach", volume_name(name), goal)
         return True
 
     def restores(self) -> int:
@@ -90,15 +92,15 @@ class Rounds:
     def _restore(self, name: str) -> None:
         world, began, new = self._world, time.time(), f"{name}-restored"
         home = self._again(lambda: world.home(name))
-        self._again(lambda: home.shoal("volume", "backup", volume(name), "--to", _TARGET, "--quiet"))
+        self._again(lambda: home.shoal("volume", "backup", volume_name(name), "--to", _BACKUP_TARGET, "--quiet"))
 
         def restore() -> None:
             """A volume that is there has to be whole, also after a command that failed."""
-            if new not in (one["Name"] for one in ask(home, "/volumes")["Volumes"]):
-                home.shoal("volume", "restore", volume(name), "--from", _TARGET, "--to", new, "--quiet")
+            if new not in (one["Name"] for one in call_host_api(home, "/volumes")["Volumes"]):
+                home.shoal("volume", "restore", volume_name(name), "--from", _BACKUP_TARGET, "--to", new, "--quiet")
 
         self._again(restore)
-        found = self._again(lambda: self._looks.start(name, home.root / VOLUMES / new / "_data"))
+        found = self._again(lambda: self._looks.start(name, home.root / VOLUMES_DIR / new / "_data"))
         wrong = [*world.history(name).missing(found, began)]
         assert not wrong, f"{name}, restored: {wrong}"
         self._again(lambda: home.docker("volume", "rm", "--force", new))
@@ -107,7 +109,7 @@ class Rounds:
         """Until it does not fail."""
         results: list[T] = []
 
-        def works() -> bool:
+        def attempt() -> bool:
             try:
                 results.append(step())
             except LabError as error:
@@ -116,20 +118,20 @@ class Rounds:
                 raise
             return True
 
-        self._made.cluster.until(works, "a step of a restore works", timeout=_PATIENCE)
+        self._made.cluster.until(attempt, "a step of a restore works", timeout=_RECOVERY_TIMEOUT)
         return results[0]
 
     @contextmanager
     def _disturbed(self) -> Iterator[None]:
         over = threading.Event()
 
-        def disturb() -> None:
+        def inject_faults() -> None:
             self._disturb()
-            while not over.wait(_CALM):
+            while not over.wait(_FAULT_INTERVAL):
                 self._disturb()
 
         with ThreadPoolExecutor(1) as beside:
-            faults = beside.submit(disturb)
+            faults = beside.submit(inject_faults)
             try:
                 yield
             finally:
@@ -160,12 +162,12 @@ class Rounds:
     def settle(self) -> None:
         """Nothing is wrong any more, and everything is as it has to be. Raises AssertionError, LabError."""
         self._faults.heal()
-        self._world.settle(_PATIENCE)
+        self._world.settle(_RECOVERY_TIMEOUT)
         self._world.judge()
         self._leader()
 
     def prepare(self) -> None:
         folder = self._world.folder / "backups"
-        self._made.managers[0].shoal("volume", "target", "add", _TARGET, str(folder))
-        self._world.settle(_PATIENCE)
+        self._made.managers[0].shoal("volume", "target", "add", _BACKUP_TARGET, str(folder))
+        self._world.settle(_RECOVERY_TIMEOUT)
         self._leader()

@@ -13,23 +13,23 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 from examples.lab.host import REPO, Host
-from tests.databases.ledger import History, Line, Takeover, last, read, stops
-from tests.harness.api import answer
-from tests.harness.lab import Formed, ask, lab
+from tests.databases.ledger import LedgerChecker, LedgerEntry, Promotion, downtimes, read_last_entry, read_ledger
+from tests.harness.api import request_raw
+from tests.harness.lab import ClusterLab, call_host_api, lab
 
 PROJECT = "bank"
-AFTER = 30  # seconds that a home may be silent
-_DISK, _EACH = 2 << 30, 200 << 20  # bytes; for each database, with what is set aside of it
-_INSIDE = "tests/databases/inside"
-BANK = ("/usr/bin/python3", "-B", "-m", "tests.databases.inside.bank")
-_MACHINE = [folder for folder in ("/usr", "/lib", "/lib64", "/etc/passwd", "/etc/group") if Path(folder).exists()]
-_TAKEN_OVER = '"a copy is the volume now"'
+FAILOVER_AFTER = 30  # seconds that a home may be silent
+_BASE_DISK_SIZE, _DISK_PER_DATABASE = 2 << 30, 200 << 20  # bytes; for each database, with what is set aside of it
+_BANK_PACKAGE_DIR = "tests/databases/inside"
+BANK_COMMAND = ("/usr/bin/python3", "-B", "-m", "tests.databases.inside.bank")
+_HOST_MOUNTS = [folder for folder in ("/usr", "/lib", "/lib64", "/etc/passwd", "/etc/group") if Path(folder).exists()]
+_PROMOTION_LOG_MESSAGE = '"a copy is the volume now"'
 
 
-class World:
+class BankCluster:
     """`names`: of the services; each one's volume is called `volume(name)`. `folder`: what all hosts see."""
 
-    def __init__(self, made: Formed, folder: Path, names: Sequence[str], accounts: int, pace: float) -> None:
+    def __init__(self, made: ClusterLab, folder: Path, names: Sequence[str], accounts: int, pace: float) -> None:
         self.made = made
         self.folder = folder
         self.names = names
@@ -38,7 +38,7 @@ class World:
     def deploy(self) -> None:
         (self.folder / "ledger").mkdir()
         file = self.folder / "compose.json"
-        wanted = {"x-shoal": {"copies": 1, "after": f"{AFTER}s"}}
+        wanted = {"x-shoal": {"copies": 1, "after": f"{FAILOVER_AFTER}s"}}
         services = {name: self._service(name) for name in self.names}
         file.write_text(
             json.dumps({"name": PROJECT, "services": services, "volumes": dict.fromkeys(self.names, wanted)})
@@ -47,7 +47,7 @@ class World:
 
     def _service(self, name: str) -> dict[str, Any]:
         binds = (f"{self.folder}/ledger:/ledger", *self.binds)
-        command = [*BANK, kind(name), name]
+        command = [*BANK_COMMAND, engine_of(name), name]
         return {
             "image": "busybox",
             "init": True,
@@ -57,14 +57,14 @@ class World:
             "environment": self.environment,
         }
 
-    binds = (f"{REPO}/{_INSIDE}:/{_INSIDE}:ro", *(f"{place}:{place}:ro" for place in _MACHINE))
+    binds = (f"{REPO}/{_BANK_PACKAGE_DIR}:/{_BANK_PACKAGE_DIR}:ro", *(f"{place}:{place}:ro" for place in _HOST_MOUNTS))
 
     # What the cluster says
 
     def volumes(self) -> dict[str, dict[str, Any]]:
         """By service."""
-        found = self.made.cluster.first(lambda host: ask(host, "/shoal/v1/cluster/volumes", timeout=5))
-        return {name: one for one in found for name in self.names if one["Name"] == volume(name)}
+        found = self.made.cluster.first(lambda host: call_host_api(host, "/shoal/v1/cluster/volumes", timeout=5))
+        return {name: one for one in found for name in self.names if one["Name"] == volume_name(name)}
 
     def home(self, name: str) -> Host:
         return self.made.host(self.volumes()[name]["Home"])
@@ -72,16 +72,18 @@ class World:
     def has_copy(self, name: str, *, without: str = "", since: float = 0.0) -> bool:
         """One that was taken since then, on another host than this one."""
         copies = self.volumes()[name]["Copies"]
-        return any(copy["Taken"] and _seconds(copy["Taken"]) > since and copy["Node"] != without for copy in copies)
+        return any(
+            copy["Taken"] and _parse_timestamp(copy["Taken"]) > since and copy["Node"] != without for copy in copies
+        )
 
     # What the banks wrote
 
-    def ledger(self, name: str) -> list[Line]:
-        return read(self.folder / "ledger" / name)
+    def ledger(self, name: str) -> list[LedgerEntry]:
+        return read_ledger(self.folder / "ledger" / name)
 
     def works(self, name: str, since: float) -> bool:
         """Whether it has moved money since then."""
-        return any(line.at > since and line.count for line in last(self.folder / "ledger" / name))
+        return any(line.at > since and line.count for line in read_last_entry(self.folder / "ledger" / name))
 
     def started(self, name: str) -> float:
         """When it did so last."""
@@ -98,7 +100,7 @@ class World:
         """For which part of the time containers did for copies, by host and volume, since its daemon runs."""
         found = {}
         for host in self.made.hosts:
-            said = answer(Path(host.url.removeprefix("unix://")), "/metrics")[1].decode()
+            said = request_raw(Path(host.url.removeprefix("unix://")), "/metrics")[1].decode()
             began = float(re.findall(r"^shoal_worker_start_time_seconds (\S+)", said, re.M)[0])
             for name, seconds in re.findall(r'^shoal_volume_paused_seconds_total{volume="(.+)"} (\S+)', said, re.M):
                 found[f"{host.name}, {name}"] = float(seconds) / (time.time() - began)
@@ -109,42 +111,42 @@ class World:
         found = [f"{name}: {one}" for name in self.names for one in self.history(name).wrong]
         assert not found, "\n".join(found)
 
-    def history(self, name: str) -> History:
-        return History(self.ledger(name), self.takeovers(name))
+    def history(self, name: str) -> LedgerChecker:
+        return LedgerChecker(self.ledger(name), self.takeovers(name))
 
     def stops(self) -> list[float]:
-        return [stop for name in self.names for stop in stops(self.ledger(name))]
+        return [stop for name in self.names for stop in downtimes(self.ledger(name))]
 
-    def takeovers(self, name: str) -> list[Takeover]:
+    def takeovers(self, name: str) -> list[Promotion]:
         """As the hosts' logs say."""
         logs = (host.log.read_text(errors="replace").splitlines() for host in self.made.hosts)
-        lines = (json.loads(line) for log in logs for line in log if _TAKEN_OVER in line)
+        lines = (json.loads(line) for log in logs for line in log if _PROMOTION_LOG_MESSAGE in line)
         return sorted(
-            Takeover(_seconds(line["timestamp"]), _seconds(line["taken"]))
+            Promotion(_parse_timestamp(line["timestamp"]), _parse_timestamp(line["taken"]))
             for line in lines
-            if line["volume"] == volume(name)
+            if line["volume"] == volume_name(name)
         )
 
 
-def kind(name: str) -> str:
+def engine_of(name: str) -> str:
     return name.rstrip("0123456789")
 
 
-def volume(name: str) -> str:
+def volume_name(name: str) -> str:
     return f"{PROJECT}_{name}"
 
 
-def _seconds(moment: str) -> float:
+def _parse_timestamp(moment: str) -> float:
     return datetime.fromisoformat(moment).timestamp()
 
 
 @contextmanager
-def world(disk: Path, names: Sequence[str], accounts: int, pace: float) -> Iterator[World]:
+def bank_cluster(disk: Path, names: Sequence[str], accounts: int, pace: float) -> Iterator[BankCluster]:
     """`disk`: a folder on a real disk, for the hosts' files and the ledgers."""
     with (
         TemporaryDirectory(dir=disk, prefix="shoal-banks-") as folder,
-        lab(3, 0, disk=_DISK + (_EACH + 4000 * accounts) * len(names), disks=str(disk)) as made,
+        lab(3, 0, disk=_BASE_DISK_SIZE + (_DISK_PER_DATABASE + 4000 * accounts) * len(names), disks=str(disk)) as made,
     ):
-        found = World(made, Path(folder), names, accounts, pace)
+        found = BankCluster(made, Path(folder), names, accounts, pace)
         found.deploy()
         yield found

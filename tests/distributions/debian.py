@@ -18,12 +18,12 @@ from tests.harness.netns import Host
 
 REPO = Path(__file__).resolve().parents[2]
 CACHE = Path("/var/tmp/shoal-distributions")
-PROGRAMS = "/opt/shoal/bin"
+SHOAL_BIN = "/opt/shoal/bin"
 _PACKAGES = "busybox-static,ca-certificates,python3-venv,systemd"  # all else `shoald setup` has to bring
 _WHEELS = "opt/wheels"
 
 # The machine's first process: a writable layer over the root, which goes with it.
-_ENTER = """
+_INIT_SCRIPT = """
 set -e
 mount --make-rprivate /
 mount -t tmpfs tmpfs "$1/mnt"
@@ -43,7 +43,7 @@ exec sleep infinity
 """
 
 
-def built(suite: str) -> Path:
+def ensure_rootfs(suite: str) -> Path:
     """The release's root with an installed wheel and what `shoald setup` brings; made where there is none, in some minutes."""
     root = CACHE / suite
     if root.exists():
@@ -76,19 +76,19 @@ def install(root: Path) -> None:
         wanted = ["--python-version", python, "--implementation", "cp", "--only-binary", ":all:", "--dest", str(wheels)]
         run(str(REPO / ".venv/bin/pip"), "download", "--quiet", *wanted, str(next(wheels.glob("shoal-*"))), timeout=900)
         asked.write_text(dependencies)
-    pip = ["chroot", str(root), f"{PROGRAMS}/pip", "install", "--quiet", "--no-index", "--find-links", f"/{_WHEELS}"]
+    pip = ["chroot", str(root), f"{SHOAL_BIN}/pip", "install", "--quiet", "--no-index", "--find-links", f"/{_WHEELS}"]
     run(*pip, "shoal", timeout=600)
     run(*pip, "--no-deps", "--force-reinstall", "shoal", timeout=600)
-    run("chroot", str(root), f"{PROGRAMS}/shoald", "setup", "--yes", timeout=900)
+    run("chroot", str(root), f"{SHOAL_BIN}/shoald", "setup", "--yes", timeout=900)
 
 
 def pack_installed_files(wheel: Path, archive: Path) -> None:
     """Write a tar archive of the files that Debian 13's pip installs below /opt/shoal for the wheel, including bytecode."""
-    root = built("trixie")
+    root = ensure_rootfs("trixie")
     with tempfile.TemporaryDirectory(dir=root / "tmp") as directory:
         shutil.copy(wheel, directory)
         staging = Path("/tmp", Path(directory).name)
-        pip = ["chroot", str(root), f"{PROGRAMS}/pip", "install", "--quiet", "--no-index", "--no-deps"]
+        pip = ["chroot", str(root), f"{SHOAL_BIN}/pip", "install", "--quiet", "--no-index", "--no-deps"]
         run(*pip, "--ignore-installed", f"--root={staging}", str(staging / wheel.name), timeout=600)
         run("tar", "--create", f"--file={archive}", f"--directory={directory}/opt/shoal", ".")
 
@@ -105,7 +105,7 @@ class Machine:
             "--pid",
             "--",
             "env",
-            f"PATH={PROGRAMS}:{os.defpath}:/usr/sbin",
+            f"PATH={SHOAL_BIN}:{os.defpath}:/usr/sbin",
         ]
 
     def run(self, *command: str, stdin: str | None = None) -> str:
@@ -119,7 +119,7 @@ class Machine:
 def machine(root: Path, host: Host) -> Iterator[Machine]:
     """In the host's network namespace. All its processes end with it."""
     command = ["nsenter", f"--net={host.inside}", "--", "unshare", "--mount", "--pid", "--fork", "--kill-child"]
-    holder = subprocess.Popen([*command, "sh", "-c", _ENTER, "sh", str(root)], stdout=subprocess.PIPE)
+    holder = subprocess.Popen([*command, "sh", "-c", _INIT_SCRIPT, "sh", str(root)], stdout=subprocess.PIPE)
     try:
         assert holder.stdout is not None
         assert holder.stdout.readline() == b"ready\n"

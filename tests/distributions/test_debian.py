@@ -12,7 +12,7 @@ from tests.harness.netns import Host, host, in_namespace
 from tests.harness.wait import until
 
 CGROUP = "/shoal-distributions"
-IMAGE = """
+IMPORT_IMAGE_SCRIPT = """
 mkdir -p /tmp/image/bin /tmp/context
 cp "$(command -v busybox)" /tmp/image/bin/
 for applet in sh echo httpd; do ln -s busybox /tmp/image/bin/$applet; done
@@ -25,7 +25,7 @@ STACK = 'services: {web: {image: "localhost:5000/web", ports: ["8081:80"]}}\n'
 @pytest.fixture(scope="module")
 def root() -> Path:
     """Made before the test is in a network without registries of packages."""
-    made = debian.built("trixie")
+    made = debian.ensure_rootfs("trixie")
     debian.install(made)
     return made
 
@@ -50,12 +50,12 @@ def here(root: Path, outside: Host) -> Iterator[Machine]:
             run("find", str(folder), "-depth", "-type", "d", "-exec", "rmdir", "{}", ";")
 
 
-def test_setup_has_nothing_left_to_do(here: Machine) -> None:
+def test_setup_reports_nothing_missing(here: Machine) -> None:
     assert "Missing" not in here.run("shoald", "setup")
     assert "shoal:" in here.run("cat", "/etc/group")
 
 
-def test_systemd_takes_the_unit(here: Machine) -> None:
+def test_systemd_unit_is_valid(here: Machine) -> None:
     write = (
         "import shoal.__main__; from shoal.install import steps; steps._write(steps.UNIT, steps.unit(steps.program()))"
     )
@@ -63,8 +63,8 @@ def test_systemd_takes_the_unit(here: Machine) -> None:
     here.run("systemd-analyze", "verify", "shoald.service")
 
 
-def test_what_people_do_first(here: Machine, outside: Host) -> None:
-    here.run("sh", "-ec", IMAGE)
+def test_run_build_push_and_deploy_on_fresh_install(here: Machine, outside: Host) -> None:
+    here.run("sh", "-ec", IMPORT_IMAGE_SCRIPT)
     assert here.run("shoal", "run", "--rm", "box", "echo", "hello") == "hello\n"
     here.run("sh", "-c", "cat > /tmp/context/Dockerfile", stdin=DOCKERFILE)
     here.run("shoal", "build", "--tag", "localhost:5000/web", "/tmp/context")

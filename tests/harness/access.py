@@ -12,50 +12,50 @@ from aiohttp import web
 
 from common.identity.start import ManagerStart
 from common.settings import Settings
-from manager.api.server import peers_application
-from manager.api.tickets import Tickets
-from manager.ca.guard import audience
-from manager.daemon import port_routes
-from manager.loops.driver import Driver
-from manager.members import Alone
-from manager.metrics import Measures, Metrics
-from manager.migration.endpoints import Migration
+from manager.api.server import create_peer_app
+from manager.api.tickets import TicketsApi
+from manager.ca.guard import path_audience
+from manager.daemon import tls_port_routes
+from manager.loops.driver import LoopDriver
+from manager.members import StandaloneGroup
+from manager.metrics import LatencyHistograms, MetricsEndpoint
+from manager.migration.endpoints import MigrationEndpoints
 from manager.opening import open_log
 from manager.remote.managers import NoManagers
 from tests.harness.daemon import REPO
-from tests.harness.manager import CLUSTER, OWN, Manager, manager
+from tests.harness.manager import CLUSTER, MANAGER_ID, Manager, manager
 
-PAGE = REPO / "docs" / "reference" / "ports.md"
-HEAD = "| on the managers' port | for |\n|---|---|\n"
+PORTS_DOC = REPO / "docs" / "reference" / "ports.md"
+TABLE_HEADER = "| on the managers' port | for |\n|---|---|\n"
 Route = tuple[str, str]  # method and path
 
 
-def port(server: Manager, folder: Path) -> web.Application:
+def stubbed_manager_app(server: Manager, folder: Path) -> web.Application:
     """As the daemon makes it, but that each handler only says that it was reached."""
     settings, context = Settings(root=folder, state=folder), server.context
     opened = open_log(settings, ManagerStart(identity=server.identity), server.tls)
-    metrics = Metrics(
+    metrics = MetricsEndpoint(
         server.store,
-        Alone(OWN),
+        StandaloneGroup(MANAGER_ID),
         context.dispatcher,
-        Driver(server.store, []),
-        Measures(),
+        LoopDriver(server.store, []),
+        LatencyHistograms(),
         opened.numbers,
         opened.counts,
     )
-    tickets = Tickets(NoManagers(server.store))
-    routes = port_routes(opened, context, Migration(server.store, settings, OWN), metrics, tickets)
-    return reached(peers_application(routes, context, CLUSTER))
+    tickets = TicketsApi(NoManagers(server.store))
+    routes = tls_port_routes(opened, context, MigrationEndpoints(server.store, settings, MANAGER_ID), metrics, tickets)
+    return stub_handlers(create_peer_app(routes, context, CLUSTER))
 
 
-def reached(app: web.Application) -> web.Application:
+def stub_handlers(app: web.Application) -> web.Application:
     """The application, but that each of its handlers only says that a request got to it."""
     for route in app.router.routes():
-        route._handler = _reached
+        route._handler = _stub_handler
     return app
 
 
-async def _reached(_: web.Request) -> web.Response:
+async def _stub_handler(_: web.Request) -> web.Response:
     return web.Response(text="reached")
 
 
@@ -64,26 +64,28 @@ def routes_of(app: web.Application) -> list[Route]:
     return sorted((method, path) for method, path in found if method != "HEAD")
 
 
-def table(routes: Iterable[Route]) -> str:
+def format_access_table(routes: Iterable[Route]) -> str:
     """One line for each path."""
     methods: dict[str, list[str]] = {}
     for method, path in routes:
         methods.setdefault(path, []).append(method)
     order = ("anybody", "nodes", "managers")
-    lines = sorted((order.index(audience(path)), path) for path in methods)
-    return HEAD + "".join(f"| `{', '.join(methods[path])} {path}` | {order[number]} |\n" for number, path in lines)
+    lines = sorted((order.index(path_audience(path)), path) for path in methods)
+    return TABLE_HEADER + "".join(
+        f"| `{', '.join(methods[path])} {path}` | {order[number]} |\n" for number, path in lines
+    )
 
 
-def documented() -> str:
-    return HEAD + PAGE.read_text().partition(HEAD)[2].partition("\n\n")[0] + "\n"
+def documented_access_table() -> str:
+    return TABLE_HEADER + PORTS_DOC.read_text().partition(TABLE_HEADER)[2].partition("\n\n")[0] + "\n"
 
 
-async def _write() -> None:
+async def _update_docs() -> None:
     with tempfile.TemporaryDirectory() as folder:
         async with manager() as server:
-            made = table(routes_of(port(server, Path(folder))))
-    PAGE.write_text(PAGE.read_text().replace(documented(), made))
+            made = format_access_table(routes_of(stubbed_manager_app(server, Path(folder))))
+    PORTS_DOC.write_text(PORTS_DOC.read_text().replace(documented_access_table(), made))
 
 
 if __name__ == "__main__":
-    asyncio.run(_write())
+    asyncio.run(_update_docs())

@@ -8,7 +8,7 @@ from typing import Any
 from urllib.parse import urlencode
 
 
-class Connection(http.client.HTTPConnection):
+class UnixHttpConnection(http.client.HTTPConnection):
     """Over a UNIX socket."""
 
     def __init__(self, path: Path, timeout: float) -> None:
@@ -21,15 +21,17 @@ class Connection(http.client.HTTPConnection):
         self.sock.connect(str(self._path))
 
 
-def ask(path: Path, url: str, *, method: str = "GET", body: object = None, timeout: float = 120, **query: Any) -> Any:
+def request_json(
+    path: Path, url: str, *, method: str = "GET", body: object = None, timeout: float = 120, **query: Any
+) -> Any:
     """The answer's JSON, None without one; `filters` and the like may be objects. Raises OSError where the daemon does not answer, and
     AssertionError with what it says where it refuses."""
-    status, said = answer(path, url, method=method, body=body, timeout=timeout, **query)
+    status, said = request_raw(path, url, method=method, body=body, timeout=timeout, **query)
     assert status < 400, f"{method} {url} → {status} {said.decode(errors='replace')}"
     return json.loads(said) if said else None
 
 
-def answer(
+def request_raw(
     path: Path, url: str, *, method: str = "GET", body: object = None, timeout: float = 120, **query: Any
 ) -> tuple[int, bytes]:
     """The status and the body, whatever they are; `body` is sent as JSON. Raises OSError where the daemon does not answer."""
@@ -37,7 +39,7 @@ def answer(
     sent: dict[str, Any] = (
         {} if body is None else {"body": json.dumps(body), "headers": {"Content-Type": "application/json"}}
     )
-    connection = Connection(path, timeout)
+    connection = UnixHttpConnection(path, timeout)
     try:
         connection.request(method, f"{url}?{urlencode(words)}" if words else url, **sent)
         got = connection.getresponse()

@@ -11,7 +11,7 @@ from cryptography.x509.oid import NameOID
 Key = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey | ed25519.Ed25519PrivateKey
 
 
-class Pair(NamedTuple):
+class CertificatePair(NamedTuple):
     """PEM."""
 
     certificate: str
@@ -24,9 +24,9 @@ def make_key(kind: str = "ec") -> Key:
     return ed25519.Ed25519PrivateKey.generate() if kind == "ed25519" else ec.generate_private_key(ec.SECP256R1())
 
 
-def make_authority(
+def make_root_ca(
     kind: str = "ec", *, ca: bool = True, name: str = "user root", end: timedelta = timedelta(days=30)
-) -> Pair:
+) -> CertificatePair:
     """A self-signed certificate and its key."""
     key, now = make_key(kind), datetime.now(UTC)
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
@@ -44,4 +44,4 @@ def make_authority(
     )
     pem = serialization.Encoding.PEM
     private = key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
-    return Pair(certificate.public_bytes(pem).decode(), private.decode())
+    return CertificatePair(certificate.public_bytes(pem).decode(), private.decode())

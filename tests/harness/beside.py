@@ -13,15 +13,15 @@ from pathlib import Path
 from typing import Any
 
 from tests.harness.daemon import REPO, Daemon
-from tests.harness.machine import within
+from tests.harness.machine import run_in_netns
 from tests.harness.plugins import PLUGINS
-from tests.harness.services import page
+from tests.harness.services import fetch_index_page
 
 NAME = "shop"
 _LABELS = ("com.docker.compose.service", "com.docker.swarm.service.name")
 
 
-class Side:
+class ProjectRunner:
     """One of the two ways, in a folder of its own that is named as the project."""
 
     def __init__(self, shoald: Daemon, folder: Path, files: Mapping[str, str], *command: str) -> None:
@@ -59,13 +59,15 @@ class Side:
     def page(self, port: int) -> tuple[str, str]:
         """What the port answers on the machine itself, and to others."""
         inside, outside = (Path("/run/netns", name) for name in (self.shoald.netns, self.shoald.outside))
-        return within(inside, lambda: page("127.0.0.1", port)), within(outside, lambda: page(self.shoald.address, port))
+        return run_in_netns(inside, lambda: fetch_index_page("127.0.0.1", port)), run_in_netns(
+            outside, lambda: fetch_index_page(self.shoald.address, port)
+        )
 
 
-class Both:
+class ComposeComparison:
     def __init__(self, compose: Daemon, shoal: Daemon, folder: Path, files: Mapping[str, str]) -> None:
-        self.compose = Side(compose, folder / "compose", files, "docker", "compose")
-        self.shoal = Side(shoal, folder / "shoal", files, sys.executable, "-m", "shoal")
+        self.compose = ProjectRunner(compose, folder / "compose", files, "docker", "compose")
+        self.shoal = ProjectRunner(shoal, folder / "shoal", files, sys.executable, "-m", "shoal")
 
     def do(self, *words: str) -> None:
         with ThreadPoolExecutor() as pool:

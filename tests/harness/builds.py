@@ -16,7 +16,7 @@ Files = Mapping[str, bytes | str | None]
 
 
 @dataclass(frozen=True)
-class Built:
+class BuildResult:
     """`id` "sha256:…"; `messages` as they came."""
 
     id: str
@@ -32,7 +32,7 @@ class Built:
         return self.text.count("Using cache")
 
 
-class Builds:
+class BuildClient:
     """A client of one daemon; close it."""
 
     def __init__(self, daemon: Daemon) -> None:
@@ -49,12 +49,12 @@ class Builds:
         context = layer({"Dockerfile": dockerfile.encode(), **(files or {})}, modes=modes)
         return list(self.client.api.build(fileobj=io.BytesIO(context), custom_context=True, decode=True, **options))
 
-    def build(self, dockerfile: str, files: Files | None = None, **options: Any) -> Built:
+    def build(self, dockerfile: str, files: Files | None = None, **options: Any) -> BuildResult:
         """Raises BuildError where the build fails."""
         found = self.messages(dockerfile, files, **options)
         if failed := next((message for message in found if "error" in message), None):
             raise BuildError(failed["error"], iter(found))
-        return Built([message["aux"]["ID"] for message in found if "aux" in message][-1], found)
+        return BuildResult([message["aux"]["ID"] for message in found if "aux" in message][-1], found)
 
     def fails(self, dockerfile: str, files: Files | None = None, **options: Any) -> dict[str, Any]:
         """The errorDetail of a build that fails after its start."""
@@ -63,15 +63,15 @@ class Builds:
         detail: dict[str, Any] = found[-1]["errorDetail"]
         return detail
 
-    def run(self, built: Built, script: str, *options: str) -> str:
+    def run(self, built: BuildResult, script: str, *options: str) -> str:
         """What a shell says in a container of the image."""
         return self.daemon.docker("run", "--rm", "--network", "none", *options, built.id, "sh", "-c", script)
 
-    def config(self, built: Built) -> dict[str, Any]:
+    def config(self, built: BuildResult) -> dict[str, Any]:
         found: dict[str, Any] = self.client.api.inspect_image(built.id)["Config"]
         return found
 
-    def history(self, built: Built) -> list[str]:
+    def history(self, built: BuildResult) -> list[str]:
         """Each step's command, the first first."""
         return [row["CreatedBy"] for row in reversed(self.client.api.history(built.id))]
 

@@ -15,10 +15,10 @@ from typing import Any
 
 from common.settings import Settings
 from tests.harness.images import busybox_layer
-from worker.runtime.base import ExecSpec, Launch, Streams
+from worker.runtime.base import ExecSpec, LaunchSpec, StdioStreams
 from worker.runtime.conmon import ConmonRuntime
 
-_FAST = Path("/dev/shm")
+_TMPFS = Path("/dev/shm")
 _NAMESPACES = ("pid", "ipc", "uts", "mount", "network", "cgroup")
 _MOUNTS = (
     {"destination": "/proc", "type": "proc", "source": "proc"},
@@ -27,7 +27,7 @@ _MOUNTS = (
 )
 
 
-class Workshop:
+class RuntimeHarness:
     """A runtime with folders of its own, and the containers that were made in it."""
 
     def __init__(self, folder: Path, runtime: str, **settings: Any) -> None:
@@ -77,7 +77,7 @@ class Workshop:
         change(config)
         (bundle / "config.json").write_text(json.dumps(config))
         self._made.append(id)
-        return await self.runtime.create(Launch(id=id, bundle=bundle, tty=tty, log=self.log(id), **launch))
+        return await self.runtime.create(LaunchSpec(id=id, bundle=bundle, tty=tty, log=self.log(id), **launch))
 
     async def run(self, id: str, *args: str, **options: Any) -> int:
         """Create and start."""
@@ -100,12 +100,12 @@ class Workshop:
 
 
 @asynccontextmanager
-async def workshop(runtime: str = "crun", **settings: Any) -> AsyncIterator[Workshop]:
+async def runtime_harness(runtime: str = "crun", **settings: Any) -> AsyncIterator[RuntimeHarness]:
     """A started runtime on tmpfs; all of its containers are gone afterwards."""
-    folder = _FAST / f"shoal-runtime-{os.urandom(3).hex()}"
+    folder = _TMPFS / f"shoal-runtime-{os.urandom(3).hex()}"
     folder.mkdir()
     (folder / "state").mkdir()
-    made = Workshop(folder, runtime, **settings)
+    made = RuntimeHarness(folder, runtime, **settings)
     try:
         await made.runtime.start_up()
         try:
@@ -119,7 +119,7 @@ async def workshop(runtime: str = "crun", **settings: Any) -> AsyncIterator[Work
 @cache
 def _rootfs() -> Path:
     """Busybox's files, in a folder that all workshops share, and that goes with this process."""
-    folder = Path(tempfile.mkdtemp(prefix="shoal-rootfs-", dir=_FAST))
+    folder = Path(tempfile.mkdtemp(prefix="shoal-rootfs-", dir=_TMPFS))
     atexit.register(shutil.rmtree, folder, ignore_errors=True)
     folder.chmod(0o755)
     with tarfile.open(fileobj=io.BytesIO(busybox_layer())) as tar:
@@ -128,7 +128,7 @@ def _rootfs() -> Path:
     return folder
 
 
-async def read_all(streams: Streams) -> dict[int, bytes]:
+async def read_all(streams: StdioStreams) -> dict[int, bytes]:
     """Everything until the end, by stream."""
     got = {1: b"", 2: b""}
     while (piece := await streams.read()) is not None:
@@ -137,6 +137,6 @@ async def read_all(streams: Streams) -> dict[int, bytes]:
 
 
 @cache
-def runtimes() -> list[str]:
+def installed_runtimes() -> list[str]:
     """The OCI runtimes of this machine."""
     return [name for name in ("crun", "runc") if shutil.which(name)]

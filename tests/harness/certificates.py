@@ -10,11 +10,11 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-_USE = {"server": [ExtendedKeyUsageOID.SERVER_AUTH], "client": [ExtendedKeyUsageOID.CLIENT_AUTH]}
-_USE["both"] = _USE["server"] + _USE["client"]
+_KEY_USAGES = {"server": [ExtendedKeyUsageOID.SERVER_AUTH], "client": [ExtendedKeyUsageOID.CLIENT_AUTH]}
+_KEY_USAGES["both"] = _KEY_USAGES["server"] + _KEY_USAGES["client"]
 
 
-class Authority:
+class CertificateAuthority:
     """Writes ca.pem at once; `issue()` writes NAME.pem and NAME-key.pem beside it."""
 
     def __init__(self, folder: Path) -> None:
@@ -40,7 +40,7 @@ class Authority:
         `unit`: the subject's OU. `days` since it began and until it ends."""
         key = ec.generate_private_key(ec.SECP256R1())
         builder = _builder(_name(name, unit), key.public_key(), days).issuer_name(self._name)
-        builder = builder.add_extension(x509.ExtendedKeyUsage(_USE[use]), critical=False)
+        builder = builder.add_extension(x509.ExtendedKeyUsage(_KEY_USAGES[use]), critical=False)
         if use != "client":
             names = x509.SubjectAlternativeName(
                 [x509.DNSName(host) if host else x509.IPAddress(ipaddress.ip_address(address))]
@@ -78,7 +78,7 @@ def _builder(
     )
 
 
-def by_openssl(folder: Path, name: str, alternative: str) -> tuple[Path, Path]:
+def self_signed_with_openssl(folder: Path, name: str, alternative: str) -> tuple[Path, Path]:
     """A certificate that is its own CA, and its key, as people make them by hand: without the extensions that a strict check asks for.
 
     `alternative` as openssl writes subjectAltName: DNS:name or IP:address.

@@ -15,18 +15,18 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
-from tests.harness.authorities import Pair
+from tests.harness.authorities import CertificatePair
 from tests.harness.serving import serving
 
 _PEM = serialization.Encoding.PEM
 _KINDS = {"O": NameOID.ORGANIZATION_NAME, "OU": NameOID.ORGANIZATIONAL_UNIT_NAME}
 
 
-class Cfssl:
+class FakeCfssl:
     """`requests` are those that came; `spoil` changes what is signed, `refuse` what is answered, `behind` follows the certificate.
     `profiles`: what certificates are for, by the name that a request gives. `life`, `authority`: of what is signed."""
 
-    def __init__(self, root: Pair) -> None:
+    def __init__(self, root: CertificatePair) -> None:
         self._root = x509.load_pem_x509_certificate(root.certificate.encode())
         self._key: Any = serialization.load_pem_private_key(root.key.encode(), None)
         self.requests: list[dict[str, Any]] = []
@@ -80,8 +80,8 @@ class Cfssl:
 
 
 @asynccontextmanager
-async def cfssl(root: Pair) -> AsyncIterator[Cfssl]:
-    made = Cfssl(root)
+async def cfssl(root: CertificatePair) -> AsyncIterator[FakeCfssl]:
+    made = FakeCfssl(root)
     app = web.Application()
     app.router.add_post("/api/v1/cfssl/sign", made.sign)
     async with serving(app, tls=made.server_context()) as address:

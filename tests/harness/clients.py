@@ -16,6 +16,6 @@ def docker_major() -> int:
     return int(done.stdout.split("version ")[1].split(".")[0])
 
 
-newer_docker = pytest.mark.skipif(
+requires_docker_23 = pytest.mark.skipif(
     docker_major() < 23, reason="an older docker client lacks the flag or says it otherwise"
 )

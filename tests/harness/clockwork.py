@@ -6,22 +6,22 @@ import signal
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-TURN = 5.0  # seconds of processor time that a turn may take: none needs a tenth of that
-MOST = 5_000  # turns without a pause: nobody has so much to do
-THREAD = 0.05  # real seconds between looks whether a thread is done
+MAX_CPU_SECONDS = 5.0  # seconds of processor time that a turn may take: none needs a tenth of that
+MAX_BUSY_ITERATIONS = 5_000  # turns without a pause: nobody has so much to do
+THREAD_POLL_INTERVAL = 0.05  # real seconds between looks whether a thread is done
 
 
-class Clockwork(asyncio.SelectorEventLoop):
+class VirtualTimeLoop(asyncio.SelectorEventLoop):
     """Where nothing is left to do it is at once as late as the next timer says. `late` is asked at each look at the clock for how many
     seconds something else has kept the process since the last one. For the main thread."""
 
     def __init__(self, late: Callable[[], float]) -> None:
-        super().__init__(_Leaping(self._leap))
+        super().__init__(_VirtualTimeSelector(self._leap))
         self.now = 0.0
         self._late = late
         self._turns = 0
         self._threads = 0
-        self._before = signal.signal(signal.SIGPROF, _never_gives_way)
+        self._before = signal.signal(signal.SIGPROF, _fail_on_blocked_loop)
 
     def time(self) -> float:
         self.now += self._late()
@@ -43,16 +43,16 @@ class Clockwork(asyncio.SelectorEventLoop):
 
     def _leap(self, timeout: float) -> float:
         """A turn begins: how long the selector is to wait really."""
-        signal.setitimer(signal.ITIMER_PROF, TURN)
+        signal.setitimer(signal.ITIMER_PROF, MAX_CPU_SECONDS)
         self._turns = 0 if timeout else self._turns + 1
-        assert self._turns < MOST, "some loop goes round and round without a pause"
+        assert self._turns < MAX_BUSY_ITERATIONS, "some loop goes round and round without a pause"
         if self._threads or not timeout:
-            return min(timeout, THREAD)
+            return min(timeout, THREAD_POLL_INTERVAL)
         self.now += timeout
         return 0.0
 
 
-class _Leaping(selectors.EpollSelector):
+class _VirtualTimeSelector(selectors.EpollSelector):
     def __init__(self, leap: Callable[[float], float]) -> None:
         super().__init__()
         self._leap = leap
@@ -63,12 +63,12 @@ class _Leaping(selectors.EpollSelector):
         return found or super().select(None if timeout is None else wait)
 
 
-def _never_gives_way(*_: object) -> None:
+def _fail_on_blocked_loop(*_: object) -> None:
     raise AssertionError("this loop goes round and round, and never gives way")
 
 
-def run(work: Callable[[Clockwork], Coroutine[Any, Any, None]], late: Callable[[], float] = lambda: 0.0) -> None:
+def run(work: Callable[[VirtualTimeLoop], Coroutine[Any, Any, None]], late: Callable[[], float] = lambda: 0.0) -> None:
     """`work` gets its event loop."""
-    loop = Clockwork(late)
+    loop = VirtualTimeLoop(late)
     with asyncio.Runner(loop_factory=lambda: loop) as runner:
         runner.run(work(loop))

@@ -8,17 +8,17 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
-from tests.harness.daemon import FAST, Daemon, daemon
+from tests.harness.daemon import TMPFS_DIR, Daemon, daemon
 from tests.harness.images import busybox_archive
 from tests.harness.wait import until
 
 PORT = 2377
 # For clusters whose daemons are killed and started, where no task may move: on a busy machine a start takes longer than the 5 seconds
 # after which a node counts as down.
-PATIENT = ("--dispatcher-heartbeat", "60s")
+LONG_HEARTBEAT_FLAGS = ("--dispatcher-heartbeat", "60s")
 
 
-def manages(one: Daemon) -> bool:
+def is_manager(one: Daemon) -> bool:
     """Whether it answers as a manager."""
     return not one.refusal("/nodes")
 
@@ -27,12 +27,12 @@ def is_worker(one: Daemon) -> bool:
     return "This node is not a swarm manager" in one.refusal("/nodes")
 
 
-def trouble(one: Daemon) -> str:
+def swarm_error(one: Daemon) -> str:
     """What it says is wrong with its place in the cluster; "" where nothing is."""
     return str(one.ask("/info")["Swarm"]["Error"])
 
 
-class Team:
+class DaemonCluster:
     """`daemons[0]` has made the cluster."""
 
     def __init__(self, daemons: list[Daemon]) -> None:
@@ -67,21 +67,21 @@ class Team:
     def until_nodes(self, by: Daemon, count: int, *, managers: int | None = None, timeout: float = 30) -> None:
         """Wait until `count` nodes are ready, of which `managers` are reachable members of the group."""
 
-        def settled() -> bool:
+        def are_nodes_ready() -> bool:
             nodes = self.nodes(by)
             ready = [node for node in nodes if node["Status"]["State"] == "ready"]
             members = [n for n in nodes if (n.get("ManagerStatus") or {}).get("Reachability") == "reachable"]
             return len(ready) == count and managers in (None, len(members))
 
-        until(settled, f"{count} nodes are ready, {managers} of them managers", timeout=timeout, every=0.1)
+        until(are_nodes_ready, f"{count} nodes are ready, {managers} of them managers", timeout=timeout, every=0.1)
 
     def until_unreachable(self, by: Daemon) -> None:
         """Wait until `by` sees that a manager is dead."""
 
-        def seen() -> bool:
+        def has_unreachable_manager() -> bool:
             return any((n.get("ManagerStatus") or {}).get("Reachability") == "unreachable" for n in self.nodes(by))
 
-        until(seen, "a manager is seen as dead", every=0.1)
+        until(has_unreachable_manager, "a manager is seen as dead", every=0.1)
 
     def load(self) -> None:
         """The busybox image into each of them."""
@@ -92,23 +92,23 @@ class Team:
         """The daemon whose manager leads, as `by` knows it."""
         ids = {self.node_id(one): one for one in self.daemons if one.process and one.process.poll() is None}
 
-        def found() -> Daemon | None:
+        def find_leader() -> Daemon | None:
             leaders = [n["ID"] for n in self.nodes(by) if (n.get("ManagerStatus") or {}).get("Leader")]
             return ids.get(leaders[0]) if leaders else None
 
-        return until(found, "a manager leads") or by
+        return until(find_leader, "a manager leads") or by
 
 
 @contextmanager
-def team(
-    managers: int, workers: int = 0, *options: str, form: bool = True, flags: Sequence[str] = (), disk: Path = FAST
-) -> Iterator[Team]:
+def daemon_cluster(
+    managers: int, workers: int = 0, *options: str, form: bool = True, flags: Sequence[str] = (), disk: Path = TMPFS_DIR
+) -> Iterator[DaemonCluster]:
     """A cluster of daemons, each started with `flags` and its folders on `disk`. `options` go to `swarm init`; without `form` they are
     daemons beside each other, no more."""
     with ExitStack() as stack:
         first = stack.enter_context(daemon(*flags, disk=disk))
         others = [stack.enter_context(daemon(*flags, beside=first, disk=disk)) for _ in range(managers + workers - 1)]
-        made = Team([first, *others])
+        made = DaemonCluster([first, *others])
         if form:
             made.init(*options)
             for number, one in enumerate(others, 1):

@@ -23,7 +23,7 @@ from tests.harness.machine import Snapshot, mounts_below, processes_of, run, sna
 from tests.harness.wait import until
 
 REPO = Path(__file__).resolve().parents[2]
-FAST = Path("/dev/shm")
+TMPFS_DIR = Path("/dev/shm")
 
 
 class Daemon:
@@ -125,16 +125,16 @@ class Daemon:
     def curl(self, path: str, *options: str, check: bool = True) -> str:
         """An answer's text, whatever its status; `options` are curl's."""
         if not options and check:
-            return api.answer(self.socket, path)[1].decode(errors="replace")
+            return api.request_raw(self.socket, path)[1].decode(errors="replace")
         return run("curl", "-sS", "--unix-socket", str(self.socket), *options, f"http://d{path}", check=check)
 
     def ask(self, path: str, method: str = "GET", *, body: object = None, **query: Any) -> Any:
         """An answer of the API, by no client's program: for loops and preparations."""
-        return api.ask(self.socket, path, method=method, body=body, **query)
+        return api.request_json(self.socket, path, method=method, body=body, **query)
 
     def status(self, path: str, method: str = "POST", *, body: object = None) -> int:
         """How the API answers, also where it refuses."""
-        return api.answer(self.socket, path, method=method, body=body)[0]
+        return api.request_raw(self.socket, path, method=method, body=body)[0]
 
     def launch(self, name: str, *command: str, **host: Any) -> str:
         """`docker run -d` of busybox, where that is not what a test is about; `host` is the API's HostConfig. The id."""
@@ -245,7 +245,7 @@ def _kill(pid: int) -> None:
 
 @contextmanager
 def daemon(
-    *flags: str, start: bool = True, beside: Daemon | None = None, disk: Path = FAST, new: bool = False
+    *flags: str, start: bool = True, beside: Daemon | None = None, disk: Path = TMPFS_DIR, new: bool = False
 ) -> Iterator[Daemon]:
     """A daemon in its own namespaces (or those of the one it is `beside`), folders on `disk`; everything is gone afterwards."""
     name = os.urandom(3).hex()

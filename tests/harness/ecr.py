@@ -18,7 +18,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
 from examples.lab.hosts import Host, Lab
-from tests.harness.certificates import Authority
+from tests.harness.certificates import CertificateAuthority
 from tests.harness.machine import run
 from tests.harness.netns import socket_in
 from tests.harness.wait import until
@@ -26,7 +26,7 @@ from tests.harness.wait import until
 API, REGISTRY = "api.ecr.xx-test-1.amazonaws.com", "123456789012.dkr.ecr.xx-test-1.amazonaws.com"
 KEY, SECRET = "AKIDOFTESTS", "secret-of-tests"
 _CA = f"/etc/shoal/certs.d/{REGISTRY}/ca.crt"
-VARIABLES = {
+AWS_ENVIRONMENT = {
     "AWS_ACCESS_KEY_ID": KEY,
     "AWS_SECRET_ACCESS_KEY": SECRET,
     "AWS_EC2_METADATA_DISABLED": "true",
@@ -34,7 +34,7 @@ VARIABLES = {
 }
 
 
-class Ecr:
+class FakeEcr:
     """`keys` get a token, and `given` counts these. The registry runs on `host`."""
 
     def __init__(self, host: Host) -> None:
@@ -61,25 +61,25 @@ class Ecr:
 
 
 @contextmanager
-def ecr(lab: Lab, folder: Path) -> Iterator[Ecr]:
+def ecr(lab: Lab, folder: Path) -> Iterator[FakeEcr]:
     """The registry is on the last worker, and ends with the lab."""
-    authority, home = Authority(folder), lab.workers[-1]
+    authority, home = CertificateAuthority(folder), lab.workers[-1]
     for host in lab.hosts:
         with (host.root / "etc/hosts").open("a") as names:
             names.write(f"127.0.0.1 {API}\n{home.ip} {REGISTRY}\n")
         assert host.run("getent", "ahosts", API).split()[0] == "127.0.0.1"
         host.run("install", "-D", "-m", "644", "/dev/stdin", _CA, stdin=authority.file.read_text())
-    made = Ecr(home)
-    _registry(home, authority)
+    made = FakeEcr(home)
+    _start_registry(home, authority)
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(*authority.issue("api", use="server", host=API))
     with ExitStack() as stack:
         for host in lab.managers:
-            stack.enter_context(_api(host, made, tls))
+            stack.enter_context(_serve_token_api(host, made, tls))
         yield made
 
 
-def _registry(host: Host, authority: Authority) -> None:
+def _start_registry(host: Host, authority: CertificateAuthority) -> None:
     for file in authority.issue("registry", use="server", host=REGISTRY):
         shutil.copy(file, host.root / "tmp")
     config = {
@@ -95,7 +95,7 @@ def _registry(host: Host, authority: Authority) -> None:
 
 
 @contextmanager
-def _api(host: Host, made: Ecr, tls: ssl.SSLContext) -> Iterator[None]:
+def _serve_token_api(host: Host, made: FakeEcr, tls: ssl.SSLContext) -> Iterator[None]:
     class Handler(BaseHTTPRequestHandler):
         def do_POST(self) -> None:
             self.rfile.read(int(self.headers["Content-Length"]))

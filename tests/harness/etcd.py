@@ -19,7 +19,7 @@ from urllib.error import HTTPError
 from tests.harness.ports import free_port
 from tests.harness.wait import until
 
-_FAST = Path("/dev/shm")
+_TMPFS = Path("/dev/shm")
 # The kernel means the thread when it ends children with their parent: this one lives as long as the tests.
 _starter = ThreadPoolExecutor(1, thread_name_prefix="etcd-starter")
 
@@ -49,7 +49,7 @@ class EtcdMember:
 
     def _spawn(self) -> subprocess.Popen[bytes]:
         with open(self._log, "ab") as log:
-            return subprocess.Popen(self._command, stdout=log, stderr=log, preexec_fn=_end_with_parent)
+            return subprocess.Popen(self._command, stdout=log, stderr=log, preexec_fn=_die_with_parent)
 
     def kill(self, number: int = signal.SIGKILL) -> None:
         assert self.process is not None
@@ -118,7 +118,7 @@ class EtcdMember:
         self.call("/v3/maintenance/defragment", {}, timeout=30)
 
 
-class Etcd:
+class EtcdCluster:
     def __init__(self, members: list[EtcdMember]) -> None:
         self.members = members
 
@@ -153,10 +153,10 @@ def etcd(
     size: int = 1,
     *flags: str,
     scheme: str = "http",
-    where: Path = _FAST,
+    where: Path = _TMPFS,
     address: str = "127.0.0.1",
     inside: Sequence[str] = (),
-) -> Iterator[Etcd]:
+) -> Iterator[EtcdCluster]:
     """A running cluster of `size` members with their data in `where`, at `address`; `flags` go to each.
 
     `inside` is the beginning of a command line that enters another network namespace.
@@ -165,7 +165,7 @@ def etcd(
     ports = [free_port() for _ in range(2 * size)]
     peers = {f"m{n}": f"http://{address}:{ports[n]}" for n in range(size)}
     urls = [f"{scheme}://{address}:{port}" for port in ports[size:]]
-    cluster = Etcd(
+    cluster = EtcdCluster(
         [EtcdMember(name, folder / name, peers, url, flags, inside) for name, url in zip(peers, urls, strict=True)]
     )
     try:
@@ -183,21 +183,21 @@ def etcd(
 _shared: list[Any] = []
 
 
-def shared() -> Etcd:
+def shared_etcd_cluster() -> EtcdCluster:
     """One member for all tests that only need a prefix of their own; `end_shared` ends it."""
     if not _shared:
         running = etcd()
         _shared.extend([running, running.__enter__()])
-    cluster: Etcd = _shared[1]
+    cluster: EtcdCluster = _shared[1]
     return cluster
 
 
-def end_shared() -> None:
+def stop_shared_etcd() -> None:
     if _shared:
         _shared[0].__exit__(None, None, None)
         _shared.clear()
 
 
-def _end_with_parent() -> None:
+def _die_with_parent() -> None:
     os.setpgrp()
     ctypes.CDLL(None).prctl(1, signal.SIGKILL)

@@ -13,17 +13,17 @@ from tests.harness.daemon import REPO
 from tests.harness.wait import until
 
 
-def write(folder: Path, name: str, text: str) -> None:
+def write_project_file(folder: Path, name: str, text: str) -> None:
     (folder / name).parent.mkdir(parents=True, exist_ok=True)
     (folder / name).write_text(text)
 
 
 @contextmanager
-def followed(url: str, folder: Path, *words: str) -> Iterator[Callable[[], str]]:
+def running_watch(url: str, folder: Path, *words: str) -> Iterator[Callable[[], str]]:
     """From when it follows files until Ctrl-C, which must end it cleanly; call what it yields for all that it has said."""
     with TemporaryFile("w+") as output:
 
-        def said() -> str:
+        def read_output() -> str:
             return os.pread(output.fileno(), 1 << 20, 0).decode()
 
         process = subprocess.Popen(
@@ -31,12 +31,12 @@ def followed(url: str, folder: Path, *words: str) -> Iterator[Callable[[], str]]
             env={**os.environ, "PYTHONPATH": str(REPO)},
         )  # fmt: skip
         try:
-            until(lambda: "Watching the files" in said() or process.poll() is not None, "the files are followed")
-            assert process.poll() is None, said()
-            yield said
+            until(lambda: "Watching the files" in read_output() or process.poll() is not None, "the files are followed")
+            assert process.poll() is None, read_output()
+            yield read_output
             process.send_signal(signal.SIGINT)
-            assert process.wait(60) == 130, said()
-            assert "Traceback" not in said()
+            assert process.wait(60) == 130, read_output()
+            assert "Traceback" not in read_output()
         finally:
             process.kill()
             process.wait()

@@ -5,21 +5,21 @@ import struct
 from ipaddress import ip_address
 from pathlib import Path
 
-from tests.harness.machine import within
+from tests.harness.machine import run_in_netns
 
 ARP, IPV4, IPV6 = 0x0806, 0x0800, 0x86DD
-EVERYBODY = "ff:ff:ff:ff:ff:ff"
+BROADCAST_MAC = "ff:ff:ff:ff:ff:ff"
 _UDP, _ICMP6 = 17, 58
 
 
 def send(namespace: Path, interface: str, *frames: bytes) -> None:
-    def out() -> None:
+    def send_frames() -> None:
         with socket.socket(socket.AF_PACKET, socket.SOCK_RAW) as sock:
             sock.bind((interface, 0))
             for frame in frames:
                 sock.send(frame)
 
-    within(namespace, out)
+    run_in_netns(namespace, send_frames)
 
 
 def frame(source: str, target: str, kind: int, payload: bytes) -> bytes:
@@ -40,13 +40,13 @@ def arp_reply(mac: str, ip: str, target_mac: str, target_ip: str) -> bytes:
     return head + _mac(mac) + _ip(ip) + _mac(target_mac) + _ip(target_ip)
 
 
-def advertisement(source: str, about: str, mac: str, target: str = "ff02::1") -> bytes:
+def neighbor_advertisement(source: str, about: str, mac: str, target: str = "ff02::1") -> bytes:
     """A neighbour advertisement that overrides what is known."""
     body = struct.pack("!I", 0x20000000) + _ip(about) + b"\x02\x01" + _mac(mac)
     return _ip6(source, target, _ICMP6, b"\x88\x00\x00\x00" + body, 2)
 
 
-def router(source: str, prefix: str) -> bytes:
+def router_advertisement(source: str, prefix: str) -> bytes:
     """A router advertisement: I am the default gateway, and this prefix is on the link."""
     option = struct.pack("!BBBBIII", 3, 4, 64, 0xC0, 3600, 3600, 0) + _ip(prefix)
     return _ip6(source, "ff02::1", _ICMP6, b"\x86\x00\x00\x00" + struct.pack("!BBHII", 64, 0, 1800, 0, 0) + option, 2)

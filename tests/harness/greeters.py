@@ -53,14 +53,14 @@ with socket.socket(family, socket.SOCK_DGRAM if kind == "udp" else socket.SOCK_S
 """
 
 
-def ask(kind: str, host: str, port: int, source: int = 0) -> list[str]:
+def greeter_client_command(kind: str, host: str, port: int, source: int = 0) -> list[str]:
     """The command line of a client of a greeter, which prints the answer; `source`: its own port."""
     return [*PYTHON, _CLIENT, kind, host, str(port), str(source)]
 
 
-def inside(host: Host, container: str, *command: str) -> list[str]:
+def in_container_netns(host: Host, container: str, *command: str) -> list[str]:
     """The command line that runs `command` of the host in the container's network."""
-    pid = str(lab.ask(host, f"/containers/{container}/json")["State"]["Pid"])
+    pid = str(lab.call_host_api(host, f"/containers/{container}/json")["State"]["Pid"])
     return ["nsenter", "-t", pid, "-n", "--", *command]
 
 
@@ -70,17 +70,17 @@ def greeters(hosts: Iterable[Host], service: str, port: int = 80) -> Iterator[se
     with ExitStack() as stack:
         names = set()
         for host in hosts:
-            for container in lab.containers(host, service):
+            for container in lab.service_containers(host, service):
                 name = f"{host.name}-{container}"
-                command = inside(host, container, *PYTHON, _SERVER, name, str(port))
+                command = in_container_netns(host, container, *PYTHON, _SERVER, name, str(port))
                 process = subprocess.Popen(host.command(*command))
                 stack.callback(process.wait)
                 stack.callback(process.kill)
-                check = inside(host, container, *ask("tcp", "127.0.0.1", port))
-                until(lambda host=host, check=check: _works(host, check), f"{name} listens")  # type: ignore[misc]
+                check = in_container_netns(host, container, *greeter_client_command("tcp", "127.0.0.1", port))
+                until(lambda host=host, check=check: _succeeds(host, check), f"{name} listens")  # type: ignore[misc]
                 names.add(name)
         yield names
 
 
-def _works(host: Host, command: list[str]) -> bool:
+def _succeeds(host: Host, command: list[str]) -> bool:
     return subprocess.run(host.command(*command), capture_output=True, check=False).returncode == 0

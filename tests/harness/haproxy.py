@@ -5,21 +5,26 @@ import socket
 import subprocess
 from pathlib import Path
 
-from worker.web.accesslog import PIPE
-from worker.web.authority import provisional
-from worker.web.configuration import INSIDE, JAIL, certificate, files
-from worker.web.plan import Plan, names
-from worker.web.slots import Servers
+from worker.web.accesslog import LOG_FD_VARIABLE
+from worker.web.authority import make_placeholder_certificate
+from worker.web.configuration import CHROOT_DIR, INTERNAL_SOCKETS, certificate_path, render_files
+from worker.web.plan import ProxyPlan, tls_hostnames
+from worker.web.slots import ServerSlots
 
 
-def complaints(plan: Plan, servers: Servers, folder: Path) -> str:
+def haproxy_config_errors(plan: ProxyPlan, servers: ServerSlots, folder: Path) -> str:
     """What `haproxy -c` says against it; "" where it takes it. `folder` is empty."""
-    pems = {certificate(name): provisional(name) for name in names(plan.sites)}
-    for name, data in {**files(plan, servers), **pems, f"{JAIL}/none": b""}.items():
+    pems = {certificate_path(name): make_placeholder_certificate(name) for name in tls_hostnames(plan.sites)}
+    for name, data in {**render_files(plan, servers), **pems, f"{CHROOT_DIR}/none": b""}.items():
         (folder / name).parent.mkdir(exist_ok=True)
         (folder / name).write_bytes(data)
     with socket.create_server(("127.0.0.1", 0)) as one:
-        wanted = ["ADMIN", PIPE, *INSIDE, *(f"{part}{n}" for part in ("PLAIN", "SECURE") for n in range(2))]
+        wanted = [
+            "ADMIN",
+            LOG_FD_VARIABLE,
+            *INTERNAL_SOCKETS,
+            *(f"{part}{n}" for part in ("PLAIN", "SECURE") for n in range(2)),
+        ]
         env = {**os.environ, "CONNECTIONS": "100", **dict.fromkeys(wanted, str(one.fileno()))}
         command = ["haproxy", "-c", "-f", "haproxy.cfg"]
         result = subprocess.run(

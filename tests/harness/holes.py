@@ -7,7 +7,7 @@ from pathlib import Path
 from common import holes
 
 
-def make(path: Path, size: int, data: Mapping[int, bytes]) -> Path:
+def make_sparse_file(path: Path, size: int, data: Mapping[int, bytes]) -> Path:
     """`data` by its offsets."""
     with path.open("wb") as file:
         for offset, piece in data.items():
@@ -17,11 +17,11 @@ def make(path: Path, size: int, data: Mapping[int, bytes]) -> Path:
     return path
 
 
-def pages(path: Path) -> tuple[int, dict[int, bytes]]:
+def nonzero_pages(path: Path) -> tuple[int, dict[int, bytes]]:
     """The file's size, and the pages that are not all zeroes. Fails where more than 8 MiB of it are no hole."""
     with path.open("rb") as file:
         size = os.fstat(file.fileno()).st_size
-        found = holes.segments(file.fileno(), size)
+        found = holes.find_data_segments(file.fileno(), size)
         found = [(0, size)] if found is None else found
         assert sum(length for _, length in found) <= 8 << 20, f"{path} has lost its holes"
         places = [at for offset, length in found for at in range(offset, offset + length, 4096)]

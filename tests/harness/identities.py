@@ -14,7 +14,7 @@ from common.identity import Identity, Keys
 from common.identity.tls import Tls
 
 
-class Root:
+class RootIssuer:
     """A root certificate that issues identities of nodes."""
 
     def __init__(self, name: str = "test root") -> None:
@@ -54,10 +54,10 @@ class Root:
         )
 
 
-class Member:
+class FakeMembership:
     """A node's place in its cluster."""
 
-    def __init__(self, root: Root, node_id: str) -> None:
+    def __init__(self, root: RootIssuer, node_id: str) -> None:
         identity = root.identity(node_id, "worker")
         self.identity = replace(identity, advertise="127.0.0.1:1")
         self.tls = Tls(identity)

@@ -12,39 +12,39 @@ import pytest
 from common.settings import Settings
 from tests.harness import warm
 from worker.images.base import Image
-from worker.images.loading import Loaded
+from worker.images.loading import LoadedImage
 from worker.images.overlay import mounts_below
 from worker.images.store import LocalImages
 from worker.node.events import EventBus
 from worker.runtime.syscalls import MNT_DETACH, unmount
 
 _KERNEL = tuple(int(number) for number in os.uname().release.split(".")[:2])
-needs_images = pytest.mark.skipif(_KERNEL < (6, 12), reason="before Linux 6.12 images in files are not mounted")
-_PLACES = {"files": "/dev/shm", "erofs": "/var/tmp"}  # tmpfs is fast with many files, but no place for images
+requires_erofs = pytest.mark.skipif(_KERNEL < (6, 12), reason="before Linux 6.12 images in files are not mounted")
+_PARENT_DIRS = {"files": "/dev/shm", "erofs": "/var/tmp"}  # tmpfs is fast with many files, but no place for images
 
 
 @asynccontextmanager
 async def image_store(root: Path | None = None, form: str = "files") -> AsyncIterator[LocalImages]:
     """A started store with layers of that form; with no `root` given its folder and mounts go away afterwards."""
-    folder = root or Path(tempfile.mkdtemp(prefix="shoal-store-", dir=_PLACES[form]))
+    folder = root or Path(tempfile.mkdtemp(prefix="shoal-store-", dir=_PARENT_DIRS[form]))
     store = LocalImages(Settings(root=folder, layer_format=form), EventBus())
-    with warm.children():
+    with warm.use_fork_server():
         try:
             await store.start_up()
             yield store
         finally:
             await store.close()
             if root is None:
-                sweep(folder)
+                unmount_and_remove(folder)
 
 
-def sweep(folder: Path) -> None:
+def unmount_and_remove(folder: Path) -> None:
     for point in mounts_below(folder):
         unmount(str(point), MNT_DETACH)
     shutil.rmtree(folder)
 
 
-async def body(data: bytes, chunk: int = 1 << 18) -> AsyncIterator[bytes]:
+async def stream_chunks(data: bytes, chunk: int = 1 << 18) -> AsyncIterator[bytes]:
     """An upload's bytes."""
     for start in range(0, len(data), chunk):
         yield data[start : start + chunk]
@@ -52,19 +52,19 @@ async def body(data: bytes, chunk: int = 1 << 18) -> AsyncIterator[bytes]:
 
 async def load(store: LocalImages, data: bytes) -> list[Image]:
     """The images that an archive brought."""
-    return [store.resolve(step.id) async for step in store.load(body(data)) if isinstance(step, Loaded)]
+    return [store.resolve(step.id) async for step in store.load(stream_chunks(data)) if isinstance(step, LoadedImage)]
 
 
-async def joined(chunks: AsyncIterator[bytes]) -> bytes:
+async def join_chunks(chunks: AsyncIterator[bytes]) -> bytes:
     return b"".join([chunk async for chunk in chunks])
 
 
-def tree(folder: Path) -> set[str]:
+def list_tree(folder: Path) -> set[str]:
     """Relative paths of everything below `folder`."""
     return {str(path.relative_to(folder)) for path in folder.rglob("*")}
 
 
-def leftovers(store: LocalImages) -> Iterable[Path]:
+def leftover_temp_files(store: LocalImages) -> Iterable[Path]:
     """What an operation that failed or ended must not leave behind."""
-    layout = store.parts.layout
+    layout = store.components.layout
     return [*layout.layers.glob("tmp-*"), *layout.uploads.iterdir(), *layout.rootfs.glob("tmp-*")]

@@ -20,12 +20,12 @@ async def main(root: Path) -> None:
     number = 0
     while True:
         number += 1
-        await _round(store, number)
+        await _run_cycle(store, number)
 
 
-async def _round(store: LocalImages, number: int) -> None:
+async def _run_cycle(store: LocalImages, number: int) -> None:
     data = archive([layer({f"f{n}": bytes(5000) for n in range(40)}), layer({"top": str(number).encode()})], ["app"])
-    async for _ in store.load(_once(data)):
+    async for _ in store.load(_single_chunk(data)):
         pass
     name = f"c{number}"
     await store.prepare(name, store.resolve("app"))
@@ -36,7 +36,7 @@ async def _round(store: LocalImages, number: int) -> None:
     await store.removal.remove("committed")
 
 
-async def _once(data: bytes) -> AsyncIterator[bytes]:
+async def _single_chunk(data: bytes) -> AsyncIterator[bytes]:
     yield data
 
 

@@ -21,8 +21,8 @@ daemon:x:1:1:daemon:/usr/sbin:/bin/false
 nobody:x:65534:65534:nobody:/:/bin/false
 """
 _GROUP = "root:x:0:\ndaemon:x:1:\nusers:x:100:\nnogroup:x:65534:\n"
-_FOLDERS = {"bin": 0o755, "dev": 0o755, "etc": 0o755, "home": 0o755, "root": 0o700, "tmp": 0o1777, "usr": 0o755}
-_FOLDERS |= {"usr/bin": 0o755, "var": 0o755, "var/tmp": 0o1777}
+_DIRECTORY_MODES = {"bin": 0o755, "dev": 0o755, "etc": 0o755, "home": 0o755, "root": 0o700, "tmp": 0o1777, "usr": 0o755}
+_DIRECTORY_MODES |= {"usr/bin": 0o755, "var": 0o755, "var/tmp": 0o1777}
 
 
 def layer(files: Mapping[str, bytes | str | None], *, modes: Mapping[str, int] | None = None) -> bytes:
@@ -63,7 +63,7 @@ def busybox_layer() -> bytes:
     """The layer of the busybox image: applets as hard links, as the official image has them."""
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w", format=tarfile.PAX_FORMAT) as tar:
-        for name, mode in _FOLDERS.items():
+        for name, mode in _DIRECTORY_MODES.items():
             _add(tar, name, tarfile.DIRTYPE, mode=mode)
         _add(tar, "bin/busybox", data=BUSYBOX.read_bytes())
         for applet in subprocess.run([BUSYBOX, "--list"], capture_output=True, text=True, check=True).stdout.split():

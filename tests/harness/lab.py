@@ -23,40 +23,40 @@ from pathlib import Path
 from typing import Any
 
 from examples.lab import clock
-from examples.lab.cluster import PATIENCE, Cluster, Node, Task
+from examples.lab.cluster import MANAGER_TIMEOUT, Cluster, Node, Task
 from examples.lab.hosts import Host, Lab
 from examples.lab.layout import BRIDGE, Blueprint, Folder, LabError
 from tests.harness import api, warm
 from tests.harness.images import busybox_archive
 from tests.harness.machine import MOUNTS
 
-_FAST = Path("/dev/shm")
+_TMPFS = Path("/dev/shm")
 
 
-class _Host(Host):
+class _WarmStartHost(Host):
     def launch(self, shoald: list[str]) -> None:
         """From a stock of loaded modules: one that has the clock's library where hosts have clocks of their own."""
-        init, settings, library = self._on(), {}, ""
+        init, settings, library = self._require_init(), {}, ""
         if self.lab.blueprint.clocks:
             name, _, value = clock.install(self.root).partition("=")
             settings[name], library = value, self._clock()
         with open(self.log, "ab") as log:
-            warm.launch(shoald, log.fileno(), init.pid, self.group.entrances(), settings, library)
+            warm.launch(shoald, log.fileno(), init.pid, self.group.procs_files(), settings, library)
 
     def _clock(self) -> str:
         """The library outside of all hosts: it outlives their power cuts."""
-        library = self.lab.folder.path / clock.LIBRARY
+        library = self.lab.folder.path / clock.LIBRARY_PATH
         if not library.exists():
             library.parent.mkdir()
             clock.install(self.lab.folder.path)
         return str(library)
 
 
-class _Cluster(Cluster[Host]):
+class _ApiCluster(Cluster[Host]):
     """Looks at the cluster by the API: tests do little else while they wait."""
 
     def manages(self, machine: Host) -> bool:
-        return bool(ask(machine, "/nodes"))
+        return bool(call_host_api(machine, "/nodes"))
 
     def nodes(self) -> list[Node]:
         return [
@@ -65,7 +65,7 @@ class _Cluster(Cluster[Host]):
                 node["Description"]["Hostname"],
                 node["Status"]["State"].capitalize(),
                 node["Spec"]["Availability"].capitalize(),
-                _membership(node.get("ManagerStatus") or {}),
+                _manager_status(node.get("ManagerStatus") or {}),
             )
             for node in self._get("/nodes")
         ]
@@ -85,55 +85,55 @@ class _Cluster(Cluster[Host]):
         ]
 
     def _get(self, path: str, **query: Any) -> Any:
-        return self.first(lambda host: ask(host, path, timeout=PATIENCE, **query))
+        return self.first(lambda host: call_host_api(host, path, timeout=MANAGER_TIMEOUT, **query))
 
 
-def _membership(status: dict[str, Any]) -> str:
+def _manager_status(status: dict[str, Any]) -> str:
     return "Leader" if status.get("Leader") else status.get("Reachability", "").capitalize()
 
 
-class Formed(Lab):
+class ClusterLab(Lab):
     """A lab with a cluster on it."""
 
-    host_kind = _Host
+    host_kind = _WarmStartHost
 
     @property
     def cluster(self) -> Cluster[Host]:
-        return _Cluster(self.hosts)
+        return _ApiCluster(self.hosts)
 
 
-class _AsUsersHaveIt(Formed):
+class _ColdStartLab(ClusterLab):
     host_kind = Host  # type: ignore[assignment]
 
 
-def ask(host: Host, path: str, **query: Any) -> Any:
+def call_host_api(host: Host, path: str, **query: Any) -> Any:
     """An answer of a host's API, by no client's program, as `api.ask` has it. Raises LabError where that fails."""
     try:
-        return api.ask(Path(host.url.removeprefix("unix://")), path, **query)
+        return api.request_json(Path(host.url.removeprefix("unix://")), path, **query)
     except (OSError, AssertionError) as error:
         raise LabError(str(error)) from None
 
 
-def containers(host: Host, service: str) -> list[str]:
+def service_containers(host: Host, service: str) -> list[str]:
     """Short ids of a service's containers that run on a host."""
     label = f"com.docker.swarm.service.name={service}"
-    return [one["Id"][:12] for one in ask(host, "/containers/json", filters={"label": [label]})]
+    return [one["Id"][:12] for one in call_host_api(host, "/containers/json", filters={"label": [label]})]
 
 
 def tasks_on(host: Host) -> set[str]:
     """Ids of the tasks whose containers run on a host, whatever the managers think."""
-    labels = [one["Labels"] for one in ask(host, "/containers/json")]
+    labels = [one["Labels"] for one in call_host_api(host, "/containers/json")]
     return {found["com.docker.swarm.task.id"] for found in labels if "com.docker.swarm.task.id" in found}
 
 
 @contextmanager
 def lab(
     managers: int = 3, workers: int = 2, *flags: str, form: bool = True, new: bool = False, **more: Any
-) -> Iterator[Formed]:
+) -> Iterator[ClusterLab]:
     """A lab (with `form`, as one cluster whose nodes are all ready); `flags` are every shoald's, `more` is the Blueprint's.
     With `new`, daemons and their children are new interpreters, as users have them."""
-    folder = Folder(_FAST / f"shoal-lab-{os.urandom(3).hex()}")
-    made = (_AsUsersHaveIt if new else Formed).up(
+    folder = Folder(_TMPFS / f"shoal-lab-{os.urandom(3).hex()}")
+    made = (_ColdStartLab if new else ClusterLab).up(
         folder, Blueprint(managers=managers, workers=workers, flags=list(flags), **more)
     )
     try:

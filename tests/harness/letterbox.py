@@ -15,7 +15,7 @@ from typing import Any
 from aiohttp import web
 
 
-class Letterbox:
+class NotificationSink:
     def __init__(self, folder: Path) -> None:
         self.folder = folder
 
@@ -70,4 +70,4 @@ class Letterbox:
 
 
 if __name__ == "__main__":
-    asyncio.run(Letterbox(Path(sys.argv[1])).serve())
+    asyncio.run(NotificationSink(Path(sys.argv[1])).serve())

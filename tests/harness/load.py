@@ -16,7 +16,7 @@ from pathlib import Path
 from examples.lab.hosts import Lab
 from tests.harness.wait import until
 
-_CLIENTS = """
+_CLIENT_SCRIPT = """
 import asyncio, collections, json, os, sys, time
 port, at_once, shown, patience, *hosts = sys.argv[1:]
 answers = collections.Counter()
@@ -63,7 +63,7 @@ asyncio.run(main())
 """
 
 
-class Load:
+class LoadResults:
     """`answers`: how often each body came ("ok …") or what failed ("failed HOST at TIME after SECONDS: …"), TIME being when it
     began, as time.time() tells it."""
 
@@ -100,19 +100,21 @@ class Load:
 
 
 @contextmanager
-def load(lab: Lab, port: int, *, at_once: int = 6, patience: float = 10, hosts: Sequence[str] = ()) -> Iterator[Load]:
+def load(
+    lab: Lab, port: int, *, at_once: int = 6, patience: float = 10, hosts: Sequence[str] = ()
+) -> Iterator[LoadResults]:
     shown = lab.folder.path / f"load-{port}.json"
     command = [
         sys.executable,
         "-c",
-        _CLIENTS,
+        _CLIENT_SCRIPT,
         str(port),
         str(at_once),
         str(shown),
         str(patience),
         *(hosts or (h.ip for h in lab.hosts)),
     ]
-    made = Load(shown)
+    made = LoadResults(shown)
     process = subprocess.Popen(lab.rack.command(*command), stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
     try:
         made.until(1)

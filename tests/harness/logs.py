@@ -6,28 +6,28 @@ from typing import Any
 
 from common.errors import Conflict
 from manager.etcd.log import EtcdLog
-from manager.etcd.log import Options as EtcdOptions
+from manager.etcd.log import EtcdLogOptions as EtcdOptions
 from manager.raft.log import RaftLog
-from manager.raft.node import Options
+from manager.raft.node import RaftOptions
 from manager.store.log import Log
 from manager.store.memory_log import MemoryLog
-from tests.harness.etcd import shared
+from tests.harness.etcd import shared_etcd_cluster
 
-KINDS = ("memory", "raft", "etcd")
+LOG_KINDS = ("memory", "raft", "etcd")
 
 
-def opener(kind: str, folder: Path, snapshot_every: int = 1000) -> Callable[[], Log]:
+def log_opener(kind: str, folder: Path, snapshot_every: int = 1000) -> Callable[[], Log]:
     """A function that opens the log of `kind` in `folder`."""
     if kind == "raft":
         return lambda: raft(folder, snapshot_every)
     if kind == "etcd":
-        return lambda: etcd_log(shared().urls, str(folder), snapshot_every=snapshot_every)
+        return lambda: etcd_log(shared_etcd_cluster().urls, str(folder), snapshot_every=snapshot_every)
     log = MemoryLog(snapshot_every=snapshot_every)
     return lambda: log
 
 
 def raft(folder: Path, snapshot_every: int = 1000) -> RaftLog:
-    return RaftLog(folder, "one", options=Options(tick=0.01, snapshot_every=snapshot_every, keep=3))
+    return RaftLog(folder, "one", options=RaftOptions(tick=0.01, snapshot_every=snapshot_every, keep=3))
 
 
 def etcd_log(urls: Sequence[str], prefix: str, member: str = "one", **options: Any) -> EtcdLog:

@@ -16,7 +16,7 @@ from worker.network.kernel import namespaces, nft
 T = TypeVar("T")
 MOUNTS = Path("/proc/self/mountinfo")
 _RUNTIMES = (b"conmon", b"crun", b"runc", b"haproxy")
-_PROGRAMS = ("conm", "crun", "runc", "hapr", "memf")  # a runtime may run from a copy of itself in memory
+_EXECUTABLE_PREFIXES = ("conm", "crun", "runc", "hapr", "memf")  # a runtime may run from a copy of itself in memory
 
 
 def run(*command: str, check: bool = True, timeout: float = 120, stdin: str | None = None) -> str:
@@ -27,7 +27,7 @@ def run(*command: str, check: bool = True, timeout: float = 120, stdin: str | No
     return done.stdout
 
 
-def within(path: Path, function: Callable[[], T]) -> T:
+def run_in_netns(path: Path, function: Callable[[], T]) -> T:
     """Run `function` in a namespace, in a thread of its own."""
     result: list[T] = []
     thread = threading.Thread(target=lambda: result.append(namespaces.run_in(path, function)))
@@ -63,12 +63,12 @@ class Snapshot:
 def snapshot(folders: list[Path], netns: str, cgroup: str) -> Snapshot:
     """Look at mounts below `folders`, links and nftables in `netns`, cgroups named `cgroup`, processes that use the folders."""
     names = [str(folder) for folder in folders]
-    links, ruleset = within(Path("/run/netns", netns), _network)
+    links, ruleset = run_in_netns(Path("/run/netns", netns), _network_state)
     return Snapshot(
         mounts=frozenset(mounts_below(folders)),
         links=links,
         nft=ruleset,
-        cgroups=frozenset(str(p) for root in _cgroup_roots() for p in _below(root / cgroup.lstrip("/"))),
+        cgroups=frozenset(str(p) for root in _cgroup_roots() for p in _subdirectories(root / cgroup.lstrip("/"))),
         processes=frozenset(processes_of(folders)),
         folders=frozenset(
             str(p)
@@ -87,9 +87,9 @@ def mounts_below(folders: list[Path]) -> list[str]:
     return [point for point in mount_points() if point.startswith(tuple(map(str, folders)))]
 
 
-def _network() -> tuple[frozenset[str], str]:
+def _network_state() -> tuple[frozenset[str], str]:
     """Links, and nftables table by table, whatever order they were made in."""
-    text = nft.apply_here("list ruleset")
+    text = nft.apply_script("list ruleset")
     tables = "\n".join(line for line in text.splitlines() if "counter" not in line).split("\ntable ")
     return frozenset(name for _, name in socket.if_nameindex()), "\ntable ".join(
         sorted(table.removeprefix("table ") for table in tables)
@@ -100,7 +100,7 @@ def _cgroup_roots() -> list[Path]:
     return [p for p in Path("/sys/fs/cgroup").iterdir() if p.is_dir() and not p.is_symlink()]
 
 
-def _below(path: Path) -> list[Path]:
+def _subdirectories(path: Path) -> list[Path]:
     """Folders that go while this looks are no error."""
     return [Path(folder) / name for folder, names, _ in os.walk(path) for name in names]
 
@@ -116,7 +116,7 @@ def processes_of(folders: list[Path]) -> list[str]:
     """Monitors, runtimes and proxies whose command line names one of the folders; the daemons themselves do not count."""
     found = []
     for pid in _pids():
-        if _program(pid) in _PROGRAMS:
+        if _executable_prefix(pid) in _EXECUTABLE_PREFIXES:
             line = _command_line(pid)
             runs = os.path.basename(line.partition(b"\0")[0]) in _RUNTIMES
             if runs and any(os.fsencode(folder) in line for folder in folders):
@@ -128,7 +128,7 @@ def _pids() -> list[str]:
     return [pid for pid in os.listdir("/proc") if pid.isdecimal()]
 
 
-def _program(pid: str) -> str:
+def _executable_prefix(pid: str) -> str:
     """The beginning of its file's name, as cheaply as Python can: tests ask for every process of the machine, and often."""
     try:
         return os.readlink(f"/proc/{pid}/exe").rpartition("/")[2][:4]

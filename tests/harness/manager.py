@@ -11,29 +11,29 @@ from msgspec.structs import replace
 
 from common import http, places
 from common.identity import Identity, Keys, requests
-from common.identity.requests import Certified, JoinRequest
+from common.identity.requests import CertificateResponse, JoinRequest
 from common.identity.tls import Peer, Tls
 from common.model import Cluster, Node, NodeSpec
-from common.model.beyond import KNOWN
+from common.model.beyond import SUPPORTED_FEATURES
 from common.model.node import CAConfig, JoinTokens, ManagerStatus
 from manager.api.context import Context
-from manager.api.guests import Guests
-from manager.api.server import peers_application, serve_peers
-from manager.ca.authority import certify, founded, key_of
-from manager.ca.certificates import issue
-from manager.ca.guard import PEER, RAFT, SESSION
-from manager.ca.tokens import tokens
+from manager.api.guests import AttachmentsApi
+from manager.api.server import create_peer_app, serve_peers
+from manager.ca.authority import initialize_ca, issue_certificate, unseal_root_key
+from manager.ca.certificates import sign_csr
+from manager.ca.guard import PEER_KEY, RAFT_STREAM_PATH, SESSION_PATH
+from manager.ca.tokens import build_join_tokens
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.loops.base import Loop
-from manager.loops.root_rotation import RootRotation
-from manager.members import Alone
+from manager.loops.root_rotation import RootRotationLoop
+from manager.members import StandaloneGroup
 from manager.state.vault import Vault
-from manager.store.base import Put, Stored
+from manager.store.base import Put, StoredObject
 from manager.store.memory_log import MemoryLog
 from manager.store.store import StateStore, open_store
 from tests.harness.ports import free_port
 
-CLUSTER, OWN = "cluster0", "manager0"
+CLUSTER, MANAGER_ID = "cluster0", "manager0"
 
 
 class Manager:
@@ -52,42 +52,42 @@ class Manager:
 
     @property
     def tokens(self) -> JoinTokens:
-        return tokens(self.cluster, self.context.vault)
+        return build_join_tokens(self.cluster, self.context.vault)
 
     def node(self, id: str) -> Node:
         found = self.store.view().get(Node, id)
         assert found is not None
         return found
 
-    async def put(self, *objects: Stored) -> None:
+    async def put(self, *objects: StoredObject) -> None:
         await self.store.commit([Put(object) for object in objects])
 
     async def join(self, role: str = "worker", **wish: Any) -> Identity:
         """A new node, by the way that every node takes."""
         token = getattr(self.tokens, role)
-        key, csr = requests.make_key()
+        key, csr = requests.generate_key_and_csr()
         root = await requests.fetch_root(self.address, token)
-        answer = await requests.join(
-            self.address, root, JoinRequest(token=token, csr=csr, **{"knows": (*KNOWN,), **wish})
+        answer = await requests.request_join(
+            self.address, root, JoinRequest(token=token, csr=csr, **{"knows": (*SUPPORTED_FEATURES,), **wish})
         )
         return identity_of(answer, key)
 
     async def renew(self) -> None:
         """The manager's own certificate, by what issues now; and the roots as they are now."""
-        key, csr = requests.make_key()
-        chain = await certify(self.cluster, self.context.vault, csr, Peer(OWN, "manager", CLUSTER))
+        key, csr = requests.generate_key_and_csr()
+        chain = await issue_certificate(self.cluster, self.context.vault, csr, Peer(MANAGER_ID, "manager", CLUSTER))
         keys = Keys(tls=key, cluster=self.context.vault.key)
         self.identity = replace(self.identity, certificate=chain, keys=keys, roots=self.cluster.tls_info.trust_root)
         self.tls.reload(self.identity)
 
     async def step(self, loop: Loop | None = None) -> None:
         """Let the loop, else the one that changes roots, work once."""
-        loop, view = loop or RootRotation(), self.store.view()
+        loop, view = loop or RootRotationLoop(), self.store.view()
         for key in loop.start(view):
             await self.store.commit(loop.reconcile(view, key))  # type: ignore[arg-type]
 
 
-def identity_of(answer: Certified, key: str) -> Identity:
+def identity_of(answer: CertificateResponse, key: str) -> Identity:
     return Identity(
         node_id=answer.node_id,
         cluster_id=answer.cluster_id,
@@ -99,12 +99,12 @@ def identity_of(answer: Certified, key: str) -> Identity:
     )
 
 
-def issued(server: Manager, peer: Peer, life: timedelta) -> Identity:
+def issue_identity(server: Manager, peer: Peer, life: timedelta) -> Identity:
     """A certificate that the cluster's root really signed."""
-    key, csr = requests.make_key()
+    key, csr = requests.generate_key_and_csr()
     root = server.cluster.root_ca
     assert root is not None
-    certificate = issue(csr, peer, life, root.certificate, key_of(root, server.context.vault))
+    certificate = sign_csr(csr, peer, life, root.certificate, unseal_root_key(root, server.context.vault))
     return Identity(
         node_id=peer.node_id,
         cluster_id=CLUSTER,
@@ -123,40 +123,46 @@ async def manager(config: CAConfig | None = None) -> AsyncIterator[Manager]:
         spec = replace(bare.spec, ca_config=config or CAConfig())
         address = f"127.0.0.1:{free_port()}"
         status = ManagerStatus(leader=True, reachability="reachable", addr=address)
-        own = Node(id=OWN, spec=NodeSpec(role="manager"), manager_status=status)
-        await store.commit([Put(founded(replace(bare, spec=spec), vault)), Put(own)])
-        key, csr = requests.make_key()
+        own = Node(id=MANAGER_ID, spec=NodeSpec(role="manager"), manager_status=status)
+        await store.commit([Put(initialize_ca(replace(bare, spec=spec), vault)), Put(own)])
+        key, csr = requests.generate_key_and_csr()
         cluster = next(iter(store.view().all(Cluster)))
-        chain = await certify(cluster, vault, csr, Peer(OWN, "manager", CLUSTER))
+        chain = await issue_certificate(cluster, vault, csr, Peer(MANAGER_ID, "manager", CLUSTER))
         keys = Keys(tls=key, cluster=vault.key)
         identity = Identity(
-            node_id=OWN,
+            node_id=MANAGER_ID,
             cluster_id=CLUSTER,
             listen=address,
             certificate=chain,
             roots=cluster.tls_info.trust_root,
             keys=keys,
         )
-        made = Manager(store, Context(store, Dispatcher(store), vault, Alone(OWN), OWN, []), identity)
-        app = peers_application(_routes(made.context), made.context, CLUSTER)
+        made = Manager(
+            store, Context(store, Dispatcher(store), vault, StandaloneGroup(MANAGER_ID), MANAGER_ID, []), identity
+        )
+        app = create_peer_app(_routes(made.context), made.context, CLUSTER)
         async with serve_peers(app, address, made.tls):
             yield made
 
 
 def _routes(context: Context) -> list[web.RouteDef]:
-    paths = (RAFT, places.PATH, "/shoal/v1/status")
-    return [web.get(SESSION, wait), *(web.get(path, _who) for path in paths), *Guests(context).routes()]
+    paths = (RAFT_STREAM_PATH, places.ATTACHMENTS_PATH, "/shoal/v1/status")
+    return [
+        web.get(SESSION_PATH, endless_response),
+        *(web.get(path, _echo_peer) for path in paths),
+        *AttachmentsApi(context).routes(),
+    ]
 
 
-async def _who(request: web.Request) -> web.Response:
+async def _echo_peer(request: web.Request) -> web.Response:
     """Who asks, and in a header by which of its ports: the same one is the same connection."""
     assert request.transport is not None
-    answer = http.answer(replace(request[PEER], begin=0.0))
+    answer = http.json_response(replace(request[PEER_KEY], begin=0.0))
     answer.headers["X-Port"] = str(request.transport.get_extra_info("peername")[1])
     return answer
 
 
-async def wait(request: web.Request) -> web.StreamResponse:
+async def endless_response(request: web.Request) -> web.StreamResponse:
     """Begins an answer that does not end, as a session does not."""
     response = web.StreamResponse()
     await response.prepare(request)

@@ -8,34 +8,34 @@ import resource
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from worker.network.doctor.tables import generation
+from worker.network.doctor.tables import ruleset_generation
 from worker.network.kernel import nft
-from worker.network.kernel.low_numbers import LIMIT
+from worker.network.kernel.low_numbers import FD_SETSIZE
 
 ROUNDS = 100
 
 
-def change(name: str) -> None:
+def add_and_delete_table(name: str) -> None:
     for _ in range(ROUNDS):
-        nft.apply_here(f"table ip {name} {{ chain c {{ accept; }}; }}\ndelete table ip {name}\n")
+        nft.apply_script(f"table ip {name} {{ chain c {{ accept; }}; }}\ndelete table ip {name}\n")
 
 
 def main() -> None:
     most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-    nft.prepare()
+    nft.reserve_low_fds()
     last = 0
-    while last < LIMIT:
+    while last < FD_SETSIZE:
         last = os.open(os.devnull, os.O_RDONLY)
     with ThreadPoolExecutor(5) as threads:
-        changes = [threads.submit(change, f"t{number}") for number in range(4)]
+        changes = [threads.submit(add_and_delete_table, f"t{number}") for number in range(4)]
 
-        def ask() -> None:
+        def poll_generation() -> None:
             while not all(one.done() for one in changes):
-                generation()
+                ruleset_generation()
                 time.sleep(0.0002)
 
-        asking = threads.submit(ask)
+        asking = threads.submit(poll_generation)
         while not asking.done() and last < min(most - 100, 4000):
             last = os.open(os.devnull, os.O_RDONLY)  # it stays, as those of a container do
             time.sleep(0.002)

@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 
-from tests.harness.machine import run, within
+from tests.harness.machine import run, run_in_netns
 from worker.network.kernel import namespaces
 
 _TIMEOUT = 5.0
@@ -35,7 +35,7 @@ def host() -> Iterator[Host]:
     made = Host(os.urandom(3).hex())
     home = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
     try:
-        _wire(made)
+        _create_namespaces(made)
         _enter(made.inside)
         yield made
     finally:
@@ -45,7 +45,7 @@ def host() -> Iterator[Host]:
             run("ip", "netns", "del", name, check=False)
 
 
-def _wire(made: Host) -> None:
+def _create_namespaces(made: Host) -> None:
     inside, outside = made.names
     for name in made.names:
         run("ip", "netns", "add", name)
@@ -75,7 +75,7 @@ def in_namespace(path: Path, *command: str) -> str:
 def socket_in(path: Path, address: str = "", *, udp: bool = False, version: int = 4) -> socket.socket:
     """A non-blocking socket that belongs to the namespace; bound (and listening) where `address` names "host:port"."""
 
-    def make() -> socket.socket:
+    def create_socket() -> socket.socket:
         family = socket.AF_INET if version == 4 else socket.AF_INET6
         sock = socket.socket(family, socket.SOCK_DGRAM if udp else socket.SOCK_STREAM)
         sock.setblocking(False)
@@ -87,7 +87,7 @@ def socket_in(path: Path, address: str = "", *, udp: bool = False, version: int 
                 sock.listen(64)
         return sock
 
-    return within(path, make)
+    return run_in_netns(path, create_socket)
 
 
 @asynccontextmanager
@@ -107,7 +107,7 @@ async def greeter(path: Path, name: str, port: int = 80, *, version: int = 4) ->
         await server.wait_closed()
 
 
-async def call(path: Path, address: str, port: int = 80, *, timeout: float = _TIMEOUT) -> tuple[str, str]:
+async def call_greeter(path: Path, address: str, port: int = 80, *, timeout: float = _TIMEOUT) -> tuple[str, str]:
     """Connect from a namespace to a greeter: (its name, our address as it saw it). Raises OSError, TimeoutError."""
     sock = socket_in(path, version=6 if ":" in address else 4)
     with sock:
@@ -121,9 +121,9 @@ async def call(path: Path, address: str, port: int = 80, *, timeout: float = _TI
     return name, seen
 
 
-async def cannot_call(path: Path, address: str, port: int = 80, *, timeout: float = 0.4) -> bool:
+async def is_unreachable(path: Path, address: str, port: int = 80, *, timeout: float = 0.4) -> bool:
     try:
-        await call(path, address, port, timeout=timeout)
+        await call_greeter(path, address, port, timeout=timeout)
     except (OSError, TimeoutError):
         return True
     return False

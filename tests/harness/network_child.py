@@ -10,7 +10,7 @@ from common.errors import ShoalError
 from common.ids import hex_id
 from common.model import NetworkSpec
 from common.settings import Settings
-from tests.harness.networks import Plane, tcp
+from tests.harness.networks import FakeControlPlane, tcp
 from worker.network.assembly.networks import LocalNetworks
 from worker.network.base import Attachment, SandboxSpec
 from worker.node.events import EventBus
@@ -18,7 +18,7 @@ from worker.node.events import EventBus
 
 async def main(root: str, state: str, seed: str) -> None:
     source = random.Random(int(seed))
-    networks = LocalNetworks(Settings(root=Path(root), state=Path(state)), EventBus(), Plane())
+    networks = LocalNetworks(Settings(root=Path(root), state=Path(state)), EventBus(), FakeControlPlane())
     await networks.start_up()
     await networks.recover([])
     print("ready", flush=True)  # noqa: T201

@@ -10,56 +10,56 @@ from pathlib import Path
 
 from common.errors import NotFound
 from common.ids import hex_id
-from common.model import Guest, Network, NetworkSpec
+from common.model import AttachedContainer, Network, NetworkSpec
 from common.model.container import EndpointIPAMConfig, EndpointSettings
 from common.model.network import IPAM, IPAMPool
-from common.places import GuestPlace
+from common.places import AttachResponse
 from common.settings import Settings
-from tests.harness.machine import within
+from tests.harness.machine import run_in_netns
 from tests.harness.netns import Host, host
 from worker.network.assembly.networks import LocalNetworks
-from worker.network.base import Attachment, Here, PortMapping, Sandbox, SandboxSpec
-from worker.network.kernel.nft import apply_here
+from worker.network.base import Attachment, LocalNodeInfo, PortMapping, Sandbox, SandboxSpec
+from worker.network.kernel.nft import apply_script
 from worker.node.events import EventBus
 
 
-class Plane:
+class FakeControlPlane:
     """A ControlPlane that gives the addresses from .100 on of the networks that it is told of."""
 
     def __init__(self) -> None:
         self.networks: dict[str, Network] = {}
-        self.guests: dict[tuple[str, str], Guest] = {}
+        self.guests: dict[tuple[str, str], AttachedContainer] = {}
         self.given = 99
-        self.place = Here()
+        self.place = LocalNodeInfo()
 
-    def here(self) -> Here:
+    def local_node(self) -> LocalNodeInfo:
         return self.place
 
     async def attach(
         self, container_id: str, network: str, addresses: Sequence[str], names: Sequence[str]
-    ) -> GuestPlace:
+    ) -> AttachResponse:
         if network not in self.networks:
             raise NotFound(f"network {network} not found")
         found = self.networks[network]
         self.given += 1
         subnet = ip_network(found.ipam.config[0].subnet)
         given = [f"{address}/{subnet.prefixlen}" for address in addresses or [str(subnet[self.given])]]
-        guest = Guest(container_id=container_id, network_id=found.id, addresses=given, names=[*names])
+        guest = AttachedContainer(container_id=container_id, network_id=found.id, addresses=given, names=[*names])
         self.guests[container_id, found.id] = guest
-        return GuestPlace(network=found, guest=guest)
+        return AttachResponse(network=found, guest=guest)
 
     async def detach(self, container_id: str, network_id: str) -> None:
         self.guests.pop((container_id, network_id), None)
 
 
-class World:
+class NetworkTestbed:
     """A host with its networks. `networks` is replaced by `restart()`."""
 
     def __init__(self, host: Host, settings: Settings) -> None:
         self.host = host
         self.settings = settings
         self.events = EventBus()
-        self.plane = Plane()
+        self.plane = FakeControlPlane()
         self.networks = LocalNetworks(settings, self.events, self.plane)
 
     async def start(self, running: Sequence[str] = ()) -> None:
@@ -92,29 +92,29 @@ class World:
 
     def leftovers(self) -> list[str]:
         """What containers and networks left behind: links, rules' elements, namespaces, files."""
-        links = within(self.host.inside, socket.if_nameindex)
+        links = run_in_netns(self.host.inside, socket.if_nameindex)
         found = [n for _, n in links if n not in ("lo", "eth0", self.settings.bridge_name)]
         for folder in ("netns", "network/sandboxes", "network/containers"):
             found += os.listdir(self.settings.state / folder)
         return found
 
     def rules(self) -> str:
-        return within(self.host.inside, lambda: apply_here("list ruleset"))
+        return run_in_netns(self.host.inside, lambda: apply_script("list ruleset"))
 
 
 @asynccontextmanager
-async def world(*, dns: Sequence[str] = ()) -> AsyncIterator[World]:
+async def network_testbed(*, dns: Sequence[str] = ()) -> AsyncIterator[NetworkTestbed]:
     folder = Path("/dev/shm") / f"shoal-net-{os.urandom(3).hex()}"
     folder.mkdir()
     with host() as made:
-        here = World(made, Settings(root=folder / "root", state=folder / "state", dns=list(dns)))
+        here = NetworkTestbed(made, Settings(root=folder / "root", state=folder / "state", dns=list(dns)))
         try:
             await here.start()
             yield here
         finally:
             for record in here.settings.state.glob("netns/*"):
                 await here.networks.close(record.name)
-            await here.networks.forget_idle(set)  # or a process that serves an encrypted network would stay
+            await here.networks.remove_unused(set)  # or a process that serves an encrypted network would stay
             await here.networks.shut_down()
             shutil.rmtree(folder)
 
@@ -131,13 +131,13 @@ def address6(sandbox: Sandbox, network: str) -> str:
     return sandbox.endpoints[network].global_ipv6_address
 
 
-def at(network: str, ipv4: str = "", **settings: object) -> Attachment:
+def static_attachment(network: str, ipv4: str = "", **settings: object) -> Attachment:
     """An attachment with a fixed address."""
     config = EndpointIPAMConfig(ipv4_address=ipv4) if ipv4 else None
     return Attachment(network=network, settings=EndpointSettings(ipam_config=config, **settings))  # type: ignore[arg-type]
 
 
-def subnet(name: str, cidr: str, **options: object) -> NetworkSpec:
+def spec_with_subnet(name: str, cidr: str, **options: object) -> NetworkSpec:
     """A network with a subnet of the user's."""
     assert ip_interface(cidr)
     ipam = IPAM(config=[IPAMPool(subnet=cidr)])

@@ -8,12 +8,15 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
-from tests.harness.certificates import Authority
+from tests.harness.certificates import CertificateAuthority
 from tests.harness.machine import run
 from tests.harness.ports import free_port
 from tests.harness.wait import until
 
-BINDING = ("kid-1", "zWNDZM6eQGHWpSRTPal5eIUYFTu7EajVIoguysqZ9wG44nMEtx3MUAsUDkMTQ12W")  # an account that it knows
+EAB_CREDENTIALS = (
+    "kid-1",
+    "zWNDZM6eQGHWpSRTPal5eIUYFTu7EajVIoguysqZ9wG44nMEtx3MUAsUDkMTQ12W",
+)  # an account that it knows
 
 
 class Pebble:
@@ -21,7 +24,7 @@ class Pebble:
         self, folder: Path, http: int, lifetime: int, bound: bool, prefix: tuple[str, ...], address: str, dns: int
     ) -> None:
         self.address, self.port, self.dns, self._told = address, free_port(), dns or free_port(), free_port()
-        authority = Authority(folder / "ca")
+        authority = CertificateAuthority(folder / "ca")
         certificate, key = authority.issue("pebble", use="server", address=address)
         self.roots = authority.file.read_text()
         self.directory = f"https://{address}:{self.port}/dir"
@@ -36,7 +39,7 @@ class Pebble:
             "tlsPort": free_port(),
             "certificateValidityPeriod": lifetime,
             "externalAccountBindingRequired": bound,
-            "externalAccountMACKeys": dict([BINDING]),
+            "externalAccountMACKeys": dict([EAB_CREDENTIALS]),
         }
         self.config = folder / "pebble.json"
         self.config.write_text(json.dumps({"pebble": config}))

@@ -12,13 +12,13 @@ from tests.harness.daemon import REPO, Daemon
 PLUGINS = REPO / ".venv" / "docker" / "cli-plugins"
 
 
-def needs(plugin: str) -> pytest.MarkDecorator:
+def requires_plugin(plugin: str) -> pytest.MarkDecorator:
     """Skips tests where the plugin is not there."""
     there = (PLUGINS / f"docker-{plugin}").exists()
     return pytest.mark.skipif(not there, reason=f"{plugin} is not there: packaging/plugins fetches it")
 
 
-class Client:
+class DockerCli:
     """Against one daemon; its configuration lies in `folder`."""
 
     def __init__(self, shoald: Daemon, folder: Path) -> None:

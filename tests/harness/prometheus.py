@@ -19,9 +19,12 @@ from tests.harness.ports import free_port
 from tests.harness.wait import until
 
 RULES = Path(__file__).parents[2] / "packaging" / "monitoring" / "alerts.yaml"
-FOR, RANGE = 60, 20  # how much shorter the time is for which something has to last, and the one that is looked back
-_UNITS = {"m": 60, "h": 3600}
-Where = Callable[[], Path]  # a daemon's socket, which another run of its host has elsewhere
+FOR_DIVISOR, RANGE_DIVISOR = (
+    60,
+    20,
+)  # how much shorter the time is for which something has to last, and the one that is looked back
+_SECONDS_PER_UNIT = {"m": 60, "h": 3600}
+SocketLocator = Callable[[], Path]  # a daemon's socket, which another run of its host has elsewhere
 
 
 class Prometheus:
@@ -48,18 +51,18 @@ class Prometheus:
 
 
 @contextmanager
-def prometheus(folder: Path, jobs: Mapping[str, Mapping[str, Where]]) -> Iterator[Prometheus]:
+def prometheus(folder: Path, jobs: Mapping[str, Mapping[str, SocketLocator]]) -> Iterator[Prometheus]:
     """`jobs`: by name, and in each the instances."""
     with ExitStack() as stack:
         scraped = [
-            {"job_name": job, "static_configs": [_target(stack.enter_context(_relay(where)), name)]}
+            {"job_name": job, "static_configs": [_target(stack.enter_context(_relay_metrics(where)), name)]}
             for job, instances in jobs.items()
             for name, where in instances.items()
         ]
         by_job: dict[str, dict[str, Any]] = {}
         for one in scraped:
             by_job.setdefault(one["job_name"], {**one, "static_configs": []})["static_configs"] += one["static_configs"]
-        (folder / "rules.yaml").write_text(shortened(RULES.read_text()))
+        (folder / "rules.yaml").write_text(shorten_durations(RULES.read_text()))
         config = {
             "global": {"scrape_interval": "3s", "scrape_timeout": "3s", "evaluation_interval": "1s"},
             "rule_files": [str(folder / "rules.yaml")],
@@ -74,28 +77,28 @@ def prometheus(folder: Path, jobs: Mapping[str, Mapping[str, Where]]) -> Iterato
             )
         made = Prometheus(port)
         try:
-            until(lambda: _answers(port), "Prometheus answers")
+            until(lambda: _is_ready(port), "Prometheus answers")
             yield made
         finally:
             process.send_signal(signal.SIGTERM)
             process.wait(60)
 
 
-def shortened(rules: str) -> str:
+def shorten_durations(rules: str) -> str:
     """The rules with shorter times; thresholds are as they were."""
 
-    def by(factor: int) -> Callable[[re.Match[str]], str]:
-        return lambda found: f"{found[1]}{int(found[2]) * _UNITS[found[3]] // factor}s"
+    def divide_by(factor: int) -> Callable[[re.Match[str]], str]:
+        return lambda found: f"{found[1]}{int(found[2]) * _SECONDS_PER_UNIT[found[3]] // factor}s"
 
-    rules = re.sub(r"(\[)(\d+)([mh])(?=\])", by(RANGE), rules)
-    return re.sub(r"(for: )(\d+)([mh])\b", by(FOR), rules)
+    rules = re.sub(r"(\[)(\d+)([mh])(?=\])", divide_by(RANGE_DIVISOR), rules)
+    return re.sub(r"(for: )(\d+)([mh])\b", divide_by(FOR_DIVISOR), rules)
 
 
 def _target(port: int, name: str) -> dict[str, Any]:
     return {"targets": [f"127.0.0.1:{port}"], "labels": {"instance": name}}
 
 
-def _answers(port: int) -> bool:
+def _is_ready(port: int) -> bool:
     try:
         with urllib.request.urlopen(f"http://127.0.0.1:{port}/-/ready", timeout=30):
             return True
@@ -104,7 +107,7 @@ def _answers(port: int) -> bool:
 
 
 @contextmanager
-def _relay(where: Where) -> Iterator[int]:
+def _relay_metrics(where: SocketLocator) -> Iterator[int]:
     """A port on loopback that answers as the socket does, and with nothing where nobody listens."""
 
     class Answer(socketserver.BaseRequestHandler):

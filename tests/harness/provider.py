@@ -14,10 +14,10 @@ from aiohttp import web
 from cryptography.hazmat.primitives.asymmetric import rsa
 from yarl import URL
 
-CLIENT, SECRET = "shoal", "a secret: ä%"
+CLIENT_ID, CLIENT_SECRET = "shoal", "a secret: ä%"
 
 
-class Provider:
+class FakeOidcProvider:
     """`claims` are the person's, None once he is gone; `changed` is laid over the ID token's; `told`: whether that has all claims, else
     the user's endpoint."""
 
@@ -40,7 +40,7 @@ class Provider:
 
     def id_token(self, nonce: str = "") -> str:
         now = int(time.time())
-        about = {"iss": self.issuer, "aud": CLIENT, "iat": now, "exp": now + 300, "sub": (self.claims or {})["sub"]}
+        about = {"iss": self.issuer, "aud": CLIENT_ID, "iat": now, "exp": now + 300, "sub": (self.claims or {})["sub"]}
         more = self.claims if self.told else {}
         return self.sign({**about, **(more or {}), **({"nonce": nonce} if nonce else {}), **self.changed})
 
@@ -65,7 +65,7 @@ class Provider:
 
     async def _authorize(self, request: web.Request) -> web.Response:
         asked = dict(request.query)
-        assert (asked["client_id"], asked["response_type"]) == (CLIENT, "code")
+        assert (asked["client_id"], asked["response_type"]) == (CLIENT_ID, "code")
         assert asked["code_challenge_method"] == "S256"
         code = secrets.token_urlsafe()
         self._codes[code] = asked
@@ -99,8 +99,8 @@ class Provider:
 
 
 @asynccontextmanager
-async def provider(port: int) -> AsyncIterator[Provider]:
-    made = Provider(f"http://127.0.0.1:{port}")
+async def run_oidc_provider(port: int) -> AsyncIterator[FakeOidcProvider]:
+    made = FakeOidcProvider(f"http://127.0.0.1:{port}")
     app = web.Application()
     app.router.add_routes(made.routes())
     runner = web.AppRunner(app)

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
 
-class Proxy:
+class FreezableProxy:
     """Forwards to `target` (host:port) at `address`, while it is not frozen."""
 
     def __init__(self, target: str) -> None:
@@ -24,7 +24,7 @@ class Proxy:
         self._flowing.set()
 
     @asynccontextmanager
-    async def run(self) -> AsyncIterator[Proxy]:
+    async def run(self) -> AsyncIterator[FreezableProxy]:
         server = await asyncio.start_server(self._accept, "127.0.0.1", 0)
         self.address = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
         try:

@@ -12,24 +12,24 @@ from aiohttp import web
 
 from common import http
 from common.errors import Unavailable
-from common.identity.tls import Tls, peer_of
+from common.identity.tls import Tls, peer_from_request
 from manager.raft.core import Config, InstallSnapshot, Message, Settings
 from manager.raft.log import RaftLog
-from manager.raft.node import Options
+from manager.raft.node import RaftOptions
 from manager.raft.peers import Peers
-from tests.harness.identities import Root
+from tests.harness.identities import RootIssuer
 from tests.harness.logs import Recorder
 from tests.harness.serving import serving
 from tests.harness.wait import eventually
 
 replace = msgspec.structs.replace
-OPTIONS = Options(tick=0.01, patience=400, snapshot_every=20, keep=5, core=Settings(election=20, heartbeat=4))
+OPTIONS = RaftOptions(tick=0.01, patience=400, snapshot_every=20, keep=5, core=Settings(election=20, heartbeat=4))
 
 
-class Line:
+class InProcessTransport:
     """One member's transport: function calls, as strict about incarnations as the real one."""
 
-    def __init__(self, network: CallNetwork, member: str) -> None:
+    def __init__(self, network: InProcessNetwork, member: str) -> None:
         self._network = network
         self._member = member
         self.incarnations: dict[str, str] = {}
@@ -44,7 +44,7 @@ class Line:
         finally:
             del self._network.up[self._member]
 
-    def members(self, config: Config) -> None:
+    def update_members(self, config: Config) -> None:
         self.incarnations |= config.incarnations
 
     def send(self, message: Message) -> None:
@@ -56,16 +56,16 @@ class Line:
             raise Unavailable(f"{message.to} is not there")
 
 
-class CallNetwork:
+class InProcessNetwork:
     """Function calls. `up`: the incarnation of each member that runs, and what takes its messages. `cut`: who is cut off."""
 
     def __init__(self) -> None:
         self.up: dict[str, tuple[str, Callable[[Message], None]]] = {}
         self.cut: set[str] = set()
-        self.lines: dict[str, Line] = {}
+        self.lines: dict[str, InProcessTransport] = {}
 
-    def transport(self, member: str) -> Line:
-        self.lines[member] = Line(self, member)
+    def transport(self, member: str) -> InProcessTransport:
+        self.lines[member] = InProcessTransport(self, member)
         return self.lines[member]
 
     def address(self, member: str) -> str:
@@ -83,7 +83,7 @@ class CallNetwork:
         return True
 
 
-class Reached(Peers):
+class PartitionableTransport(Peers):
     """The real transport, except towards and from members that are cut off."""
 
     def __init__(self, network: TlsNetwork, member: str, tls: Tls) -> None:
@@ -93,11 +93,11 @@ class Reached(Peers):
     def run(
         self, incarnation: str, deliver: Callable[[Message], None], lost: Callable[[str], None]
     ) -> AbstractAsyncContextManager[None]:
-        def take(message: Message) -> None:
+        def deliver_unless_partitioned(message: Message) -> None:
             if not self._network.cuts(message):
                 deliver(message)
 
-        return super().run(incarnation, take, lost)
+        return super().run(incarnation, deliver_unless_partitioned, lost)
 
     def send(self, message: Message) -> None:
         if not self._network.cuts(message):
@@ -105,7 +105,7 @@ class Reached(Peers):
 
 
 def node_id(request: web.Request) -> str | None:
-    peer = peer_of(request)
+    peer = peer_from_request(request)
     return peer.node_id if peer else None
 
 
@@ -113,10 +113,10 @@ class TlsNetwork:
     """Mutual TLS on loopback: each of `ids` listens, whether its log runs or not."""
 
     def __init__(self, *ids: str) -> None:
-        self.root = Root()
+        self.root = RootIssuer()
         self.tls = {id: Tls(self.root.identity(id)) for id in ids}
         self._ports: dict[str, int] = {}
-        self._peers: dict[str, Reached | None] = dict.fromkeys(ids)
+        self._peers: dict[str, PartitionableTransport | None] = dict.fromkeys(ids)
         self.routes: dict[str, list[web.RouteDef]] = {}  # what a member serves beside its transport
         self.cut: set[str] = set()
 
@@ -127,8 +127,8 @@ class TlsNetwork:
                 self._ports[id] = await stack.enter_async_context(self._listen(id))
             yield
 
-    def transport(self, member: str) -> Reached:
-        made = self._peers[member] = Reached(self, member, self.tls[member])
+    def transport(self, member: str) -> PartitionableTransport:
+        made = self._peers[member] = PartitionableTransport(self, member, self.tls[member])
         return made
 
     def address(self, member: str) -> str:
@@ -149,19 +149,19 @@ class TlsNetwork:
             assert isinstance(answer, web.StreamResponse)
             return answer
 
-        app = http.application()
+        app = http.create_application()
         app.router.add_route("*", "/{path:.*}", serve)
         async with serving(app, tls=self.tls[id].server) as address:
             yield int(address.rpartition(":")[2])
 
 
-Network = CallNetwork | TlsNetwork
+Network = InProcessNetwork | TlsNetwork
 
 
-class Group:
+class RaftGroup:
     """Members by id, over `network`."""
 
-    def __init__(self, folder: Path, network: Network, options: Options = OPTIONS) -> None:
+    def __init__(self, folder: Path, network: Network, options: RaftOptions = OPTIONS) -> None:
         self._folder = folder
         self._network = network
         self._options = options
@@ -187,12 +187,12 @@ class Group:
         )
         machine, opened, end = Recorder(), asyncio.Event(), asyncio.Event()
 
-        async def live() -> None:
+        async def run_member() -> None:
             async with log.run(machine):
                 opened.set()
                 await end.wait()
 
-        life = asyncio.ensure_future(live())
+        life = asyncio.ensure_future(run_member())
         waiting = asyncio.ensure_future(opened.wait())
         await asyncio.wait((life, waiting), return_when=asyncio.FIRST_COMPLETED)
         waiting.cancel()
@@ -210,7 +210,7 @@ class Group:
 
     async def kill(self, id: str) -> None:
         """An end without goodbye."""
-        self.logs[id]._running().stop()
+        self.logs[id]._require_node().stop()
         await self.stop(id)
 
     async def close(self) -> None:
@@ -234,11 +234,11 @@ class Group:
         """Who leads of `among` (of all, where none are named), once somebody does."""
         found: list[str] = []
 
-        def leads() -> bool:
+        def has_leader() -> bool:
             found[:] = [id for id, log in self.logs.items() if log.is_leader() and (not among or id in among)]
             return bool(found)
 
-        await eventually(leads)
+        await eventually(has_leader)
         return found[0]
 
     async def others(self) -> list[str]:

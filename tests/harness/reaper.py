@@ -2,7 +2,7 @@
 
 from tests.harness.images import archive, busybox_layer, layer
 
-NAME = "reaper:1"  # for RYUK_CONTAINER_IMAGE
+REAPER_IMAGE = "reaper:1"  # for RYUK_CONTAINER_IMAGE
 _SCRIPT = b"""#!/bin/sh
 echo "$(date) Started!"
 exec nc -ll -p 8080 -e sh -c 'while read -r line; do echo "$line" >&2; echo ACK; done'
@@ -13,6 +13,6 @@ def reaper_archive() -> bytes:
     """What `docker load` reads."""
     return archive(
         [busybox_layer(), layer({"reaper": _SCRIPT})],
-        [NAME],
+        [REAPER_IMAGE],
         {"Entrypoint": ["/reaper"], "ExposedPorts": {"8080/tcp": {}}},
     )

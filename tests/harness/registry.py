@@ -21,23 +21,23 @@ from tests.harness.serving import serving
 from tests.harness.wait import until
 
 OCI = "application/vnd.oci.image."
-ACCOUNT = "Basic " + base64.b64encode(b"me:right").decode()
+BASIC_AUTH_HEADER = "Basic " + base64.b64encode(b"me:right").decode()
 IDENTITY_TOKEN = "long"  # stands for the account
-Fault = Callable[[web.Request, bytes], web.StreamResponse | None]
+FaultHook = Callable[[web.Request, bytes], web.StreamResponse | None]
 
 
 def digest_of(data: bytes) -> str:
     return "sha256:" + hashlib.sha256(data).hexdigest()
 
 
-class Registry:
+class FakeRegistry:
     """Serves `blobs` and `manifests` (by tag and digest). `faults` see each GET of a blob first, and may
     answer it; they see each upload that begins or has come, too."""
 
     def __init__(self) -> None:
         self.blobs: dict[str, bytes] = {}
         self.manifests: dict[str, tuple[str, bytes]] = {}
-        self.faults: list[Fault] = []
+        self.faults: list[FaultHook] = []
         self.token = ""  # asked for as Bearer where it is set
         self.requests: list[tuple[str, str, dict[str, str]]] = []
         self.host = ""
@@ -83,7 +83,7 @@ class Registry:
 
     async def _manifest(self, request: web.Request) -> web.StreamResponse:
         if (found := self.manifests.get(request.match_info["name"])) is None:
-            return _refuse(404, "MANIFEST_UNKNOWN", "manifest unknown")
+            return _error_response(404, "MANIFEST_UNKNOWN", "manifest unknown")
         if self.refuses_heads and request.method == "HEAD":
             return web.Response(status=405)
         kind, data = found
@@ -92,7 +92,7 @@ class Registry:
     async def _blob(self, request: web.Request) -> web.StreamResponse:
         data = self.blobs.get(request.match_info["name"])
         if data is None:
-            return _refuse(404, "BLOB_UNKNOWN", "blob unknown")
+            return _error_response(404, "BLOB_UNKNOWN", "blob unknown")
         for fault in self.faults:
             if (answer := fault(request, data)) is not None:
                 return answer
@@ -121,7 +121,7 @@ class Registry:
         if request.method == "POST":
             good = (await request.post()).get("refresh_token") == IDENTITY_TOKEN
             return web.json_response({"access_token": self.token} if good else {}, status=200 if good else 401)
-        good = request.headers.get("Authorization") == ACCOUNT
+        good = request.headers.get("Authorization") == BASIC_AUTH_HEADER
         return web.json_response({"token": self.token if good else "anonymous"})
 
     @web.middleware
@@ -130,7 +130,7 @@ class Registry:
         if self.token and request.path != "/token" and request.headers.get("Authorization") != f"Bearer {self.token}":
             error = ',error="insufficient_scope"' if "Authorization" in request.headers else ""
             challenge = f'Bearer realm="http://{self.host}/token",service="test"{error}'
-            return _refuse(401, "UNAUTHORIZED", "authentication required", {"WWW-Authenticate": challenge})
+            return _error_response(401, "UNAUTHORIZED", "authentication required", {"WWW-Authenticate": challenge})
         answer: web.StreamResponse = await handler(request)
         return answer
 
@@ -140,10 +140,10 @@ class Registry:
         app = web.Application(middlewares=[self._door], client_max_size=1 << 30)
         app.add_routes(
             [
-                web.get("/v2/", _empty),
+                web.get("/v2/", _handle_ping),
                 web.get("/token", self._token),
                 web.post("/token", self._token),
-                web.get("/v1/search", _search),
+                web.get("/v1/search", _handle_search),
                 web.get("/v2/{repository:.+}/manifests/{name}", self._manifest),
                 web.get("/v2/{repository:.+}/blobs/{name}", self._blob),
                 web.post("/v2/{repository:.+}/blobs/uploads/", self._begin),
@@ -155,16 +155,16 @@ class Registry:
             yield self.host
 
 
-async def _empty(_: web.Request) -> web.Response:
+async def _handle_ping(_: web.Request) -> web.Response:
     return web.json_response({})
 
 
-async def _search(request: web.Request) -> web.Response:
+async def _handle_search(request: web.Request) -> web.Response:
     found = [{"name": f"{request.query['q']}-{n}", "star_count": n, "is_official": n == 1} for n in range(3)]
     return web.json_response({"results": found[: int(request.query["n"])]})
 
 
-def _refuse(status: int, code: str, message: str, headers: dict[str, str] | None = None) -> web.Response:
+def _error_response(status: int, code: str, message: str, headers: dict[str, str] | None = None) -> web.Response:
     errors = {"errors": [{"code": code, "message": message}]}
     return web.json_response(errors, status=status, headers=headers)
 
@@ -198,7 +198,7 @@ def docker_registry(
             shoald.inside("docker-registry", "serve", str(folder / "config.yml")), stdout=log, stderr=log
         )
     try:
-        until(lambda: _listens(shoald, port), "the registry listens")
+        until(lambda: _is_listening(shoald, port), "the registry listens")
         yield folder / "data"
     finally:
         process.terminate()
@@ -206,6 +206,6 @@ def docker_registry(
         shutil.rmtree(folder)
 
 
-def _listens(shoald: Daemon, port: int) -> bool:
+def _is_listening(shoald: Daemon, port: int) -> bool:
     probe = ["bash", "-c", f"exec 3<>/dev/tcp/127.0.0.1/{port}"]
     return subprocess.run(shoald.inside(*probe), capture_output=True, check=False).returncode == 0

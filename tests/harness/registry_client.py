@@ -28,11 +28,11 @@ def descriptor(kind: str, data: bytes, algorithm: str = "sha256") -> dict[str, A
     return {"mediaType": kind, "digest": digest_of(data, algorithm), "size": len(data)}
 
 
-def document(**fields: Any) -> bytes:
+def encode_manifest(**fields: Any) -> bytes:
     return json.dumps({"schemaVersion": 2, **fields}).encode()
 
 
-class Answer(NamedTuple):
+class RegistryResponse(NamedTuple):
     status: int
     headers: CIMultiDictProxy[str]
     body: bytes
@@ -59,7 +59,9 @@ class RegistryClient:
     def of(self, repository: str) -> RegistryClient:
         return RegistryClient(self._http, self.url, repository)
 
-    async def ask(self, method: str, path: str, data: Any = None, headers: Mapping[str, str] | None = None) -> Answer:
+    async def ask(
+        self, method: str, path: str, data: Any = None, headers: Mapping[str, str] | None = None
+    ) -> RegistryResponse:
         """`path` below the repository, or a place that the registry told."""
         place = f"/v2/{self.repository}/{path}"
         url = (
@@ -69,7 +71,7 @@ class RegistryClient:
         )
         data = io.BytesIO(data) if isinstance(data, bytes) and len(data) > 1 << 20 else data
         async with self._http.request(method, url, data=data, headers=headers, allow_redirects=False) as answer:
-            return Answer(answer.status, answer.headers, await answer.read())
+            return RegistryResponse(answer.status, answer.headers, await answer.read())
 
     async def begin(self) -> str:
         """A new upload's place."""
@@ -79,7 +81,7 @@ class RegistryClient:
 
     async def finish(
         self, place: str, digest: str, data: Any = None, headers: Mapping[str, str] | None = None
-    ) -> Answer:
+    ) -> RegistryResponse:
         sign = "&" if "?" in place else "?"
         return await self.ask("PUT", f"{place}{sign}digest={quote(digest)}", data, headers)
 
@@ -89,7 +91,7 @@ class RegistryClient:
         assert answer.status == 201, answer
         return digest
 
-    async def put_manifest(self, data: bytes, reference: str = "", kind: str = IMAGE) -> Answer:
+    async def put_manifest(self, data: bytes, reference: str = "", kind: str = IMAGE) -> RegistryResponse:
         return await self.ask("PUT", f"manifests/{reference or digest_of(data)}", data, {"Content-Type": kind})
 
     async def put_image(self, reference: str = "", *layers: bytes, **fields: Any) -> bytes:
@@ -97,7 +99,7 @@ class RegistryClient:
         config = json.dumps({"layers": len(layers)}).encode()
         for blob in (config, *layers):
             await self.put_blob(blob)
-        data = document(
+        data = encode_manifest(
             mediaType=IMAGE,
             config=descriptor(CONFIG, config),
             layers=[descriptor(LAYER, layer) for layer in layers],

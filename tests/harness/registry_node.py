@@ -15,38 +15,38 @@ from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 from msgspec.structs import replace
 
-from common.errors import InvalidArgument, NotFound, ShoalError, Unavailable, error_of
+from common.errors import InvalidArgument, NotFound, ShoalError, Unavailable, error_from_status
 from common.model import Node, NodeStatus, RegistryContent
 from common.settings import Settings
 from common.wire import BlobSourceReply
 from manager.api.context import Context
-from manager.api.registry import Registry as Endpoints
-from manager.api.server import application
-from manager.dispatcher.directory import Directory
+from manager.api.registry import RegistryApi as Endpoints
+from manager.api.server import create_local_app
+from manager.dispatcher.directory import SubscriptionIndex
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.dispatcher.node_assignments import NodeAssignments
 from manager.loops.all import all_loops
-from manager.loops.driver import Driver
-from manager.members import Alone
-from manager.state.bootstrap import manager_node, seed
+from manager.loops.driver import LoopDriver
+from manager.members import StandaloneGroup
+from manager.state.bootstrap import bootstrap_changes, new_manager_node
 from manager.state.vault import Vault
 from manager.store.base import Put
 from manager.store.memory_log import MemoryLog
 from manager.store.store import StateStore, open_store
-from tests.harness.serving import working
+from tests.harness.serving import background_tasks
 from worker.images.config import digest_of
-from worker.images.pins import Hold
+from worker.images.pins import PinSet
 from worker.images.store import LocalImages
 from worker.node.events import EventBus
-from worker.node.refusal import Refusal
+from worker.node.refusal import RegistryError
 from worker.registry.registry import Registry
-from worker.registry.server import application as registry_application
-from worker.registry.server import running
-from worker.sharing.part import BROKEN, Stream
-from worker.sharing.supply import Upstream, Want
+from worker.registry.server import app_runner
+from worker.registry.server import create_registry_app as registry_application
+from worker.sharing.part import CONNECTION_ERRORS, BlobStream
+from worker.sharing.supply import BlobRequest, Upstream
 
 
-class Managers:
+class FakeManagerClient:
     """As worker/api/registry.py's, for one node. While `away` no manager can be asked."""
 
     def __init__(self, node_id: str, client: TestClient[Any, Any]) -> None:
@@ -54,14 +54,14 @@ class Managers:
         self.away = False
         self._client = client
 
-    async def ask(self, path: str, body: msgspec.Struct) -> bytes:
+    async def call(self, path: str, body: msgspec.Struct) -> bytes:
         if self.away:
             raise Unavailable("no manager answers")
         headers = {"Content-Type": "application/json"}
         async with self._client.post(path, data=msgspec.json.encode(body), headers=headers) as answer:
             data = await answer.read()
         if answer.status >= 400:
-            raise error_of(answer.status, msgspec.json.decode(data)["message"])
+            raise error_from_status(answer.status, msgspec.json.decode(data)["message"])
         return data
 
 
@@ -76,10 +76,10 @@ class RegistryNode:
         others: dict[str, RegistryNode],
         caches: Sequence[str] = (),
     ) -> None:
-        self.managers = Managers(node_id, client)
+        self.managers = FakeManagerClient(node_id, client)
         self.settings = Settings(root=root, state=root / "state", registry_caches=[*caches])
-        self.parts = LocalImages(self.settings, EventBus()).parts
-        self.parts.layout.make()
+        self.parts = LocalImages(self.settings, EventBus()).components
+        self.parts.layout.create_directories()
         self.registry = Registry(self.settings, self.parts, self.managers, self)
         self.up = True
         self.url = ""
@@ -91,10 +91,12 @@ class RegistryNode:
     def tell(self) -> None:
         pass
 
-    def open(self, source: BlobSourceReply, digest: str, offset: int) -> AbstractAsyncContextManager[Stream]:
+    def open(self, source: BlobSourceReply, digest: str, offset: int) -> AbstractAsyncContextManager[BlobStream]:
         raise NotImplementedError("`bring` knows all nodes itself")
 
-    async def bring(self, hold: Hold, want: Want, size: int | None = None, upstream: Upstream | None = None) -> Path:
+    async def bring(
+        self, hold: PinSet, want: BlobRequest, size: int | None = None, upstream: Upstream | None = None
+    ) -> Path:
         digest, target = want.digest, self.parts.blobs.path(want.digest)
         for other in self._others.values():
             if other is not self and other.up and digest in other.parts.blobs:
@@ -103,20 +105,20 @@ class RegistryNode:
                 return target.with_suffix(".new").rename(target)
         if upstream is None:
             raise NotFound(f"no node has {digest}")
-        data = await _all_of(upstream, digest)
+        data = await _download_blob(upstream, digest)
         if digest_of(data) != digest:
             raise InvalidArgument(f"the upstream gave something else for {digest}")
         target.write_bytes(data)
         return target
 
 
-async def _all_of(upstream: Upstream, digest: str) -> bytes:
+async def _download_blob(upstream: Upstream, digest: str) -> bytes:
     while True:
         try:
             async with upstream.open(digest, 0) as stream:
                 return b"".join([chunk async for chunk in stream.chunks])
-        except (ShoalError, Refusal, *BROKEN) as error:
-            await upstream.failed(error, progressed=False)
+        except (ShoalError, RegistryError, *CONNECTION_ERRORS) as error:
+            await upstream.handle_failure(error, progressed=False)
 
 
 class RegistryGroup:
@@ -141,8 +143,8 @@ class RegistryGroup:
         while True:
             view = self.store.view()
             for id, node in self.nodes.items():
-                told = NodeAssignments(id, Directory(), lambda: None, lambda reason: None)
-                node.registry.hold(told.complete(view).holds)
+                told = NodeAssignments(id, SubscriptionIndex(), lambda: None, lambda reason: None)
+                node.registry.set_desired(told.take_snapshot(view).holds)
             await anext(events)
 
 
@@ -153,19 +155,21 @@ async def registry_group(*names: str, caches: Sequence[str] = ()) -> AsyncIterat
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="shoal-registry-", dir="/dev/shm")))
         store = await stack.enter_async_context(open_store(MemoryLog()))
         ready = NodeStatus(state="ready")
-        nodes = [Put(replace(manager_node(name), status=ready)) for name in names]
+        nodes = [Put(replace(new_manager_node(name), status=ready)) for name in names]
         await store.commit(nodes)
-        await store.commit(seed(store.view(), names[0], ["10.0.0.0/8"]))
-        context = Context(store, Dispatcher(store), Vault(bytes(32)), Alone(names[0]), names[0], ["10.0.0.0/8"])
-        server = TestServer(application(Endpoints(context).routes(), store))
+        await store.commit(bootstrap_changes(store.view(), names[0], ["10.0.0.0/8"]))
+        context = Context(
+            store, Dispatcher(store), Vault(bytes(32)), StandaloneGroup(names[0]), names[0], ["10.0.0.0/8"]
+        )
+        server = TestServer(create_local_app(Endpoints(context).routes(), store))
         client = await stack.enter_async_context(TestClient(server))
         made: dict[str, RegistryNode] = {}
         for name in names:
             made[name] = RegistryNode(name, folder / name, client, made, caches)
-            runner = await stack.enter_async_context(running(registry_application(made[name].registry.routes())))
+            runner = await stack.enter_async_context(app_runner(registry_application(made[name].registry.routes())))
             await web.TCPSite(runner, "127.0.0.1", 0).start()
             made[name].url = "http://{}:{}".format(*runner.addresses[0][:2])
         group = RegistryGroup(store, made)
-        upkeep = (node.registry.upkeep() for node in made.values())
-        async with working(Driver(store, all_loops()).run(), group.assign(), *upkeep):
+        upkeep = (node.registry.run_background_tasks() for node in made.values())
+        async with background_tasks(LoopDriver(store, all_loops()).run(), group.assign(), *upkeep):
             yield group

@@ -25,7 +25,7 @@ import pytest
 from examples.lab import clock
 from examples.lab.host import REPO, Host
 from examples.lab.layout import Blueprint, Folder
-from tests.harness.lab import Formed
+from tests.harness.lab import ClusterLab
 
 PREVIOUS_RELEASE = "de89a830"
 _PACKAGES = ("shoal", "manager", "worker", "common", "cli")
@@ -69,7 +69,7 @@ def install_release(commit: str) -> Path:
     return prefix
 
 
-class VersionedHost(Formed.host_kind):
+class VersionedHost(ClusterLab.host_kind):
     """A host that runs the current code, or a release after `install`."""
 
     release: Path | None = None
@@ -115,8 +115,8 @@ class VersionedHost(Formed.host_kind):
         assert self.release is not None
         source = self.release / "source"
         assert self.imported_sources("-m shoal daemon") == self.imported_sources() == {source}
-        for process in self.group.own():
-            arguments = process.words()
+        for process in self.group.direct_processes():
+            arguments = process.cmdline()
             if not arguments or not Path(arguments[0]).name.startswith("python"):
                 continue
             assert arguments[0] == f"{self.release}/bin/python", arguments
@@ -124,7 +124,7 @@ class VersionedHost(Formed.host_kind):
                 assert f"PYTHONPATH={source}" in Path(f"/proc/{process.pid}/environ").read_text().split("\0")
 
 
-class VersionedLab(Formed):
+class VersionedLab(ClusterLab):
     """A lab whose hosts can run different versions."""
 
     host_kind = VersionedHost
@@ -149,6 +149,6 @@ def lab_at_time(unix_time: int, flags: Sequence[str] = (), **blueprint: Any) -> 
         for host in lab.hosts:
             host.set_clock(offset)
             # conmon does not inherit the daemon's environment, and the daemon omits log lines that are dated in its future.
-            (host.root / _CONMON_WRAPPER).write_text(f'#!/bin/sh\nLD_PRELOAD=/{clock.LIBRARY} exec conmon "$@"\n')
+            (host.root / _CONMON_WRAPPER).write_text(f'#!/bin/sh\nLD_PRELOAD=/{clock.LIBRARY_PATH} exec conmon "$@"\n')
             (host.root / _CONMON_WRAPPER).chmod(0o755)
         yield lab

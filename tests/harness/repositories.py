@@ -5,7 +5,7 @@ from pathlib import Path
 from tests.harness.machine import run
 
 
-class Repository:
+class GitRepository:
     """With a branch `main`; below `.git` is all that a web server has to give."""
 
     def __init__(self, folder: Path) -> None:

@@ -9,23 +9,25 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from tests.harness.lab import Formed, ask, containers, lab
+from tests.harness.lab import ClusterLab, call_host_api, lab, service_containers
 from tests.harness.load import load
 
 PORT = 8084
 # Answers with its version; told to stop, it first finishes what has come in, and takes no longer than that.
-PATIENT_WEB = (
+GRACEFUL_WEB_COMMAND = (
     "sh", "-c", 'trap "sleep .1; exit" TERM; mkdir /www; echo $V >/www/index.html; httpd -f -p 80 -h /www & wait; wait',
 )  # fmt: skip
-HEALTH = ("--health-cmd", "wget -qO- http://127.0.0.1/", "--health-interval", "10s")
-HEALTH += ("--health-start-period", "30s", "--health-start-interval", "500ms")  # often only until it is healthy
+HEALTH_FLAGS = ("--health-cmd", "wget -qO- http://127.0.0.1/", "--health-interval", "10s")
+HEALTH_FLAGS += ("--health-start-period", "30s", "--health-start-interval", "500ms")  # often only until it is healthy
 
 
 @contextmanager
-def web(lab: Formed, count: int, *flags: str) -> Iterator[None]:
+def web_service(lab: ClusterLab, count: int, *flags: str) -> Iterator[None]:
     """The service `web` of version 1, published at PORT."""
     words = ("service", "create", "--detach", "--no-resolve-image", "--name", "web", "--replicas", str(count))
-    lab.cluster.ask(*words, "--publish", f"{PORT}:80", "--env", "V=1", *HEALTH, *flags, "busybox", *PATIENT_WEB)
+    lab.cluster.ask(
+        *words, "--publish", f"{PORT}:80", "--env", "V=1", *HEALTH_FLAGS, *flags, "busybox", *GRACEFUL_WEB_COMMAND
+    )
     try:
         lab.cluster.until_running("web", count)
         for host in lab.hosts:
@@ -34,34 +36,36 @@ def web(lab: Formed, count: int, *flags: str) -> Iterator[None]:
         yield
     finally:
         lab.cluster.ask("service", "rm", "web")
-        lab.cluster.until(lambda: not any(containers(host, "web") for host in lab.hosts), "the service is gone")
+        lab.cluster.until(lambda: not any(service_containers(host, "web") for host in lab.hosts), "the service is gone")
 
 
-def update(lab: Formed, version: int, order: str) -> None:
+def update_to_version(lab: ClusterLab, version: int, order: str) -> None:
     """Until all tasks are of the version."""
     words = ("service", "update", "--detach", "--no-resolve-image", "--update-order", order)
     lab.cluster.ask(*words, "--update-monitor", "100ms", "--env-add", f"V={version}", "web")
 
     def completed() -> bool:
-        service = ask(lab.managers[0], "/services/web")
+        service = call_host_api(lab.managers[0], "/services/web")
         settings = service["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"]
         return settings == [f"V={version}"] and (service.get("UpdateStatus") or {}).get("State") == "completed"
 
     lab.cluster.until(completed, f"the update to version {version} is completed", timeout=90)
 
 
-def rolling(lab: Formed, order: str, requests: int, *flags: str, updates: int = 2, replicas: int = 4) -> dict[str, int]:
+def run_rolling_updates(
+    lab: ClusterLab, order: str, requests: int, *flags: str, updates: int = 2, replicas: int = 4
+) -> dict[str, int]:
     """Update the service so often, or until so many requests were answered; what was answered, and what failed."""
-    with web(lab, replicas, *flags):
+    with web_service(lab, replicas, *flags):
         with load(lab, PORT) as running:
             version = 2
             while version < 2 + updates or running.count < requests:
-                update(lab, version, order)
+                update_to_version(lab, version, order)
                 version += 1
         return running.answers
 
 
-def say(line: str) -> None:
+def print_line(line: str) -> None:
     sys.stdout.write(f"{line}\n")
 
 
@@ -73,13 +77,15 @@ def main() -> int:
     failed = 0
     with lab(managers=given.managers, workers=3 - given.managers) as made:
         for order in ("stop-first", "start-first"):
-            answers = rolling(made, order, given.requests)
+            answers = run_rolling_updates(made, order, given.requests)
             total = Counter(answers).total()
             failures = {text: count for text, count in answers.items() if not text.startswith("ok")}
             failed += sum(failures.values())
-            say(f"{order}: {total} requests, {len(answers) - len(failures)} versions, {sum(failures.values())} failed")
+            print_line(
+                f"{order}: {total} requests, {len(answers) - len(failures)} versions, {sum(failures.values())} failed"
+            )
             for text, count in failures.items():
-                say(f"  {count} × {text}")
+                print_line(f"  {count} × {text}")
     return bool(failed)
 
 

@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 from common.settings import Settings
-from worker.runtime.base import ExecSpec, Launch
+from worker.runtime.base import ExecSpec, LaunchSpec
 from worker.runtime.conmon import ConmonRuntime
 
 
@@ -19,7 +19,7 @@ async def main(folder: Path, program: str) -> None:
     print("go", flush=True)  # noqa: T201
     process = {"user": {"uid": 0, "gid": 0}, "args": ["true"], "env": ["PATH=/bin"], "cwd": "/"}
     while True:
-        await runtime.create(Launch(id="c", bundle=bundle, log=bundle / "log", log_max_size=1000, log_max_files=3))
+        await runtime.create(LaunchSpec(id="c", bundle=bundle, log=bundle / "log", log_max_size=1000, log_max_files=3))
         await runtime.start("c")
         handle = await runtime.exec("c", ExecSpec(id="e", process=process))
         if handle.streams:

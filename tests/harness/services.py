@@ -10,13 +10,13 @@ from pathlib import Path
 from typing import Any
 
 from tests.harness.daemon import Daemon
-from tests.harness.machine import Snapshot, within
+from tests.harness.machine import Snapshot, run_in_netns
 from tests.harness.wait import until
 
 IMAGE = "busybox:latest"
 SLEEP = ("sleep", "100000")
 WEB = ("sh", "-c", "mkdir /www; hostname >/www/index.html; exec httpd -f -p 80 -h /www")  # answers with its own name
-QUICK = ("--stop-signal", "KILL", "--restart-delay", "0s")
+FAST_RESTART_FLAGS = ("--stop-signal", "KILL", "--restart-delay", "0s")
 
 Task = dict[str, Any]
 
@@ -33,7 +33,7 @@ class Services:
 
     def create(self, name: str, *options: str, command: tuple[str, ...] = SLEEP) -> str:
         """`docker service create`, without waiting; its id."""
-        words = ("service", "create", "--detach", "--quiet", "--no-resolve-image", "--name", name, *QUICK)
+        words = ("service", "create", "--detach", "--quiet", "--no-resolve-image", "--name", name, *FAST_RESTART_FLAGS)
         return self.daemon.docker(*words, *options, IMAGE, *command).strip()
 
     def create_of(self, container: dict[str, Any], **more: Any) -> str:
@@ -100,13 +100,13 @@ class Services:
     ) -> list[Task]:
         """Wait until exactly `count` tasks are wanted and run, all of them `which`; those tasks."""
 
-        def settled() -> list[Task] | None:
+        def converged_tasks() -> list[Task] | None:
             wanted = [task for task in self.tasks(name) if task["DesiredState"] == "running"]
             running = [task for task in wanted if task["Status"]["State"] == "running" and which(task)]
             return running if len(running) == len(wanted) == count else None
 
         try:
-            return until(settled, f"{count} tasks of {name} run", timeout=timeout) or []
+            return until(converged_tasks, f"{count} tasks of {name} run", timeout=timeout) or []
         except AssertionError as error:
             shown = self.daemon.docker("service", "ps", "--no-trunc", name, check=False)
             raise AssertionError(f"{error}\n{shown}\n{self.daemon.tail()}") from None
@@ -147,10 +147,10 @@ class Services:
 
     def fetch(self, port: int, host: str = "127.0.0.1") -> str:
         """GET / from the daemon's own namespace; "" where nothing answers."""
-        return within(Path("/run/netns", self.daemon.netns), lambda: page(host, port))
+        return run_in_netns(Path("/run/netns", self.daemon.netns), lambda: fetch_index_page(host, port))
 
 
-def page(host: str, port: int) -> str:
+def fetch_index_page(host: str, port: int) -> str:
     with closing(http.client.HTTPConnection(host, port, timeout=3)) as connection:
         try:
             connection.request("GET", "/")

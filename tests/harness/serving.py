@@ -27,7 +27,7 @@ async def serving(
 
 
 @asynccontextmanager
-async def working(*work: Coroutine[Any, Any, object]) -> AsyncIterator[list[asyncio.Future[object]]]:
+async def background_tasks(*work: Coroutine[Any, Any, object]) -> AsyncIterator[list[asyncio.Future[object]]]:
     tasks = [*map(asyncio.ensure_future, work)]
     try:
         yield tasks

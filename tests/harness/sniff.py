@@ -14,12 +14,12 @@ from pathlib import Path
 
 from examples.lab.host import Host
 
-_ALL = 3  # ETH_P_ALL
+_ETH_P_ALL = 3  # ETH_P_ALL
 _ROOT = Path(__file__).resolve().parents[2]
 READY = "listening"
 
 
-class Seen:
+class FrameCounts:
     """Filled once the watching has ended. `kinds`: frames by kind; `texts`: the kinds of those with the text."""
 
     def __init__(self) -> None:
@@ -28,9 +28,9 @@ class Seen:
 
 
 @contextmanager
-def watched(host: Host, text: str, interface: str = "eth0") -> Iterator[Seen]:
+def capture_frames(host: Host, text: str, interface: str = "eth0") -> Iterator[FrameCounts]:
     """Watch a host's interface."""
-    seen = Seen()
+    seen = FrameCounts()
     code = f"import sys; sys.path.insert(0, {str(_ROOT)!r}); from tests.harness.sniff import main; main()"
     command = host.command(sys.executable, "-c", code, interface, text)
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
@@ -48,7 +48,7 @@ def main() -> None:
     interface, text = sys.argv[1:]
     kinds: Counter[str] = Counter()
     texts: Counter[str] = Counter()
-    with socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(_ALL)) as wire:
+    with socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(_ETH_P_ALL)) as wire:
         wire.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 26)
         wire.bind((interface, 0))
         sys.stdout.write(f"{READY}\n")
@@ -56,12 +56,12 @@ def main() -> None:
         while sys.stdin not in (ready := select.select([wire, sys.stdin], [], [])[0]):
             if wire in ready:
                 frame = wire.recv(1 << 16)
-                kinds[kind(frame)] += 1
-                texts[kind(frame)] += text.encode() in frame
+                kinds[classify_frame(frame)] += 1
+                texts[classify_frame(frame)] += text.encode() in frame
     sys.stdout.write(json.dumps({"kinds": kinds, "texts": +texts}))
 
 
-def kind(frame: bytes) -> str:
+def classify_frame(frame: bytes) -> str:
     """In words."""
     protocol = int.from_bytes(frame[12:14], "big")
     if protocol == 0x0806:

@@ -3,12 +3,12 @@
 import re
 
 
-def missing(text: str) -> str:
+def nonexistent_name(text: str) -> str:
     """What nothing is called, and as long. Of a stack `blog` it is a name of no stack."""
     return text.replace("blog", "b1og") if "blog" in text else text[::-1]
 
 
-def anonymous(said: str, name: str) -> str:
+def normalize_response(said: str, name: str) -> str:
     """An answer with N for the name that was asked for, the same for a part of it, and without the time."""
     said = re.sub(r'"Since":\d+', "", said.replace(name, "N").replace(name.upper(), "N"))
-    return said.replace("b1og", "blog") if missing("blog") in name else said
+    return said.replace("b1og", "blog") if nonexistent_name("blog") in name else said

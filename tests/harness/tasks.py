@@ -23,7 +23,7 @@ from common.model import (
 from common.wire import Assignments
 from common.wire import MembershipUpdate as MembershipMessage
 from worker.runtime.base import LogLine, LogReader
-from worker.session.base import Phase, Seen
+from worker.session.base import ContainerPhase, ObservedContainer
 
 
 def task(
@@ -52,12 +52,14 @@ def network(id: str, driver: str = "overlay") -> Network:
     return Network(id=id, spec=NetworkSpec(name=id, driver=driver, scope="swarm"))
 
 
-def wanted(*tasks: Task, **others: Any) -> Assignments:
+def make_assignments(*tasks: Task, **others: Any) -> Assignments:
     return Assignments(tasks={t.id: t for t in tasks}, **others)
 
 
-def seen(id: str = "t1", phase: Phase = Phase.CREATED, **fields: Any) -> Seen:
-    return Seen(container_id=f"container-of-{id}", phase=phase, **fields)
+def observed_container(
+    id: str = "t1", phase: ContainerPhase = ContainerPhase.CREATED, **fields: Any
+) -> ObservedContainer:
+    return ObservedContainer(container_id=f"container-of-{id}", phase=phase, **fields)
 
 
 class FakeLog:
@@ -82,7 +84,7 @@ class FakeHost:
     """A TaskHost in memory. `broken[task id]`: the error that the next prepare or start of the task raises."""
 
     def __init__(self) -> None:
-        self.containers: dict[str, Seen] = {}
+        self.containers: dict[str, ObservedContainer] = {}
         self.broken: dict[str, ShoalError] = {}
         self.always_broken: ShoalError | None = None
         self.secrets: dict[str, Secret] = {}
@@ -91,45 +93,45 @@ class FakeHost:
         self.logs: dict[str, list[LogLine]] = {}
         self.busy = 0
         self.most_busy = 0
-        self._events: asyncio.Queue[tuple[str, Seen | None]] = asyncio.Queue()
+        self._events: asyncio.Queue[tuple[str, ObservedContainer | None]] = asyncio.Queue()
 
-    async def prepare(self, task: Task, assignments: Assignments) -> Seen:
+    async def prepare(self, task: Task, assignments: Assignments) -> ObservedContainer:
         await self._work("prepare", task.id)
         if self.always_broken is not None:
             raise self.always_broken
         self.secrets.update(assignments.secrets)
         self.tasks[task.id] = task
-        self.containers.setdefault(task.id, seen(task.id))
+        self.containers.setdefault(task.id, observed_container(task.id))
         return self.containers[task.id]
 
-    async def start(self, task_id: str) -> Seen:
+    async def start(self, task_id: str) -> ObservedContainer:
         await self._work("start", task_id)
-        return self._become(task_id, phase=Phase.RUNNING, pid=4711)
+        return self._become(task_id, phase=ContainerPhase.RUNNING, pid=4711)
 
-    async def renew(self, task: Task, assignments: Assignments) -> Seen:
+    async def refresh_files(self, task: Task, assignments: Assignments) -> ObservedContainer:
         await self._work("renew", task.id)
         self.secrets.update(assignments.secrets)
         self.tasks[task.id] = task
         return self.containers[task.id]
 
-    async def stop(self, task_id: str) -> Seen | None:
+    async def stop(self, task_id: str) -> ObservedContainer | None:
         await self._work("stop", task_id)
         if task_id not in self.containers:
             return None
-        return self._become(task_id, phase=Phase.EXITED, exit_code=137, pid=0)
+        return self._become(task_id, phase=ContainerPhase.EXITED, exit_code=137, pid=0)
 
     async def remove(self, task_id: str) -> None:
         await self._work("remove", task_id)
         self.containers.pop(task_id, None)
 
-    async def observe(self) -> Mapping[str, Seen]:
+    async def observe(self) -> Mapping[str, ObservedContainer]:
         return dict(self.containers)
 
-    async def watch(self) -> AsyncIterator[tuple[str, Seen | None]]:
+    async def watch(self) -> AsyncIterator[tuple[str, ObservedContainer | None]]:
         while True:
             yield await self._events.get()
 
-    def attend(self, lead: Callable[[str, Seen], Awaitable[None]]) -> None:
+    def on_manual_stop(self, lead: Callable[[str, ObservedContainer], Awaitable[None]]) -> None:
         self.lead = lead
 
     def log(self, container_id: str) -> LogReader:
@@ -146,7 +148,7 @@ class FakeHost:
         del self.containers[task_id]
         self._events.put_nowait((task_id, None))
 
-    def _become(self, task_id: str, **fields: Any) -> Seen:
+    def _become(self, task_id: str, **fields: Any) -> ObservedContainer:
         if task_id not in self.containers:
             raise NotFound(f"No such container: {task_id}")
         self.containers[task_id] = msgspec.structs.replace(self.containers[task_id], **fields)
@@ -187,13 +189,13 @@ class FixedMembership:
     def tls_info(self) -> None:
         return None
 
-    def told(self, message: MembershipMessage) -> None:
+    def apply_update(self, message: MembershipMessage) -> None:
         self.messages.append(message)
 
-    def refused(self, reason: str) -> None:
+    def set_session_refusal(self, reason: str) -> None:
         self.refusal = reason
 
-    async def changed(self) -> None:
+    async def wait_for_change(self) -> None:
         await self._changed.wait()
 
     def become(self, node_id: str) -> None:

@@ -18,7 +18,7 @@ services:
 """
 
 
-def serves_and_is_reached_by_name(folder: Path) -> None:
+def check_ports_and_aliases(folder: Path) -> None:
     (folder / "index.html").write_text("served")
     with Network() as network:
         web = DockerContainer("busybox").with_command("httpd -f -h /www").with_exposed_ports(80)
@@ -33,7 +33,7 @@ def serves_and_is_reached_by_name(folder: Path) -> None:
                 assert client.get_logs()[0] == b"served"
 
 
-def takes_files_and_settings(folder: Path) -> None:
+def check_files_and_environment(folder: Path) -> None:
     box = (
         DockerContainer("busybox")
         .with_command("sh -c 'echo ready; exec sleep 1000'")
@@ -47,7 +47,7 @@ def takes_files_and_settings(folder: Path) -> None:
     assert (folder / "out").read_text() == "copied"
 
 
-def composes(folder: Path) -> None:
+def check_compose(folder: Path) -> None:
     (folder / "compose.yaml").write_text(COMPOSE)
     with DockerCompose(folder, wait=False) as compose:
         host, port = compose.get_service_host_and_port("web", 80)
@@ -57,6 +57,6 @@ def composes(folder: Path) -> None:
 
 
 if __name__ == "__main__":
-    for step in (serves_and_is_reached_by_name, takes_files_and_settings, composes):
+    for step in (check_ports_and_aliases, check_files_and_environment, check_compose):
         with TemporaryDirectory() as name:
             step(Path(name))

@@ -5,7 +5,7 @@ from collections.abc import Collection, Iterator
 from pathlib import Path
 
 
-def files(folder: Path, *, without: Collection[str] = ()) -> Iterator[Path]:
+def unique_files(folder: Path, *, without: Collection[str] = ()) -> Iterator[Path]:
     """Each file below the folder once: the busybox image has one under four hundred names. `without`: folders by name or path."""
     seen = set()
     for place, folders, names in os.walk(folder):
@@ -20,12 +20,12 @@ def files(folder: Path, *, without: Collection[str] = ()) -> Iterator[Path]:
                 yield entry
 
 
-def holding(folder: Path, *needles: bytes, without: Collection[str] = ()) -> list[Path]:
+def files_containing(folder: Path, *needles: bytes, without: Collection[str] = ()) -> list[Path]:
     """The files with one of these in them."""
-    return [file for file in files(folder, without=without) if _has(file, needles)]
+    return [file for file in unique_files(folder, without=without) if _contains_any(file, needles)]
 
 
-def _has(file: Path, needles: tuple[bytes, ...]) -> bool:
+def _contains_any(file: Path, needles: tuple[bytes, ...]) -> bool:
     try:
         data = file.read_bytes()
     except OSError:  # it went meanwhile, or is a namespace

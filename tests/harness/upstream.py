@@ -49,7 +49,7 @@ class Upstream:
             (self._folder / "htpasswd").write_text(run("htpasswd", "-nbB", "-C", "4", *self._account))
             config["auth"] = {"htpasswd": {"realm": "test", "path": str(self._folder / "htpasswd")}}
         (self._folder / "config.yml").write_text(json.dumps(config))
-        enter = ["nsenter", f"--target={self._lab.rack.alive().pid}", "--net", "--"]
+        enter = ["nsenter", f"--target={self._lab.rack.require_init().pid}", "--net", "--"]
         with open(self._log, "ab") as log:
             serve = [*enter, "docker-registry", "serve", str(self._folder / "config.yml")]
             self._process = subprocess.Popen(serve, stdout=log, stderr=log)

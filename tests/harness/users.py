@@ -18,26 +18,28 @@ from common.identity import requests
 from common.settings import Settings
 from manager.api import server as manager_server
 from manager.api.routes import routes as manager_routes
-from manager.api.signin import SignIn
-from manager.api.tickets import Tickets
+from manager.api.signin import OidcApi
+from manager.api.tickets import TicketsApi
 from manager.api.users import PATH
 from manager.remote.managers import NoManagers
-from tests.harness.certificates import Authority
+from tests.harness.certificates import CertificateAuthority
 from tests.harness.manager import Manager, manager
 from tests.harness.ports import free_port
-from tests.harness.serving import working
+from tests.harness.serving import background_tasks
 from worker.api import server
-from worker.api.page import Page
-from worker.api.roles import Roles
+from worker.api.page import PublicEndpoints
+from worker.api.roles import ApiAuthenticator
 from worker.api.tls import ApiTls
-from worker.membership.manager import Manager as Client
-from worker.membership.users import Users
+from worker.membership.manager import ManagerApi as Client
+from worker.membership.users import UserAuthenticator
 
 
-class Door:
+class UserApi:
     """`host` is where the API listens; `authority` signs for those who are as good as root there."""
 
-    def __init__(self, host: str, authority: Authority, chief: Manager, client: Client, users: Users) -> None:
+    def __init__(
+        self, host: str, authority: CertificateAuthority, chief: Manager, client: Client, users: UserAuthenticator
+    ) -> None:
         self.host = host
         self.authority = authority
         self.chief = chief
@@ -46,7 +48,7 @@ class Door:
 
     async def call(self, method: str, path: str, body: object = None) -> Any:
         """As root, at the manager."""
-        answer = await self._client.ask(method, path, body)
+        answer = await self._client.call(method, path, body)
         return msgspec.json.decode(answer) if answer else None
 
     async def token(self, name: str, role: str, *stacks: str, **wish: Any) -> str:
@@ -55,7 +57,7 @@ class Door:
 
     async def certified(self, name: str, role: str, *stacks: str) -> ssl.SSLContext:
         """The client's side of TLS with the certificate of a new user."""
-        key, csr = requests.make_key()
+        key, csr = requests.generate_key_and_csr()
         answer = await self.call("POST", PATH, {"Name": name, "Role": role, "Stacks": stacks, "CSR": csr})
         context = self.context()
         with NamedTemporaryFile("w") as file:
@@ -65,7 +67,7 @@ class Door:
         return context
 
     def context(self, files: tuple[Path, Path] | None = None) -> ssl.SSLContext:
-        context = trust.context(self.authority.file)
+        context = trust.create_client_context(self.authority.file)
         if files is not None:
             context.load_cert_chain(*files)
         return context
@@ -83,9 +85,9 @@ Routes = Callable[[Client], Iterable[web.RouteDef]]
 
 
 @asynccontextmanager
-async def door(folder: Path, routes: Routes, *, page: bool = False, **more: Any) -> AsyncIterator[Door]:
+async def serve_user_api(folder: Path, routes: Routes, *, page: bool = False, **more: Any) -> AsyncIterator[UserApi]:
     """`routes` are the API's, made with what asks the manager; `page`: with the dashboard's; `more`: settings."""
-    authority, host = Authority(folder / "pki"), f"127.0.0.1:{free_port()}"
+    authority, host = CertificateAuthority(folder / "pki"), f"127.0.0.1:{free_port()}"
     certificate, key = authority.issue("server", use="server")
     settings = Settings(
         state=folder,
@@ -100,12 +102,16 @@ async def door(folder: Path, routes: Routes, *, page: bool = False, **more: Any)
             manages=True, alone=False, refusal=str, identity=chief.identity, client_context=lambda: None
         )
         membership.changed = asyncio.Event().wait
-        tickets, sign_in = Tickets(NoManagers(chief.store)), SignIn(chief.context, settings)
-        app = manager_server.application(
+        tickets, sign_in = TicketsApi(NoManagers(chief.store)), OidcApi(chief.context, settings)
+        app = manager_server.create_local_app(
             [*manager_routes(chief.context), *tickets.routes(), *sign_in.routes()], chief.store
         )
         async with manager_server.serve(app, settings.manager_socket), Client(settings, membership) as client:
-            users, tls = Users(client, membership), ApiTls(settings, membership, client)
-            api = server.application(routes(client), Roles(users, tls).check, page=Page(users).answer if page else None)
-            async with working(users.run(), tls.run()), server.serve(api, settings, tls):
-                yield Door(host, authority, chief, client, users)
+            users, tls = UserAuthenticator(client, membership), ApiTls(settings, membership, client)
+            api = server.create_api_app(
+                routes(client),
+                ApiAuthenticator(users, tls).authenticate,
+                page=PublicEndpoints(users).dispatch if page else None,
+            )
+            async with background_tasks(users.run(), tls.run()), server.serve_api(api, settings, tls):
+                yield UserApi(host, authority, chief, client, users)

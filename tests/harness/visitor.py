@@ -9,7 +9,7 @@ from typing import Any
 
 from tests.harness.daemon import Daemon
 
-_LOOP = """
+_CLIENT_SCRIPT = """
 import collections, json, sys, threading, urllib.request
 ended, answers = threading.Event(), collections.Counter()
 threading.Thread(target=lambda: (sys.stdin.read(), ended.set()), daemon=True).start()
@@ -23,7 +23,7 @@ print(json.dumps(answers))
 """
 
 
-class Visit:
+class RequestResults:
     """`answers`, once the visit is over: how often each body came. Failures count as "failed: …"."""
 
     answers: dict[str, int]
@@ -34,12 +34,12 @@ class Visit:
 
 
 @contextmanager
-def visitor(daemon: Daemon, port: int) -> Iterator[Visit]:
+def continuous_requests(daemon: Daemon, port: int) -> Iterator[RequestResults]:
     """Fetch / from outside of the daemon's host for the length of the block."""
     url = f"http://{daemon.address}:{port}/"
-    command = ["nsenter", f"--net=/run/netns/{daemon.outside}", "--", sys.executable, "-c", _LOOP, url]
+    command = ["nsenter", f"--net=/run/netns/{daemon.outside}", "--", sys.executable, "-c", _CLIENT_SCRIPT, url]
     process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
-    visit = Visit()
+    visit = RequestResults()
     try:
         yield visit
         output, _ = process.communicate(timeout=30)

@@ -5,7 +5,7 @@ import time
 from collections.abc import Callable
 from typing import TypeVar
 
-from examples.lab.processes import crowd, rest
+from examples.lab.processes import load_factor, sleep_between_polls
 
 T = TypeVar("T")
 
@@ -21,15 +21,15 @@ def until(
         value = condition()
         if value:
             return value
-        if (passed := time.monotonic() - began) > timeout * crowd():
+        if (passed := time.monotonic() - began) > timeout * load_factor():
             raise AssertionError(f"not so after {passed:.0f} s: {what() if callable(what) else what} (last: {value!r})")
-        rest(asked, every)
+        sleep_between_polls(asked, every)
 
 
 async def eventually(condition: Callable[[], bool], *, timeout: float = 30.0) -> None:
     """The same on an event loop, for what goes on there."""
     began = time.monotonic()
     while not condition():
-        if (passed := time.monotonic() - began) > timeout * crowd():
+        if (passed := time.monotonic() - began) > timeout * load_factor():
             raise AssertionError(f"not so after {passed:.0f} s")
         await asyncio.sleep(0.005)

@@ -35,19 +35,19 @@ from common import metrics
 _REPO = Path(__file__).resolve().parents[2]
 _DAEMON = ["shoal", "daemon"]
 _CHILDREN = ["worker.images.child", "worker.build.files.helper", "worker.copies.child"]
-_OF_TESTS = ["tests.harness.network_child", "tests.harness.runtime_child"]
+_TEST_CHILDREN = ["tests.harness.network_child", "tests.harness.runtime_child"]
 _PARENTS = (_DAEMON, ["tests.harness.image_worker"])  # they have children, and a stock for them
 _COMMAND = ["shoal", "-H"]
-_WARM = (*_PARENTS, ["shoal", "manager"], _COMMAND, *([name] for name in _CHILDREN + _OF_TESTS))
-_LATER = (
+_FORKABLE = (*_PARENTS, ["shoal", "manager"], _COMMAND, *([name] for name in _CHILDREN + _TEST_CHILDREN))
+_LAZY_IMPORTS = (
     "cryptography.hazmat.backends.openssl.backend",
     "encodings.idna",
     "manager.ca.certificates",
     "manager.raft.log",
     "manager.raft.peers",
 )
-_LOADED = ("shoal.daemon", "worker.daemon", "manager.daemon", *_CHILDREN, *_LATER)
-_NEW_PROGRAM = (
+_PRELOADED_MODULES = ("shoal.daemon", "worker.daemon", "manager.daemon", *_CHILDREN, *_LAZY_IMPORTS)
+_EXEC_ONLY_OPTIONS = (
     "executable",
     "preexec_fn",
     "pass_fds",
@@ -56,32 +56,32 @@ _NEW_PROGRAM = (
     "gids",
     "uid",
 )  # options that a fork would not heed
-_LONGEST = 1 << 20  # bytes of a request
-_ROOM = 1000  # bytes for the command line that others see
+_MAX_REQUEST_BYTES = 1 << 20  # bytes of a request
+_CMDLINE_BYTES = 1000  # bytes for the command line that others see
 
 _CLONE3, _CLONE_PARENT, _CLONE_NEWNET = 435, 0x8000, 0x40000000
-_HOST = _CLONE_NEWNET | 0x2E020000  # and its mounts, cgroups, host name, IPC and processes
+_HOST_NAMESPACES = _CLONE_NEWNET | 0x2E020000  # and its mounts, cgroups, host name, IPC and processes
 
 
 class Popen(subprocess.Popen):
     def _execute_child(self, args: Any, *rest: Any) -> None:
         given = inspect.signature(super()._execute_child).bind(args, *rest).arguments
-        wish = None if any(given[name] for name in _NEW_PROGRAM) else _wish(args)
+        wish = None if any(given[name] for name in _EXEC_ONLY_OPTIONS) else _fork_request(args)
         if wish is None:
             super()._execute_child(args, *rest)
             return
         pipes = [given[name] for name in ("p2cread", "p2cwrite", "c2pread", "c2pwrite", "errread", "errwrite")]
         files = [own if pipe == -1 else pipe for own, pipe in enumerate((pipes[0], pipes[3], pipes[5]))]
-        wish |= _surroundings(given["cwd"], given["env"]) | {"session": given["start_new_session"]}
+        wish |= _process_attributes(given["cwd"], given["env"]) | {"session": given["start_new_session"]}
         try:
-            self.pid = _stock().start(wish, files)
+            self.pid = _get_fork_server().start(wish, files)
             self._child_created = True
         finally:
             self._close_pipe_fds(*pipes)
 
 
 @contextmanager
-def children() -> Iterator[None]:
+def use_fork_server() -> Iterator[None]:
     """This process starts its children as a daemon does, from a stock: for tests that run parts of a daemon themselves."""
     before, subprocess.Popen = subprocess.Popen, Popen  # type: ignore[misc]
     try:
@@ -98,11 +98,13 @@ def launch(
     env = {**os.environ, "PYTHONPATH": str(_REPO), **(settings or {})}
     place = {"host": host, "groups": [str(group) for group in groups]}
     with open(os.devnull) as null:
-        pid = _stock(preload).start({"words": words, **place, **_surroundings("/", env)}, [null.fileno(), log, log])
+        pid = _get_fork_server(preload).start(
+            {"words": words, **place, **_process_attributes("/", env)}, [null.fileno(), log, log]
+        )
     assert os.waitpid(pid, 0)[1] == 0, f"{words} could not begin in the host"
 
 
-def _surroundings(cwd: Any, env: Any) -> dict[str, Any]:
+def _process_attributes(cwd: Any, env: Any) -> dict[str, Any]:
     return {
         "cwd": os.fspath(cwd or os.getcwd()),
         "env": dict(os.environ if env is None else env),
@@ -111,18 +113,18 @@ def _surroundings(cwd: Any, env: Any) -> dict[str, Any]:
     }
 
 
-def _wish(args: Any) -> dict[str, Any] | None:
+def _fork_request(args: Any) -> dict[str, Any] | None:
     """What a command line asks for; None where a new interpreter has to run it."""
     words = list(args) if isinstance(args, list | tuple) else []
     net = None
     if words[:1] == ["nsenter"] and words[1].startswith("--net=") and words[2] == "--":
         net, words = words[1].removeprefix("--net="), words[3:]
-    if words[:2] != [sys.executable, "-m"] or not _is_one(words, _WARM):
+    if words[:2] != [sys.executable, "-m"] or not _matches_any(words, _FORKABLE):
         return None
     return {"words": words, "net": net}
 
 
-def _is_one(words: list[str], starts: Iterable[list[str]]) -> bool:
+def _matches_any(words: list[str], starts: Iterable[list[str]]) -> bool:
     return any(words[2:][: len(start)] == start for start in starts)
 
 
@@ -131,7 +133,7 @@ def _umask() -> int:
     return int(line.split()[1], 8)
 
 
-class _Stock:
+class _ForkServerClient:
     """The caller's end of the line to its stock."""
 
     def __init__(self, line: socket.socket) -> None:
@@ -147,21 +149,21 @@ class _Stock:
         return int(answer)
 
 
-_own: dict[str, _Stock] = {}  # by the library that they preload, mostly none
+_fork_servers: dict[str, _ForkServerClient] = {}  # by the library that they preload, mostly none
 
 
-def _stock(preload: str = "") -> _Stock:
+def _get_fork_server(preload: str = "") -> _ForkServerClient:
     """This process's own. A daemon that came from a stock has had one from its start."""
-    if preload not in _own:
-        _own[preload] = _open(preload)
-    return _own[preload]
+    if preload not in _fork_servers:
+        _fork_servers[preload] = _start_fork_server(preload)
+    return _fork_servers[preload]
 
 
-def _open(preload: str) -> _Stock:
-    ours, theirs = _pair()
+def _start_fork_server(preload: str) -> _ForkServerClient:
+    ours, theirs = _socket_pair()
     with theirs:
         process = subprocess.Popen(
-            [sys.executable, "-m", __name__, " " * _ROOM],
+            [sys.executable, "-m", __name__, " " * _CMDLINE_BYTES],
             stdin=theirs,
             stdout=subprocess.DEVNULL,
             cwd=_REPO,
@@ -174,13 +176,13 @@ def _open(preload: str) -> _Stock:
         process.wait()
 
     atexit.register(close)
-    return _Stock(ours)
+    return _ForkServerClient(ours)
 
 
-def _pair() -> tuple[socket.socket, socket.socket]:
+def _socket_pair() -> tuple[socket.socket, socket.socket]:
     pair = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     for end in pair:
-        end.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _LONGEST)
+        end.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _MAX_REQUEST_BYTES)
     return pair
 
 
@@ -188,31 +190,31 @@ def _pair() -> tuple[socket.socket, socket.socket]:
 
 
 def main() -> NoReturn:
-    _load()
+    _preload_modules()
     line = socket.socket(fileno=0)
     while True:
-        wish, files = _next(line)
+        wish, files = _serve_fork_requests(line)
         line.close()
-        _settle(wish, files)
-        if _is_one(wish["words"], _PARENTS):
-            ours, line = _pair()
+        _set_up_child(wish, files)
+        if _matches_any(wish["words"], _PARENTS):
+            ours, line = _socket_pair()
             if os.fork() == 0:
                 ours.close()
-                _put_away()
+                _detach_stdio()
                 continue
             line.close()
-            _own[""] = _Stock(ours)
+            _fork_servers[""] = _ForkServerClient(ours)
             subprocess.Popen = Popen
-        _call_it(wish["words"])
-        _run(wish["words"][2:])
+        _set_cmdline(wish["words"])
+        _run_module(wish["words"][2:])
 
 
-def _load() -> None:
+def _preload_modules() -> None:
     """As the entry points do it."""
-    from shoal.__main__ import _lighten
+    from shoal.__main__ import _optimize_imports
 
-    _lighten()
-    for name in (*_LOADED, *_commands(catalog.ROOT)):
+    _optimize_imports()
+    for name in (*_PRELOADED_MODULES, *_command_modules(catalog.ROOT)):
         importlib.import_module(name)
     for name in ("shoal.__main__", *_CHILDREN):  # they run anew, as __main__
         del sys.modules[name]
@@ -220,22 +222,22 @@ def _load() -> None:
     gc.freeze()
 
 
-def _commands(table: dict[str, catalog.Entry]) -> Iterator[str]:
+def _command_modules(table: dict[str, catalog.CommandEntry]) -> Iterator[str]:
     """The modules of the command line's commands."""
     for entry in table.values():
         if isinstance(entry.target, str):
             yield entry.target.partition(":")[0]
         else:
-            yield from _commands(entry.target)
+            yield from _command_modules(entry.target)
 
 
-def _next(line: socket.socket) -> tuple[dict[str, Any], list[int]]:
+def _serve_fork_requests(line: socket.socket) -> tuple[dict[str, Any], list[int]]:
     """Answer requests. Returns in a new process only, with what it is to be; the stock itself ends with its owner."""
     while True:
-        data, files, _, _ = socket.recv_fds(line, _LONGEST, 3)
+        data, files, _, _ = socket.recv_fds(line, _MAX_REQUEST_BYTES, 3)
         if not data:
             os._exit(0)
-        pid = _fork_beside()
+        pid = _fork_sibling()
         if pid == 0:
             return json.loads(data), files
         line.send(str(pid).encode())
@@ -243,7 +245,7 @@ def _next(line: socket.socket) -> tuple[dict[str, Any], list[int]]:
             os.close(file)
 
 
-def _fork_beside() -> int:
+def _fork_sibling() -> int:
     """os.fork, but the new process is a child of this one's parent."""
     python, how = ctypes.pythonapi, (ctypes.c_uint64 * 8)(_CLONE_PARENT)
     python.PyOS_BeforeFork()
@@ -256,20 +258,20 @@ def _fork_beside() -> int:
     return pid
 
 
-def _settle(wish: dict[str, Any], files: list[int]) -> None:
+def _set_up_child(wish: dict[str, Any], files: list[int]) -> None:
     """Have of the process what a new one would have."""
     for number, file in enumerate(files):
         os.dup2(file, number)
         os.close(file)
     if net := wish.get("net"):
-        _enter(os.open(net, os.O_RDONLY), _CLONE_NEWNET)
+        _enter_namespaces(os.open(net, os.O_RDONLY), _CLONE_NEWNET)
     if host := wish.get("host"):
         for group in wish["groups"]:
             Path(group).write_text(str(os.getpid()))
-        _enter(os.pidfd_open(host), _HOST)
-        _leave_to(lambda pid: os.waitpid(pid, 0))
+        _enter_namespaces(os.pidfd_open(host), _HOST_NAMESPACES)
+        _continue_in_child(lambda pid: os.waitpid(pid, 0))
         os.setsid()
-        _leave_to(_until_renamed)
+        _continue_in_child(_wait_for_cmdline)
     if wish.get("session"):
         os.setsid()
     os.chdir(wish["cwd"])
@@ -279,26 +281,26 @@ def _settle(wish: dict[str, Any], files: list[int]) -> None:
     os.environ.update(wish["env"])
 
 
-def _enter(namespaces: int, kinds: int) -> None:
+def _enter_namespaces(namespaces: int, kinds: int) -> None:
     assert ctypes.CDLL(None).setns(namespaces, kinds) == 0, "the namespace cannot be entered"
     os.close(namespaces)
 
 
-def _leave_to(parent: Callable[[int], object]) -> None:
+def _continue_in_child(parent: Callable[[int], object]) -> None:
     """Go on in a child of this process, which does `parent` with its pid, and ends."""
     if pid := os.fork():
         parent(pid)
         os._exit(0)
 
 
-def _until_renamed(pid: int) -> None:
+def _wait_for_cmdline(pid: int) -> None:
     """Until it has its own command line: by that the lab knows a host's processes."""
     name = Path("/proc/self/cmdline").read_bytes()
     while Path(f"/proc/{pid}/cmdline").read_bytes() == name:
         time.sleep(0.001)
 
 
-def _put_away() -> None:
+def _detach_stdio() -> None:
     """Be a stock: hold none of the files of the daemon that it is for."""
     null = os.open(os.devnull, os.O_RDWR)
     for number in range(3):
@@ -306,7 +308,7 @@ def _put_away() -> None:
     os.close(null)
 
 
-def _call_it(words: list[str]) -> None:
+def _set_cmdline(words: list[str]) -> None:
     """Let this be the command line that others see, as far as there is room."""
     fields = Path("/proc/self/stat").read_text().rpartition(")")[2].split()
     begin, end = (int(field) for field in fields[45:47])  # proc(5): arg_start and arg_end, counted from the state
@@ -314,10 +316,10 @@ def _call_it(words: list[str]) -> None:
     ctypes.memmove(begin, text[: end - begin - 1].ljust(end - begin, b"\0"), end - begin)
 
 
-def _run(words: list[str]) -> NoReturn:
+def _run_module(words: list[str]) -> NoReturn:
     """`python -m WORDS…`, to its end. What it leaves goes with the process."""
     module, *sys.argv[1:] = words
-    metrics._STARTED = time.time()
+    metrics._START_TIME = time.time()
     gc.enable()
     code: Any = 0
     try:

@@ -12,20 +12,20 @@ import aiohttp
 from aiohttp import WSMsgType, web
 from aiohttp.abc import AbstractResolver, ResolveResult
 
-from common.model import WebAddress
+from common.model import WebRoute
 from common.wire import Backend, ServiceEndpoint
 from tests.harness.netns import Host, host
 from tests.harness.wait import eventually
 from worker.web.accesslog import AccessLog
-from worker.web.plan import Needs
+from worker.web.plan import ProxyInputs
 from worker.web.proxy import WebProxy
 
 PORT = 8000  # of tasks
-HERE = "127.0.0.1"
-_BETWEEN = "\x1e"
+LOOPBACK_ADDRESS = "127.0.0.1"
+_FIELD_SEPARATOR = "\x1e"
 
 
-class Answer(NamedTuple):
+class CurlResponse(NamedTuple):
     status: int
     headers: dict[str, str]
     body: str
@@ -36,7 +36,7 @@ class Answer(NamedTuple):
         return json.loads(self.body)
 
 
-class Front:
+class ProxyTestbed:
     """`lead` to services, each with addresses and tasks; `get` by curl, as one of this machine or from `outside`. `folder` is empty.
     `log`: the file where requests are noted."""
 
@@ -63,33 +63,40 @@ class Front:
     async def end(self) -> None:
         await self.lead()
         self._cancel()
-        await eventually(lambda: not any(one.processes.alive for one in (*self._before, self.proxy)))
+        await eventually(lambda: not any(one.processes.running_pids for one in (*self._before, self.proxy)))
 
     def _cancel(self) -> None:
         for one in self._running:
             one.cancel()
 
-    async def lead(self, *services: ServiceEndpoint, needs: Needs | None = None) -> None:
-        await self.proxy.program(services, needs or Needs(), (), lambda address: True)
+    async def lead(self, *services: ServiceEndpoint, needs: ProxyInputs | None = None) -> None:
+        await self.proxy.set_endpoints(services, needs or ProxyInputs(), (), lambda address: True)
 
-    async def get(self, url: str, *options: str, outside: bool = False) -> Answer:
-        address = self.where.address if outside else HERE
+    async def get(self, url: str, *options: str, outside: bool = False) -> CurlResponse:
+        address = self.where.address if outside else LOOPBACK_ADDRESS
         namespace = self.where.outside if outside else self.where.inside
         command = ["nsenter", f"--net={namespace}", "--", "curl", "-sk", "--path-as-is", "--max-time", "20"]
-        told = ("-w", f"{_BETWEEN}%{{http_code}}{_BETWEEN}%{{header_json}}", "--connect-to", f"::{address}:")
+        told = (
+            "-w",
+            f"{_FIELD_SEPARATOR}%{{http_code}}{_FIELD_SEPARATOR}%{{header_json}}",
+            "--connect-to",
+            f"::{address}:",
+        )
         process = await asyncio.create_subprocess_exec(*command, *told, *options, url, stdout=asyncio.subprocess.PIPE)
         out, _ = await process.communicate()
-        body, status, headers = out.decode().split(_BETWEEN)
-        return Answer(int(status), {name: values[-1] for name, values in json.loads(headers or "{}").items()}, body)
+        body, status, headers = out.decode().split(_FIELD_SEPARATOR)
+        return CurlResponse(
+            int(status), {name: values[-1] for name, values in json.loads(headers or "{}").items()}, body
+        )
 
 
-def service(id: str, *web: WebAddress, tasks: tuple[str, ...] = ("127.0.1.1",)) -> ServiceEndpoint:
+def service(id: str, *web: WebRoute, tasks: tuple[str, ...] = ("127.0.1.1",)) -> ServiceEndpoint:
     """Each task by its address, where one of `tasks` listens."""
     backends = [Backend(task_id=task, address=task, web_port=PORT) for task in tasks]
     return ServiceEndpoint(service_id=id, service_name=id, network_id="ingress", web=[*web], backends=backends)
 
 
-def through(address: str) -> aiohttp.ClientSession:
+def client_pinned_to(address: str) -> aiohttp.ClientSession:
     """A client for which every name is at this address, and every certificate good."""
     return aiohttp.ClientSession(connector=aiohttp.TCPConnector(resolver=_Resolver(address), ssl=False))
 
@@ -107,10 +114,10 @@ class _Resolver(AbstractResolver):
 
 
 @asynccontextmanager
-async def front(folder: Path, *tasks: str, log: Path | None = None) -> AsyncIterator[Front]:
+async def proxy_testbed(folder: Path, *tasks: str, log: Path | None = None) -> AsyncIterator[ProxyTestbed]:
     with host() as where:
-        async with asyncio.TaskGroup() as group, serving(*tasks or ("127.0.1.1",)):
-            made = Front(where, folder, group, log)
+        async with asyncio.TaskGroup() as group, echo_backends(*tasks or ("127.0.1.1",)):
+            made = ProxyTestbed(where, folder, group, log)
             try:
                 yield made
             finally:
@@ -118,12 +125,12 @@ async def front(folder: Path, *tasks: str, log: Path | None = None) -> AsyncIter
 
 
 @asynccontextmanager
-async def serving(*addresses: str) -> AsyncIterator[None]:
+async def echo_backends(*addresses: str) -> AsyncIterator[None]:
     """Tasks that answer as `_told` says."""
     runners = []
     for address in addresses:
         application = web.Application(client_max_size=1 << 30)
-        application.router.add_route("*", "/{rest:.*}", _told)
+        application.router.add_route("*", "/{rest:.*}", _handle_request)
         runner = web.AppRunner(application, shutdown_timeout=0.1)
         await runner.setup()
         await web.TCPSite(runner, address, PORT, reuse_address=True).start()
@@ -135,21 +142,21 @@ async def serving(*addresses: str) -> AsyncIterator[None]:
             await runner.cleanup()
 
 
-async def _told(request: web.Request) -> web.StreamResponse:
+async def _handle_request(request: web.Request) -> web.StreamResponse:
     """/status/N answers with that, /socket repeats, /events tells two things with a pause, /slow takes a second, /verify knows tom's
     session; all else tells what came."""
     if request.path.startswith("/status/"):
         return web.Response(status=int(request.path.rpartition("/")[2]), text="the task's own page")
     if request.path == "/socket":
-        return await _repeated(request)
+        return await _echo_websocket(request)
     if request.path == "/events":
-        return await _events(request)
+        return await _stream_events(request)
     if request.path == "/slow":
         await asyncio.sleep(1)
     if request.path == "/verify":
-        return _verified(request)
+        return _handle_forward_auth(request)
     told = {
-        "task": _address(request),
+        "task": _local_address(request),
         "path": request.raw_path,
         "headers": {name.lower(): value for name, value in request.headers.items()},
         "length": len(await request.read()),
@@ -157,28 +164,28 @@ async def _told(request: web.Request) -> web.StreamResponse:
     return web.json_response(told)
 
 
-def _address(request: web.Request) -> str:
+def _local_address(request: web.Request) -> str:
     assert request.transport is not None
     return str(request.transport.get_extra_info("sockname")[0])
 
 
-def _verified(request: web.Request) -> web.Response:
+def _handle_forward_auth(request: web.Request) -> web.Response:
     if request.cookies.get("session") == "tom":
         return web.Response(headers={"Remote-User": "tom"})
     asked = "{}://{}{}".format(*(request.headers[f"X-Forwarded-{name}"] for name in ("Proto", "Host", "Uri")))
     return web.Response(status=302, headers={"Location": f"https://{request.host}/?to={asked}"})
 
 
-async def _repeated(request: web.Request) -> web.WebSocketResponse:
+async def _echo_websocket(request: web.Request) -> web.WebSocketResponse:
     answer = web.WebSocketResponse()
     await answer.prepare(request)
     async for message in answer:
         if message.type is WSMsgType.TEXT:
-            await answer.send_str(f"{_address(request)} {message.data}")
+            await answer.send_str(f"{_local_address(request)} {message.data}")
     return answer
 
 
-async def _events(request: web.Request) -> web.StreamResponse:
+async def _stream_events(request: web.Request) -> web.StreamResponse:
     response = web.StreamResponse(headers={"Content-Type": "text/event-stream"})
     await response.prepare(request)
     for number in range(2):

@@ -16,33 +16,40 @@ from aiohttp.test_utils import TestClient, TestServer
 from msgspec.structs import replace
 
 from common import trust
-from common.doctor import NODES, Wish
+from common.doctor import CLUSTER_DOCTOR_PATH, DiagnosisRequest
 from common.errors import Forbidden
 from common.identity import Identity, requests
-from common.identity.identity import first_identity
-from common.identity.requests import RENEW
-from common.identity.tls import LOCKED, SERVER_NAME, Peer, Tls, pinned
+from common.identity.identity import standalone_identity
+from common.identity.requests import RENEW_PATH
+from common.identity.tls import LOCKED_ROLE, SERVER_NAME, Peer, Tls, pinned_context
 from common.model import Node, NodeSpec
 from common.registry import PUT_MANIFEST, Manifest, PutManifest
 from common.settings import Settings
 from manager.api.routes import peer_routes
-from manager.api.server import peers_application, serve_peers
+from manager.api.server import create_peer_app, serve_peers
 from manager.ca import removal
-from tests.harness.access import Route, documented, port, reached, routes_of, table
-from tests.harness.certificates import Authority
-from tests.harness.manager import CLUSTER, Manager, issued, manager
+from tests.harness.access import (
+    Route,
+    documented_access_table,
+    format_access_table,
+    routes_of,
+    stub_handlers,
+    stubbed_manager_app,
+)
+from tests.harness.certificates import CertificateAuthority
+from tests.harness.manager import CLUSTER, Manager, issue_identity, manager
 from tests.harness.ports import free_port
 from worker.api import metrics
 from worker.api import server as api
-from worker.api.roles import Roles
+from worker.api.roles import ApiAuthenticator
 from worker.api.tls import ApiTls
-from worker.daemon import _routes
-from worker.registry.accounts import Accounts
+from worker.daemon import _shared_routes
+from worker.registry.accounts import RegistryAuthenticator
 from worker.registry.registry import Registry
-from worker.registry.server import application
+from worker.registry.server import create_registry_app
 
-LIFE = timedelta(days=1)
-PART = re.compile(r"\{[^}]*\}")
+CERT_LIFETIME = timedelta(days=1)
+PATH_PARAMETER = re.compile(r"\{[^}]*\}")
 
 
 async def _contexts(server: Manager) -> dict[str, ssl.SSLContext]:
@@ -50,83 +57,92 @@ async def _contexts(server: Manager) -> dict[str, ssl.SSLContext]:
     found = {role: await server.join(role) for role in ("worker", "manager")}
     for role in ("worker", "manager"):
         found[f"removed {role}"] = await server.join(role)
-        await server.store.commit(removal.removed(server.store.view(), server.node(found[f"removed {role}"].node_id)))
+        await server.store.commit(
+            removal.node_removal_changes(server.store.view(), server.node(found[f"removed {role}"].node_id))
+        )
     former = found["demoted manager"] = await server.join("manager")
     demoted = replace(server.node(former.node_id), spec=NodeSpec(), manages=False, demoted_at=datetime.now(UTC))
     await server.put(demoted)
     await server.put(Node(id="shut"))
-    found["locked manager"] = issued(server, Peer("shut", LOCKED, CLUSTER), LIFE)
-    found["manager of another cluster"] = issued(server, Peer(found["manager"].node_id, "manager", "other"), LIFE)
-    return {"nobody": pinned(server.identity.roots)} | {name: Tls(one).client for name, one in found.items()}
+    found["locked manager"] = issue_identity(server, Peer("shut", LOCKED_ROLE, CLUSTER), CERT_LIFETIME)
+    found["manager of another cluster"] = issue_identity(
+        server, Peer(found["manager"].node_id, "manager", "other"), CERT_LIFETIME
+    )
+    return {"nobody": pinned_context(server.identity.roots)} | {name: Tls(one).client for name, one in found.items()}
 
 
-def _expected(who: str, path: str, audience: str) -> int:
+def _expected_status(who: str, path: str, audience: str) -> int:
     if audience == "anybody" or who == "manager":
         return 200
     if who == "nobody":
         return 401
-    inside = who in ("worker", "demoted manager", "locked manager") and not (who == "locked manager" and path == RENEW)
+    inside = who in ("worker", "demoted manager", "locked manager") and not (
+        who == "locked manager" and path == RENEW_PATH
+    )
     return 200 if inside and audience == "nodes" else 403
 
 
-async def test_every_route_is_for_whom_the_documentation_says(tmp_path: Path) -> None:
+async def test_peer_route_access_matches_documentation(tmp_path: Path) -> None:
     async with manager() as server:
-        app = port(server, tmp_path)
+        app = stubbed_manager_app(server, tmp_path)
         routes = routes_of(app)
-        assert documented() == table(routes), "routes came or went: python -m tests.harness.access"
+        assert documented_access_table() == format_access_table(routes), (
+            "routes came or went: python -m tests.harness.access"
+        )
         audiences = {
-            line.split("`")[1].split()[-1]: line.split("|")[2].strip() for line in documented().splitlines()[2:]
+            line.split("`")[1].split()[-1]: line.split("|")[2].strip()
+            for line in documented_access_table().splitlines()[2:]
         }
         address = f"127.0.0.1:{free_port()}"
         async with serve_peers(app, address, server.tls):
             for who, context in (await _contexts(server)).items():
-                answers = await _walk(address, context, routes, SERVER_NAME)
-                expected = {route: _expected(who, route[1], audiences[route[1]]) for route in routes}
+                answers = await _request_all_routes(address, context, routes, SERVER_NAME)
+                expected = {route: _expected_status(who, route[1], audiences[route[1]]) for route in routes}
                 assert answers == expected, who
 
 
-async def _walk(
+async def _request_all_routes(
     address: str, context: ssl.SSLContext, routes: list[Route], name: str | None = None
 ) -> dict[Route, int]:
     found = {}
     async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=context)) as session:
         for method, path in routes:
-            url = f"https://{address}{PART.sub('x', path)}"
+            url = f"https://{address}{PATH_PARAMETER.sub('x', path)}"
             async with session.request(method, url, server_hostname=name) as answer:
                 found[method, path] = answer.status
     return found
 
 
-async def test_a_worker_speaks_for_its_own_images_and_network_alone() -> None:
+async def test_worker_can_change_only_its_own_images_and_network() -> None:
     async with manager() as server:
         one, other, chief = await server.join(), await server.join(), await server.join("manager")
         address = f"127.0.0.1:{free_port()}"
 
         async def post(by: Identity, path: str, body: msgspec.Struct) -> None:
-            await requests.send("POST", address, path, Tls(by).client, body)
+            await requests.call_manager_once("POST", address, path, Tls(by).client, body)
 
-        def pushed(by: Identity, content: str) -> PutManifest:
+        def push_request(by: Identity, content: str) -> PutManifest:
             digest = f"sha256:{content * 64}"
             manifest = Manifest(digest=digest, size=1, media_type="application/vnd.oci.image.manifest.v1+json")
             return PutManifest(node_id=by.node_id, repository="app", manifest=manifest, tags=["1"])
 
         async with serve_peers(
-            peers_application(peer_routes(server.context), server.context, CLUSTER), address, server.tls
+            create_peer_app(peer_routes(server.context), server.context, CLUSTER), address, server.tls
         ):
             for content in "ab":
-                await post(one, PUT_MANIFEST, pushed(one, content))
+                await post(one, PUT_MANIFEST, push_request(one, content))
             with pytest.raises(Forbidden, match="app:1 was pushed on node"):
-                await post(other, PUT_MANIFEST, pushed(other, "c"))
-            await post(other, PUT_MANIFEST, pushed(other, "b"))  # which changes nothing
-            await post(chief, PUT_MANIFEST, pushed(chief, "c"))
+                await post(other, PUT_MANIFEST, push_request(other, "c"))
+            await post(other, PUT_MANIFEST, push_request(other, "b"))  # which changes nothing
+            await post(chief, PUT_MANIFEST, push_request(chief, "c"))
             with pytest.raises(Forbidden, match="can repair its own network only"):
-                await post(one, NODES, Wish(repair=True))
-            await post(one, NODES, Wish())
-            await post(chief, NODES, Wish(repair=True))
+                await post(one, CLUSTER_DOCTOR_PATH, DiagnosisRequest(repair=True))
+            await post(one, CLUSTER_DOCTOR_PATH, DiagnosisRequest())
+            await post(chief, CLUSTER_DOCTOR_PATH, DiagnosisRequest(repair=True))
 
 
-async def test_every_route_of_the_api_needs_a_certificate_that_is_for_it(tmp_path: Path) -> None:
-    authority, stranger = Authority(tmp_path / "pki"), Authority(tmp_path / "stranger")
+async def test_every_api_route_requires_an_authorized_certificate(tmp_path: Path) -> None:
+    authority, stranger = CertificateAuthority(tmp_path / "pki"), CertificateAuthority(tmp_path / "stranger")
     certificate, key = authority.issue("server", use="server")
     clients = {"client": authority.issue("client", use="client")}
     clients["metrics"] = authority.issue("metrics", use="client", unit="shoal-metrics")
@@ -136,10 +152,10 @@ async def test_every_route_of_the_api_needs_a_certificate_that_is_for_it(tmp_pat
         hosts=[f"tcp://{host}"], tls_ca=str(authority.file), tls_cert=str(certificate), tls_key=str(key)
     )
     parts = (MagicMock(), MagicMock(), MagicMock())
-    alone: Any = SimpleNamespace(alone=True, identity=first_identity(), changed=asyncio.Event().wait)
+    alone: Any = SimpleNamespace(alone=True, identity=standalone_identity(), changed=asyncio.Event().wait)
     tls = ApiTls(settings, alone, MagicMock())
-    check = Roles(MagicMock(), tls).check
-    app = reached(api.application([*metrics.routes(*parts, MagicMock()), *_routes(*parts)], check))
+    check = ApiAuthenticator(MagicMock(), tls).authenticate
+    app = stub_handlers(api.create_api_app([*metrics.routes(*parts, MagicMock()), *_shared_routes(*parts)], check))
     found = {("GET" if method == "*" else method, path) for method, path in routes_of(app)}
     routes = sorted(
         (method, version + path.replace("{cluster_path}", "nodes"))
@@ -147,31 +163,31 @@ async def test_every_route_of_the_api_needs_a_certificate_that_is_for_it(tmp_pat
         for version in ("", "/v1.44")
     )
     assert ("GET", "/v1.44/containers/json") in routes
-    async with api.serve(app, settings, tls):
+    async with api.serve_api(app, settings, tls):
         for who in ("client", "metrics"):
-            answers = await _walk(host, _context(authority, clients[who]), routes)
+            answers = await _request_all_routes(host, _context(authority, clients[who]), routes)
             open_to = {route for route, status in answers.items() if status == 200}
             only = {("GET", "/metrics"), ("GET", "/v1.44/metrics")}
             assert open_to == (only if who == "metrics" else set(routes))
             assert {status for route, status in answers.items() if route not in open_to} <= {403}
         for files in (None, clients["stranger"]):
             with pytest.raises(aiohttp.ClientError):
-                await _walk(host, _context(authority, files), [("GET", "/_ping")])
+                await _request_all_routes(host, _context(authority, files), [("GET", "/_ping")])
 
 
-def _context(authority: Authority, files: tuple[Path, Path] | None) -> ssl.SSLContext:
-    context = trust.context(authority.file)
+def _context(authority: CertificateAuthority, files: tuple[Path, Path] | None) -> ssl.SSLContext:
+    context = trust.create_client_context(authority.file)
     if files is not None:
         context.load_cert_chain(*files)
     return context
 
 
-async def test_every_route_of_the_registry_needs_an_account_beyond_loopback(tmp_path: Path) -> None:
+async def test_every_registry_route_requires_credentials_beyond_loopback(tmp_path: Path) -> None:
     (tmp_path / "users").write_text("")
     settings = Settings(root=tmp_path, state=tmp_path)
     registry = Registry(settings, MagicMock(), MagicMock(), MagicMock())
-    app = reached(application(registry.routes(), Accounts(str(tmp_path / "users"))))
+    app = stub_handlers(create_registry_app(registry.routes(), RegistryAuthenticator(str(tmp_path / "users"))))
     async with TestClient(TestServer(app)) as client:
         for method, path in routes_of(app):
-            answer = await client.request(method, PART.sub("x", path))
+            answer = await client.request(method, PATH_PARAMETER.sub("x", path))
             assert answer.status == 401, (method, path)

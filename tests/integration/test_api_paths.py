@@ -143,7 +143,9 @@ def connection(shoald: Daemon) -> Iterator[Connection]:
 
 @pytest.mark.parametrize("prefix", ["", "/v1.40"])
 @pytest.mark.parametrize(("method", "path", "status"), ROWS)
-def test_a_documented_path_answers(connection: Connection, method: str, path: str, status: str, prefix: str) -> None:
+def test_documented_path_returns_expected_status(
+    connection: Connection, method: str, path: str, status: str, prefix: str
+) -> None:
     body = b"{}" if method in ("POST", "PUT") else None
     connection.request(method, prefix + path, body, {"Content-Type": "application/json"} if body else {})
     response = connection.getresponse()

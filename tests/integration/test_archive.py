@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness import holes
-from tests.harness.clients import newer_docker
+from tests.harness.clients import requires_docker_23
 from tests.harness.daemon import Daemon
 from tests.harness.wait import until
 
@@ -46,23 +46,25 @@ def source(tmp_path: Path) -> Path:
     return folder
 
 
-def inside(shoald: Daemon, container: str, command: str) -> str:
+def exec_shell(shoald: Daemon, container: str, command: str) -> str:
     shoald.ask(f"/containers/{container}/start", "POST")
     return shoald.docker("exec", container, "sh", "-c", command).strip()
 
 
-def test_there_and_back(shoald: Daemon, either: str, source: Path, tmp_path: Path) -> None:
+def test_cp_round_trip_preserves_content_links_and_owner(
+    shoald: Daemon, either: str, source: Path, tmp_path: Path
+) -> None:
     for place in ("/root", "/vol"):
         shoald.docker("cp", str(source), f"{either}:{place}/copied")
         shoald.docker("cp", f"{either}:{place}/copied", str(tmp_path / "back"))
         assert (tmp_path / "back/sub/file").read_text() == "content"
         assert (tmp_path / "back/link").readlink() == Path("sub/file")
-        assert inside(shoald, either, f"stat -c '%u %g %a' {place}/copied/sub/file") == "1234 1235 640"
-        inside(shoald, either, f"rm -r {place}/copied")
+        assert exec_shell(shoald, either, f"stat -c '%u %g %a' {place}/copied/sub/file") == "1234 1235 640"
+        exec_shell(shoald, either, f"rm -r {place}/copied")
         subprocess.run(["rm", "-r", tmp_path / "back"], check=True)
 
 
-def test_forms_of_paths(shoald: Daemon, either: str, source: Path) -> None:
+def test_cp_supports_all_path_forms(shoald: Daemon, either: str, source: Path) -> None:
     shoald.docker("cp", f"{source}/.", f"{either}:/tmp")
     shoald.docker("cp", f"{source}/sub/file", f"{either}:/tmp/renamed")
     shoald.docker("cp", f"{source}/sub/file", f"{either}:/tmp/sub/")
@@ -71,12 +73,12 @@ def test_forms_of_paths(shoald: Daemon, either: str, source: Path) -> None:
     )
     with tarfile.open(fileobj=io.BytesIO(packed.stdout)) as tar:
         assert {name.removeprefix("./") for name in tar.getnames()} >= {"sub", "sub/file", "link", "renamed"}
-    assert inside(shoald, either, "cat /tmp/renamed") == "content"
-    inside(shoald, either, "rm -rf /tmp/*")
+    assert exec_shell(shoald, either, "cat /tmp/renamed") == "content"
+    exec_shell(shoald, either, "rm -rf /tmp/*")
 
 
 @pytest.mark.parametrize("running", [True, False])
-def test_the_whole_root_is_without_the_kernel(shoald: Daemon, running: bool) -> None:
+def test_cp_of_root_excludes_proc_sys_and_dev_contents(shoald: Daemon, running: bool) -> None:
     shoald.launch("whole", "sleep", "1000")
     if not running:
         shoald.docker("kill", "whole")
@@ -94,28 +96,30 @@ def test_the_whole_root_is_without_the_kernel(shoald: Daemon, running: bool) -> 
 @pytest.mark.parametrize(
     ("target", "sentence"),
     [
-        pytest.param("/nowhere/x", "Could not find the file /nowhere in container files", marks=newer_docker),
+        pytest.param("/nowhere/x", "Could not find the file /nowhere in container files", marks=requires_docker_23),
         ("/etc/passwd/x", "extraction point is not a directory"),
         ("/ro/x", "read-only"),
     ],
 )
-def test_places_that_cannot_be_written(shoald: Daemon, either: str, source: Path, target: str, sentence: str) -> None:
+def test_cp_to_unwritable_destination_fails(
+    shoald: Daemon, either: str, source: Path, target: str, sentence: str
+) -> None:
     result = shoald.docker_result("cp", str(source / "sub/file"), f"{either}:{target}")
     assert sentence in result.stderr
 
 
-def test_a_file_does_not_replace_a_folder(shoald: Daemon, either: str) -> None:
+def test_file_does_not_overwrite_directory(shoald: Daemon, either: str) -> None:
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w") as tar:
         info = tarfile.TarInfo("etc")
         tar.addfile(info)
     path = f"/containers/{either}/archive?path=/&noOverwriteDirNonDir=true"
-    answer = put(shoald, path, buffer.getvalue())
+    answer = put_archive(shoald, path, buffer.getvalue())
     assert 'cannot overwrite directory \\"/etc\\" with non-directory' in answer
-    assert "passwd" in inside(shoald, either, "ls /etc")
+    assert "passwd" in exec_shell(shoald, either, "ls /etc")
 
 
-def put(shoald: Daemon, path: str, data: bytes) -> str:
+def put_archive(shoald: Daemon, path: str, data: bytes) -> str:
     command = [
         "curl",
         "-sS",
@@ -130,22 +134,22 @@ def put(shoald: Daemon, path: str, data: bytes) -> str:
     return subprocess.run(command, input=data, capture_output=True, check=True).stdout.decode()
 
 
-def test_links_of_the_container_lead_nowhere_else(shoald: Daemon, either: str, source: Path, tmp_path: Path) -> None:
+def test_cp_resolves_symlinks_inside_the_container(shoald: Daemon, either: str, source: Path, tmp_path: Path) -> None:
     secret = tmp_path / "secret"
     secret.write_text("of the host")
-    inside(shoald, either, f"ln -sfn / /root/up; ln -sf {secret} /root/secret; ln -sfn /nowhere /root/gone")
+    exec_shell(shoald, either, f"ln -sfn / /root/up; ln -sf {secret} /root/secret; ln -sfn /nowhere /root/gone")
     shoald.docker("cp", str(source / "sub/file"), f"{either}:/root/up/tmp/through")
-    assert inside(shoald, either, "cat /tmp/through") == "content"
+    assert exec_shell(shoald, either, "cat /tmp/through") == "content"
     assert not Path("/tmp/through").exists()
     result = shoald.docker_result("cp", "-L", f"{either}:/root/secret", str(tmp_path / "stolen"))
     assert result.returncode == 1
     assert not (tmp_path / "stolen").exists()
     shoald.docker("cp", str(source / "sub/file"), f"{either}:/root/gone")
-    assert inside(shoald, either, "cat /nowhere") == "content"
-    inside(shoald, either, "rm -f /tmp/through /nowhere /root/up /root/secret /root/gone")
+    assert exec_shell(shoald, either, "cat /nowhere") == "content"
+    exec_shell(shoald, either, "rm -f /tmp/through /nowhere /root/up /root/secret /root/gone")
 
 
-def test_read_only_containers(shoald: Daemon, source: Path) -> None:
+def test_cp_into_read_only_container_works_only_for_volumes(shoald: Daemon, source: Path) -> None:
     shoald.docker("run", "-d", "--name", "fixed", "--read-only", "-v", "/data", "busybox", "sleep", "1000")
     for _ in ("running", "stopped"):
         assert "read-only" in shoald.docker_result("cp", str(source), "fixed:/root").stderr
@@ -154,15 +158,15 @@ def test_read_only_containers(shoald: Daemon, source: Path) -> None:
     shoald.discard("fixed")
 
 
-def test_owner_of_archives_with_copy_uid_gid(shoald: Daemon, source: Path) -> None:
+def test_cp_archive_mode_uses_container_user_if_set(shoald: Daemon, source: Path) -> None:
     shoald.docker("run", "-d", "--name", "owned", "-u", "nobody", "busybox", "sleep", "1000")
     shoald.docker("cp", "-a", str(source), "owned:/tmp/mine")
-    assert inside(shoald, "owned", "stat -c '%u %g' /tmp/mine/sub/file") == "65534 65534"
+    assert exec_shell(shoald, "owned", "stat -c '%u %g' /tmp/mine/sub/file") == "65534 65534"
     shoald.discard("owned")
     shoald.launch("root", "sleep", "1000")
     os.chown(source / "sub" / "file", 77, 88)
     shoald.docker("cp", "-a", str(source), "root:/tmp/mine")
-    assert inside(shoald, "root", "stat -c '%u %g' /tmp/mine/sub/file") == "77 88"
+    assert exec_shell(shoald, "root", "stat -c '%u %g' /tmp/mine/sub/file") == "77 88"
     shoald.discard("root")
 
 
@@ -193,16 +197,16 @@ def test_diff_export_commit(shoald: Daemon, tmp_path: Path) -> None:
     shoald.docker("rmi", "team/changed:1")
 
 
-def test_commit_pauses_and_goes_on(shoald: Daemon) -> None:
+def test_container_resumes_after_commit(shoald: Daemon) -> None:
     shoald.launch("busy", "sleep", "1000")
     shoald.docker("commit", "busy", "busy:1")
     assert shoald.docker("inspect", "-f", "{{.State.Status}}", "busy").strip() == "running"
-    assert inside(shoald, "busy", "echo alive") == "alive"
+    assert exec_shell(shoald, "busy", "echo alive") == "alive"
     shoald.discard("busy")
     shoald.docker("rmi", "busy:1")
 
 
-def test_commit_of_what_ends_just_now(shoald: Daemon) -> None:
+def test_commit_succeeds_while_container_exits(shoald: Daemon) -> None:
     client = shoald.client()
     for _ in range(5):
         brief = client.containers.run("busybox", ["touch", "/made"], detach=True)
@@ -221,13 +225,13 @@ def test_docker_py_archives(shoald: Daemon, container: str) -> None:
             assert tar.getnames() == ["passwd"]
         assert (status["name"], status["linkTarget"]) == ("passwd", "")
         assert status["mode"] == 0o644
-        assert client.containers.get(container).put_archive("/tmp", b"".join(_one_file())) is True
+        assert client.containers.get(container).put_archive("/tmp", b"".join(_single_file_tar())) is True
     finally:
         client.close()
-    assert inside(shoald, container, "cat /tmp/py; rm /tmp/py") == "from python"
+    assert exec_shell(shoald, container, "cat /tmp/py; rm /tmp/py") == "from python"
 
 
-def _one_file() -> Iterator[bytes]:
+def _single_file_tar() -> Iterator[bytes]:
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w") as tar:
         info = tarfile.TarInfo("py")
@@ -237,7 +241,7 @@ def _one_file() -> Iterator[bytes]:
 
 
 @pytest.mark.parametrize("running", [True, False])
-def test_who_reads_a_container_that_is_removed_may_finish(shoald: Daemon, running: bool) -> None:
+def test_archive_download_completes_after_container_removal(shoald: Daemon, running: bool) -> None:
     script = "for i in $(seq 30); do dd if=/dev/zero of=/big/$i bs=1M count=1 2>/dev/null; done; sleep 1000"
     shoald.docker("run", "-d", "--name", "going", "-v", "/big", "busybox", "sh", "-c", script)
     volume = Path(shoald.ask("/containers/going/json")["Mounts"][0]["Source"])
@@ -269,24 +273,24 @@ def _volumes(shoald: Daemon) -> set[str]:
     return {volume["Name"] for volume in shoald.ask("/volumes")["Volumes"]}
 
 
-def test_shoal_cp_passes_over_holes(shoald: Daemon, either: str, tmp_path: Path) -> None:
+def test_shoal_cp_preserves_sparse_files(shoald: Daemon, either: str, tmp_path: Path) -> None:
     """So large that nobody could wait for its zeroes."""
-    file = holes.make(tmp_path / "disk", 200 << 30, {0: b"first", 77 << 30: os.urandom(100_000)})
+    file = holes.make_sparse_file(tmp_path / "disk", 200 << 30, {0: b"first", 77 << 30: os.urandom(100_000)})
     for words in ((str(file), f"{either}:/vol/"), (f"{either}:/vol/disk", str(tmp_path / "back"))):
         done = shoald.shoal("cp", *words)
         assert done.returncode == 0, done.stderr
-    assert holes.pages(tmp_path / "back") == holes.pages(file)
-    inside(shoald, either, "rm /vol/disk")
+    assert holes.nonzero_pages(tmp_path / "back") == holes.nonzero_pages(file)
+    exec_shell(shoald, either, "rm /vol/disk")
 
 
-def test_clients_that_know_no_holes_get_zeroes(shoald: Daemon, container: str, tmp_path: Path) -> None:
-    file = holes.make(tmp_path / "disk", 32 << 20, {9 << 20: b"data"})
+def test_clients_without_sparse_support_receive_zeros(shoald: Daemon, container: str, tmp_path: Path) -> None:
+    file = holes.make_sparse_file(tmp_path / "disk", 32 << 20, {9 << 20: b"data"})
     shoald.docker("cp", str(file), f"{container}:/root/")
-    assert int(inside(shoald, container, "stat -c %b /root/disk")) * 512 < 2 << 20
+    assert int(exec_shell(shoald, container, "stat -c %b /root/disk")) * 512 < 2 << 20
     shoald.docker("cp", f"{container}:/root/disk", str(tmp_path / "back"))
     assert (tmp_path / "back").read_bytes() == file.read_bytes()
     with closing(shoald.client()) as client:
         archive = b"".join(client.api.get_archive(container, "/root/disk")[0])
     plain = subprocess.run(["busybox", "tar", "-xO", "disk"], input=archive, capture_output=True, check=True)
     assert plain.stdout == file.read_bytes()
-    inside(shoald, container, "rm /root/disk")
+    exec_shell(shoald, container, "rm /root/disk")

@@ -28,45 +28,45 @@ def shoald(file: Path) -> Iterator[Daemon]:
         yield made
 
 
-def lines(file: Path) -> list[Line]:
+def read_entries(file: Path) -> list[Line]:
     return [json.loads(line) for line in file.read_text().splitlines()] if file.exists() else []
 
 
-def noted(file: Path, method: str, path: str) -> Line:
-    def found() -> Line | None:
-        return next((one for one in lines(file) if (one["method"], one["path"]) == (method, path)), None)
+def wait_for_entry(file: Path, method: str, path: str) -> Line:
+    def find_entry() -> Line | None:
+        return next((one for one in read_entries(file) if (one["method"], one["path"]) == (method, path)), None)
 
-    return until(found, f"{method} {path} is in {file}") or {}
+    return until(find_entry, f"{method} {path} is in {file}") or {}
 
 
-def test_each_change_of_a_node_is_a_line_without_secrets(shoald: Daemon, file: Path) -> None:
-    earlier = len(lines(file))
+def test_mutating_requests_are_logged_without_secrets(shoald: Daemon, file: Path) -> None:
+    earlier = len(read_entries(file))
     shoald.docker("run", "-d", "--name", "one", "-e", "TOKEN=hidden", "busybox", "sleep", "1000")
     shoald.docker("exec", "-e", "KEY=unseen", "one", "true")
     shoald.curl("/containers/one?force=1", "-X", "DELETE", "--http2-prior-knowledge")
     shoald.docker("create", "--name", "two", "busybox")
-    made = noted(file, "POST", "/containers/create")
+    made = wait_for_entry(file, "POST", "/containers/create")
     assert (made["user"], made["name"], made["status"]) == ("root", "one", 201)
     assert made["seconds"] > 0
-    assert noted(file, "POST", "/containers/one/exec")["status"] == 201
-    assert noted(file, "DELETE", "/containers/one")["status"] == 204
-    until(lambda: any(one.get("name") == "two" for one in lines(file)), "the last request is noted")
-    assert {one["method"] for one in lines(file)[earlier:]} == {"POST", "DELETE"}, "reading is no change"
-    assert "/grpc" not in {one["path"] for one in lines(file)}, "HTTP/2 brought something else"
+    assert wait_for_entry(file, "POST", "/containers/one/exec")["status"] == 201
+    assert wait_for_entry(file, "DELETE", "/containers/one")["status"] == 204
+    until(lambda: any(one.get("name") == "two" for one in read_entries(file)), "the last request is noted")
+    assert {one["method"] for one in read_entries(file)[earlier:]} == {"POST", "DELETE"}, "reading is no change"
+    assert "/grpc" not in {one["path"] for one in read_entries(file)}, "HTTP/2 brought something else"
     assert not [secret for secret in ("hidden", "unseen") if secret in file.read_text()]
     assert file.stat().st_mode & 0o777 == 0o600
 
 
-def test_it_goes_on_in_a_new_file_after_a_rotation(shoald: Daemon, file: Path) -> None:
+def test_audit_log_is_reopened_after_rotation(shoald: Daemon, file: Path) -> None:
     shoald.docker("volume", "create", "before")
-    noted(file, "POST", "/volumes/create")
+    wait_for_entry(file, "POST", "/volumes/create")
     file.rename(file.with_suffix(".1"))
     shoald.docker("volume", "rm", "before")
-    assert noted(file, "DELETE", "/volumes/before")["status"] == 204
-    assert len(lines(file)) == 1
+    assert wait_for_entry(file, "DELETE", "/volumes/before")["status"] == 204
+    assert len(read_entries(file)) == 1
 
 
-def test_the_cluster_tells_who_changed_what(shoald: Daemon) -> None:
+def test_cluster_audit_events_name_user_and_changed_fields(shoald: Daemon) -> None:
     shoald.docker("service", "create", "--detach", "--name", "web", "--replicas", "0", "busybox", "sleep", "1000")
     shoald.docker("service", "update", "--detach", "--replicas", "1", "--env-add", "TOKEN=hidden", "web")
     shoald.docker("service", "rm", "web")
@@ -82,15 +82,15 @@ def test_the_cluster_tells_who_changed_what(shoald: Daemon) -> None:
     assert "root POST /services/create" in shown.stdout.splitlines()
 
 
-def test_pushes_are_told_too(shoald: Daemon, file: Path) -> None:
+def test_registry_pushes_are_audited(shoald: Daemon, file: Path) -> None:
     shoald.docker("tag", "busybox", "localhost:5000/app:1")
     shoald.docker("push", "localhost:5000/app:1")
-    assert noted(file, "PUT", "/v2/app/manifests/1")["address"] == "127.0.0.1"
+    assert wait_for_entry(file, "PUT", "/v2/app/manifests/1")["address"] == "127.0.0.1"
     told = shoald.shoal("events", "--audit", "--since", "1h", "--until", "0s", "-f", "type=image")
     assert "@127.0.0.1 create image app:1" in told.stdout
 
 
-def test_syslog_may_be_away(tmp_path: Path) -> None:
+def test_audit_entries_are_delivered_once_syslog_is_available(tmp_path: Path) -> None:
     where = tmp_path / "log"
     with daemon("--audit-log", f"syslog:unixgram://{where}") as made:
         made.docker("volume", "create", "early")

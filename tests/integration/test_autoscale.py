@@ -4,55 +4,57 @@ from pathlib import Path
 from typing import Any
 
 from tests.harness.daemon import Daemon
-from tests.harness.services import QUICK, Services
+from tests.harness.services import FAST_RESTART_FLAGS, Services
 from tests.harness.wait import until
 
 BUSY = "while :; do [ -e /load/on ] || sleep 1; done"
 
 
-def service(shoald: Daemon, name: str = "web") -> dict[str, Any]:
+def inspect_service(shoald: Daemon, name: str = "web") -> dict[str, Any]:
     found: dict[str, Any] = shoald.ask(f"/services/{name}")
     return found
 
 
-def count(shoald: Daemon, name: str = "web") -> int:
-    number: int = service(shoald, name)["Spec"]["Mode"]["Replicated"]["Replicas"]
+def replica_count(shoald: Daemon, name: str = "web") -> int:
+    number: int = inspect_service(shoald, name)["Spec"]["Mode"]["Replicated"]["Replicas"]
     return number
 
 
-def test_a_number_wakes_a_service_and_sends_it_to_sleep(shoald: Daemon, services: Services, tmp_path: Path) -> None:
+def test_custom_metric_scales_service_from_and_to_zero(shoald: Daemon, services: Services, tmp_path: Path) -> None:
     (tmp_path / "length").write_text("95\n")
     (tmp_path / "metrics").write_text('jobs{kind="a"} 3\njobs{kind="b"} 4\n')
     shoald.docker("network", "create", "-d", "overlay", "work")
     on = ("--network", "work", "--mount", f"type=bind,source={tmp_path},target=/www")
     serve = ("httpd", "-f", "-p", "80", "-h", "/www")
     services.create("queue", *on, command=serve)
-    create = ("service", "create", "--detach", *QUICK, *on)
+    create = ("service", "create", "--detach", *FAST_RESTART_FLAGS, *on)
     rule = "min=0,max=4,url=http://queue/length,per-task=20,down-after=0s"
     shoald.shoal(*create, "--name", "mail", "--replicas", "0", "--autoscale", rule, "busybox", "sleep", "100000")
     own = "max=9,url=http://localhost/metrics,metric=jobs,per-task=4"
     shoald.shoal(*create, "--name", "worker", "--autoscale", own, "busybox", *serve)
-    until(lambda: count(shoald, "mail") == 4, "the queue has its tasks", timeout=90, every=0.2)
-    until(lambda: count(shoald, "worker") > 1, "tasks say how much they do", timeout=90, every=0.2)
-    assert service(shoald, "worker")["Scaling"]["Why"] == "jobs at 7 for each task, wanted 4"
+    until(lambda: replica_count(shoald, "mail") == 4, "the queue has its tasks", timeout=90, every=0.2)
+    until(lambda: replica_count(shoald, "worker") > 1, "tasks say how much they do", timeout=90, every=0.2)
+    assert inspect_service(shoald, "worker")["Scaling"]["Why"] == "jobs at 7 for each task, wanted 4"
     (tmp_path / "length").write_text("0\n")
-    until(lambda: count(shoald, "mail") == 0, "without work there are no tasks", timeout=90, every=0.2)
+    until(lambda: replica_count(shoald, "mail") == 0, "without work there are no tasks", timeout=90, every=0.2)
     (tmp_path / "length").write_text("many\n")
     told = "http://queue/length: 'many' is no number"
-    until(lambda: service(shoald, "mail")["Scaling"].get("Trouble") == told, "it is said", timeout=90, every=0.2)
+    until(
+        lambda: inspect_service(shoald, "mail")["Scaling"].get("Trouble") == told, "it is said", timeout=90, every=0.2
+    )
     assert told in shoald.shoal("service", "ps", "mail").stderr
     (tmp_path / "length").write_text("3\n")
-    until(lambda: count(shoald, "mail") == 1, "work brings a task", timeout=90, every=0.2)
+    until(lambda: replica_count(shoald, "mail") == 1, "work brings a task", timeout=90, every=0.2)
     services.remove_all()
     shoald.docker("network", "rm", "work")
 
 
-def test_tasks_come_with_the_load_and_go_after_it(shoald: Daemon, services: Services, tmp_path: Path) -> None:
+def test_service_scales_up_and_down_with_cpu_load(shoald: Daemon, services: Services, tmp_path: Path) -> None:
     (tmp_path / "on").touch()
-    rule = ("--autoscale", "max=3,cpu=100%,down-after=1s", "--reserve-cpu", "0.02", "--detach", *QUICK)
+    rule = ("--autoscale", "max=3,cpu=100%,down-after=1s", "--reserve-cpu", "0.02", "--detach", *FAST_RESTART_FLAGS)
     mount = ("--mount", f"type=bind,source={tmp_path},target=/load")
     shoald.shoal("service", "create", "--name", "web", *rule, *mount, "busybox", "sh", "-c", BUSY)
-    until(lambda: count(shoald) == 3, "the load has its tasks", timeout=90, every=0.2)
-    assert "CPU at" in service(shoald)["Scaling"]["Why"]
+    until(lambda: replica_count(shoald) == 3, "the load has its tasks", timeout=90, every=0.2)
+    assert "CPU at" in inspect_service(shoald)["Scaling"]["Why"]
     (tmp_path / "on").unlink()
-    until(lambda: count(shoald) == 1, "one is enough again", timeout=90, every=0.2)
+    until(lambda: replica_count(shoald) == 1, "one is enough again", timeout=90, every=0.2)

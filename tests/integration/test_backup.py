@@ -7,21 +7,21 @@ from typing import Any
 
 import pytest
 
-from tests.harness.cluster import PORT, is_worker, team, trouble
+from tests.harness.cluster import PORT, daemon_cluster, is_worker, swarm_error
 from tests.harness.daemon import Daemon
 from tests.harness.etcd import etcd
 from tests.harness.images import busybox_archive
 from tests.harness.services import Services
 from tests.harness.wait import until
 
-READS_IT = ("sh", "-c", "cat /run/secrets/pass && sleep 100000")
+PRINT_SECRET_COMMAND = ("sh", "-c", "cat /run/secrets/pass && sleep 100000")
 
 
-def containers(one: Daemon) -> set[str]:
+def container_ids(one: Daemon) -> set[str]:
     return {container["Id"] for container in one.ask("/containers/json")}
 
 
-def passphrase(folder: Path, text: str = "correct horse") -> str:
+def write_passphrase_file(folder: Path, text: str = "correct horse") -> str:
     path = folder / f"{text.split()[0]}.txt"
     path.write_text(text + "\n")
     return str(path)
@@ -32,11 +32,11 @@ def deploy(by: Daemon, services: Services, *options: str) -> None:
     by.docker("config", "create", "conf", "-", stdin="a=b")
     by.docker("network", "create", "-d", "overlay", "net")
     given = ("--secret", "pass", "--config", "conf", "--network", "net")
-    services.create("web", "--replicas", "2", *given, *options, command=READS_IT)
+    services.create("web", "--replicas", "2", *given, *options, command=PRINT_SECRET_COMMAND)
     services.until_running("web", 2)
 
 
-def listed(by: Daemon) -> dict[str, Any]:
+def cluster_state(by: Daemon) -> dict[str, Any]:
     names = {kind: sorted(one["ID"] for one in by.ask(f"/{kind}s")) for kind in ("service", "secret", "config")}
     swarm = by.ask("/swarm")
     return {
@@ -47,8 +47,8 @@ def listed(by: Daemon) -> dict[str, Any]:
     }
 
 
-def test_a_cluster_goes_on_from_its_backup(tmp_path: Path) -> None:
-    with team(2, 2, form=False) as made:
+def test_cluster_is_restored_from_backup_without_restarting_tasks(tmp_path: Path) -> None:
+    with daemon_cluster(2, 2, form=False) as made:
         first, other, worker, fresh = made.daemons
         made.init()
         made.join(other, "manager")
@@ -59,10 +59,10 @@ def test_a_cluster_goes_on_from_its_backup(tmp_path: Path) -> None:
         services = Services(other)
         deploy(other, services, "--replicas-max-per-node", "1")
         ids = {made.node_id(one) for one in (first, other, worker)}
-        before, running = listed(first), [containers(one) for one in (other, worker)]
+        before, running = cluster_state(first), [container_ids(one) for one in (other, worker)]
         services.close()
 
-        file, key = tmp_path / "cluster.backup", passphrase(tmp_path)
+        file, key = tmp_path / "cluster.backup", write_passphrase_file(tmp_path)
         told = other.shoal("cluster", "backup", "--passphrase-file", key, str(file))
         assert told.returncode == 0, told.stderr
         assert stat.S_IMODE(file.stat().st_mode) == 0o600
@@ -72,7 +72,9 @@ def test_a_cluster_goes_on_from_its_backup(tmp_path: Path) -> None:
             "cluster", "verify", "--passphrase-file", key, "--format", "{{.Kind}} {{.Names}}", str(file)
         )
         assert {"services web", "secrets pass", "configs conf"} <= {*listing.stdout.splitlines()}
-        refused = fresh.shoal("cluster", "restore", "--passphrase-file", passphrase(tmp_path, "wrong"), str(file))
+        refused = fresh.shoal(
+            "cluster", "restore", "--passphrase-file", write_passphrase_file(tmp_path, "wrong"), str(file)
+        )
         assert "this passphrase does not open the backup" in refused.stderr
         refused = first.shoal("cluster", "restore", "--passphrase-file", key, str(file))
         assert "already part of a swarm" in refused.stderr
@@ -81,7 +83,7 @@ def test_a_cluster_goes_on_from_its_backup(tmp_path: Path) -> None:
         place = ("--listen-addr", f"0.0.0.0:{PORT}", "--advertise-addr", made.address(first))
         told = fresh.shoal("cluster", "restore", "--passphrase-file", key, *place, str(file))
         assert told.returncode == 0, told.stderr
-        assert listed(fresh) == before
+        assert cluster_state(fresh) == before
         own = made.node_id(fresh)
         assert own not in ids
         assert {one["ID"] for one in made.nodes(fresh)} == {*ids, own}
@@ -90,11 +92,11 @@ def test_a_cluster_goes_on_from_its_backup(tmp_path: Path) -> None:
         after = Services(fresh)
         try:
             after.until_running("web", 2)
-            assert [containers(one) for one in (other, worker)] == running
+            assert [container_ids(one) for one in (other, worker)] == running
             after.update("web", "--replicas", "3", "--replicas-max-per-node", "2")
             after.until_running("web", 3)
-            (new,) = set().union(*map(containers, made.daemons[1:])) - set().union(*running)
-            holder = next(one for one in made.daemons[1:] if new in containers(one))
+            (new,) = set().union(*map(container_ids, made.daemons[1:])) - set().union(*running)
+            holder = next(one for one in made.daemons[1:] if new in container_ids(one))
             until(lambda: holder.docker("logs", new).strip() == "hush", "a new task reads the secret")
             after.remove("web")
         finally:
@@ -104,8 +106,8 @@ def test_a_cluster_goes_on_from_its_backup(tmp_path: Path) -> None:
         made.until_nodes(fresh, 3, managers=1)
 
 
-def test_a_node_alone_is_backed_up_and_restored_too(tmp_path: Path) -> None:
-    with team(2, form=False) as two:
+def test_standalone_node_can_be_backed_up_and_restored(tmp_path: Path) -> None:
+    with daemon_cluster(2, form=False) as two:
         one, fresh = two.daemons
         one.docker("secret", "create", "pass", "-", stdin="hush")
         file = tmp_path / "cluster.backup"
@@ -129,8 +131,8 @@ def test_a_node_alone_is_backed_up_and_restored_too(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_one_manager_goes_on_after_the_loss_of_the_quorum() -> None:
-    with team(3, 2, form=False) as made:
+def test_force_new_cluster_recovers_from_quorum_loss() -> None:
+    with daemon_cluster(3, 2, form=False) as made:
         left, dead, gone, worker, fresh = made.daemons
         made.init()
         for one, role in ((dead, "manager"), (gone, "manager"), (worker, "worker")):
@@ -139,18 +141,18 @@ def test_one_manager_goes_on_after_the_loss_of_the_quorum() -> None:
         made.load()
         services = Services(left)
         deploy(left, services, "--constraint", "node.role==worker")
-        before, running = listed(left), containers(worker)
+        before, running = cluster_state(left), container_ids(worker)
         lost = {made.node_id(one) for one in (dead, gone)}
         dead.kill()
         gone.kill()
-        until(lambda: "does not have a leader" in trouble(left), "the quorum is lost", every=0.1)
+        until(lambda: "does not have a leader" in swarm_error(left), "the quorum is lost", every=0.1)
         told = left.docker_result("swarm", "init", "--force-new-cluster")
         assert told.returncode == 0, told.stderr
-        assert listed(left) == before
+        assert cluster_state(left) == before
         assert not lost & {one["ID"] for one in made.nodes(left)}
         made.until_nodes(left, 2, managers=1)
         services.until_running("web", 2)
-        assert containers(worker) == running
+        assert container_ids(worker) == running
         made.join(fresh, "manager")
         made.until_nodes(left, 3, managers=2)
         gone.start()
@@ -163,8 +165,8 @@ def test_one_manager_goes_on_after_the_loss_of_the_quorum() -> None:
         services.close()
 
 
-def test_a_locked_cluster_whose_state_lies_in_etcd(tmp_path: Path) -> None:
-    with team(2, form=False) as two:
+def test_backup_of_autolocked_etcd_cluster_restores_with_autolock(tmp_path: Path) -> None:
+    with daemon_cluster(2, form=False) as two:
         one, fresh = two.daemons
         two.init("--autolock")
         one.docker("secret", "create", "pass", "-", stdin="hush")
@@ -173,20 +175,22 @@ def test_a_locked_cluster_whose_state_lies_in_etcd(tmp_path: Path) -> None:
         with etcd(1, inside=one.inside()) as server:
             told = one.shoal("cluster", "migrate", "--to", server.store, "--prefix", "/shoal/test")
             assert told.returncode == 0, told.stderr
-            told = one.shoal("cluster", "backup", "--passphrase-file", passphrase(tmp_path), str(file))
+            told = one.shoal("cluster", "backup", "--passphrase-file", write_passphrase_file(tmp_path), str(file))
             assert told.returncode == 0, told.stderr
             metrics = one.curl("/metrics")
             assert "shoal_leader 1.0" in metrics
             assert "shoal_raft_" not in metrics
-            before = listed(one)
+            before = cluster_state(one)
             one.stop()
         place = ("--listen-addr", f"0.0.0.0:{PORT}", "--advertise-addr", two.address(one))
-        told = fresh.shoal("cluster", "restore", "--passphrase-file", passphrase(tmp_path), *place, str(file))
+        told = fresh.shoal(
+            "cluster", "restore", "--passphrase-file", write_passphrase_file(tmp_path), *place, str(file)
+        )
         assert told.returncode == 0, told.stderr
-        assert listed(fresh) == before
+        assert cluster_state(fresh) == before
         assert json.loads((fresh.root / "swarm" / "identity.json").read_text())["keys"] is None
         fresh.stop()
         fresh.start()
         assert "Swarm is encrypted" in fresh.docker_result("secret", "ls").stderr
         fresh.docker("swarm", "unlock", stdin=key + "\n")
-        assert listed(fresh) == before
+        assert cluster_state(fresh) == before

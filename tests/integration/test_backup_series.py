@@ -11,7 +11,7 @@ import pytest
 from common.model import Target
 from common.settings import Settings
 from tests.harness.wait import eventually
-from worker.backups.backups import Backups
+from worker.backups.backups import BackupOperations
 from worker.node.events import EventBus
 from worker.node.node import Engine
 from worker.volumes.local import LocalVolumes
@@ -30,7 +30,7 @@ class Node:
             containers=SimpleNamespace(list=list),
             sharing=SimpleNamespace(peers=None),
         )
-        self.backups = Backups(cast(Engine, engine), lambda: "node1", lambda: "1")
+        self.backups = BackupOperations(cast(Engine, engine), lambda: "node1", lambda: "1")
         self.target = self.backups.targets.add(
             Target(name="disk", repository=str(directory / "repository"), key="secret")
         )
@@ -41,13 +41,13 @@ class Node:
 
     async def back_up(self) -> str:
         """Back up as a plan does, and return the short snapshot ID."""
-        messages = [message async for message in self.backups.back_up("data", "disk", tag=self.backups.tag)]
+        messages = [message async for message in self.backups.back_up("data", "disk", tag=self.backups.cluster_tag)]
         return str(messages[-1]["aux"]["ID"][:8])
 
     async def back_up_without_series(self) -> str:
         """Back up as a plan of the previous release did, with only the cluster tag."""
-        await self.backups.begin(self.target)
-        saving = self.backups.save("data", self.directory, self.target, "--tag", self.backups.tag)
+        await self.backups.ensure_repository(self.target)
+        saving = self.backups.back_up_directory("data", self.directory, self.target, "--tag", self.backups.cluster_tag)
         return str([message async for message in saving][-1]["aux"]["ID"][:8])
 
     async def recreate_volume(self) -> None:
@@ -62,8 +62,8 @@ class Node:
 
     async def keep_last(self) -> list[str]:
         """Apply `keep: {last: 1}` and return the remaining snapshots."""
-        await self.backups.thin_out("data", "disk", {"last": 1})
-        return [snapshot.id[:8] for snapshot in await self.backups.snapshots("disk")]
+        await self.backups.apply_retention("data", "disk", {"last": 1})
+        return [snapshot.id[:8] for snapshot in await self.backups.list_snapshots("disk")]
 
 
 @pytest.fixture

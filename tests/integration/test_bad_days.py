@@ -20,7 +20,7 @@ def _state(shoald: Daemon, name: str) -> Any:
     return shoald.ask(f"/containers/{name}/json")["State"]
 
 
-def test_a_container_killed_by_its_memory_limit_says_so(shoald: Daemon) -> None:
+def test_oom_killed_container_reports_state_and_event(shoald: Daemon) -> None:
     script = "x=a; while true; do x=$x$x; done"
     done = shoald.docker_result(
         "run", "--name", "eater", "--memory", "16m", "--memory-swap", "16m", "busybox", "sh", "-c", script
@@ -44,7 +44,7 @@ def test_a_container_killed_by_its_memory_limit_says_so(shoald: Daemon) -> None:
     shoald.ask("/containers/eater", "DELETE")
 
 
-def test_a_child_killed_for_memory_is_told_while_its_container_runs_on(shoald: Daemon) -> None:
+def test_oom_kill_of_child_is_reported_while_container_keeps_running(shoald: Daemon) -> None:
     script = "sh -c 'x=a; while true; do x=$x$x; done'; sleep 1000"
     limits = ("--memory", "16m", "--memory-swap", "16m")
     shoald.docker("run", "-d", "--name", "parent", *limits, "busybox", "sh", "-c", script)
@@ -75,7 +75,7 @@ def _size(path: Path) -> int:
         return 0
 
 
-def test_a_log_flood_is_cut_to_its_limits(shoald: Daemon) -> None:
+def test_log_rotation_bounds_a_log_flood(shoald: Daemon) -> None:
     options = ("--log-opt", "max-size=1m", "--log-opt", "max-file=2")
     shoald.docker(
         "run", "-d", "--name", "flood", *options, "busybox", "sh", "-c", "yes 0123456789012345678901234567890123456789"
@@ -95,7 +95,7 @@ def test_a_log_flood_is_cut_to_its_limits(shoald: Daemon) -> None:
     shoald.ask("/containers/flood", "DELETE")
 
 
-def test_two_hundred_containers_at_once(shoald: Daemon) -> None:
+def test_200_containers_get_unique_addresses_and_leak_nothing(shoald: Daemon) -> None:
     until(lambda: '"br-' in shoald.snapshot().nft, "the worker has its assignments, with the ingress network")
     before = shoald.snapshot()
 
@@ -127,17 +127,17 @@ def small(tmp_path: Path) -> Iterator[Daemon]:
         yield made
 
 
-def _fill(path: Path) -> None:
+def _fill_disk(path: Path) -> None:
     with open(path, "wb", buffering=0) as file:
         while True:
             file.write(b"\0" * 4096)
 
 
-def test_a_full_disk_is_survived(small: Daemon) -> None:
+def test_daemon_survives_a_full_disk(small: Daemon) -> None:
     small.docker("run", "-d", "--name", "before", "busybox", "sh", "-c", "while true; do date; sleep 0.1; done")
     filler = small.root / "filler"
     with pytest.raises(OSError, match="No space left"):
-        _fill(filler)
+        _fill_disk(filler)
     failed = [small.docker_result("create", "--name", f"no-{n}", "busybox", "true") for n in range(3)]
     big = small.folder / "big.tar"
     big.write_bytes(archive([layer({"noise": os.urandom(4 << 20)})], ["big:latest"]))
@@ -155,13 +155,13 @@ def test_a_full_disk_is_survived(small: Daemon) -> None:
     small.discard("before")
 
 
-def test_what_happened_on_a_full_disk_is_found_after_a_kill(small: Daemon) -> None:
+def test_state_changes_on_full_disk_are_recovered_after_crash(small: Daemon) -> None:
     """Neither the end of one container nor the start of another could be saved."""
     small.docker("run", "-d", "--name", "ends", "busybox", "sleep", "1000")
     small.docker("create", "--name", "begins", "busybox", "sleep", "1000")
     filler = small.root / "filler"
     with pytest.raises(OSError, match="No space left"):
-        _fill(filler)
+        _fill_disk(filler)
     small.docker("kill", "ends")
     small.docker("start", "begins")
     pid = _state(small, "begins")["Pid"]

@@ -12,7 +12,7 @@ from tests.harness.daemon import Daemon
 pytestmark = pytest.mark.usefixtures("no_leftovers")
 
 
-def ask(
+def send_request(
     shoald: Daemon, method: str, path: str, body: bytes | None = None, kind: str = "application/json"
 ) -> tuple[int, Any]:
     """(status, decoded answer) of one request."""
@@ -108,18 +108,18 @@ def ask(
         ),
     ],
 )
-def test_a_bad_request_gets_a_sentence(
+def test_bad_request_returns_4xx_with_message(
     shoald: Daemon, method: str, path: str, body: bytes | None, status: int, words: str
 ) -> None:
-    got, answer = ask(shoald, method, path, body)
+    got, answer = send_request(shoald, method, path, body)
     assert got == status, answer
     assert words in answer["message"]
     assert "Traceback" not in answer["message"]
 
 
-def test_unknown_fields_are_named_and_ignored(shoald: Daemon) -> None:
+def test_unknown_fields_are_ignored_with_a_warning(shoald: Daemon) -> None:
     body = b'{"Image": "busybox", "VolumesFrom": [], "HostConfig": {"Memori": 1, "Memory": 9000000}}'
-    status, made = ask(shoald, "POST", "/containers/create", body)
+    status, made = send_request(shoald, "POST", "/containers/create", body)
     assert (status, made["Warnings"]) == (
         201,
         [
@@ -127,36 +127,38 @@ def test_unknown_fields_are_named_and_ignored(shoald: Daemon) -> None:
             "unknown field 'HostConfig.Memori' in the request's body: it is ignored",
         ],
     )
-    assert ask(shoald, "GET", f"/containers/{made['Id']}/json")[1]["HostConfig"]["Memory"] == 9000000
-    status, answer = ask(shoald, "POST", f"/containers/{made['Id']}/update", b'{"Memori": 1}')
+    assert send_request(shoald, "GET", f"/containers/{made['Id']}/json")[1]["HostConfig"]["Memory"] == 9000000
+    status, answer = send_request(shoald, "POST", f"/containers/{made['Id']}/update", b'{"Memori": 1}')
     assert (status, len(answer["Warnings"])) == (200, 1)
-    assert ask(shoald, "POST", f"/commit?container={made['Id']}&repo=made", b'{"repo": "made"}')[0] == 201
-    status, answer = ask(shoald, "POST", f"/containers/{made['Id']}/exec", b'{"Cmd": ["true"], "hijack": true}')
+    assert send_request(shoald, "POST", f"/commit?container={made['Id']}&repo=made", b'{"repo": "made"}')[0] == 201
+    status, answer = send_request(
+        shoald, "POST", f"/containers/{made['Id']}/exec", b'{"Cmd": ["true"], "hijack": true}'
+    )
     assert status == 409, answer  # it does not run
-    assert ask(shoald, "DELETE", f"/containers/{made['Id']}")[0] == 204
+    assert send_request(shoald, "DELETE", f"/containers/{made['Id']}")[0] == 204
     [line] = [line for line in shoald.tail(1000).splitlines() if "VolumesFrom" in line]
     assert "HostConfig.Memori" in line
 
 
-def test_json_says_that_it_is(shoald: Daemon) -> None:
-    got, answer = ask(shoald, "POST", "/containers/create", b'{"Image": "busybox"}', kind="text/plain")
+def test_json_body_requires_json_content_type(shoald: Daemon) -> None:
+    got, answer = send_request(shoald, "POST", "/containers/create", b'{"Image": "busybox"}', kind="text/plain")
     assert (got, answer["message"]) == (400, "unsupported Content-Type header (text/plain): must be 'application/json'")
 
 
-def test_pruning_nothing_gives_what_docker_has_for_it(shoald: Daemon) -> None:
+def test_empty_prune_responses_match_docker(shoald: Daemon) -> None:
     for kind, nothing in (("containers", None), ("volumes", []), ("networks", None)):
-        assert ask(shoald, "POST", f"/{kind}/prune")[1][f"{kind.title()}Deleted"] == nothing
-    assert ask(shoald, "POST", '/build/prune?filters={"label":["x"]}')[1]["CachesDeleted"] is None
-    assert ask(shoald, "GET", "/networks/") == ask(shoald, "GET", "/networks")
+        assert send_request(shoald, "POST", f"/{kind}/prune")[1][f"{kind.title()}Deleted"] == nothing
+    assert send_request(shoald, "POST", '/build/prune?filters={"label":["x"]}')[1]["CachesDeleted"] is None
+    assert send_request(shoald, "GET", "/networks/") == send_request(shoald, "GET", "/networks")
 
 
-def test_an_oversized_body_is_refused_but_no_long_address(shoald: Daemon) -> None:
-    got, answer = ask(shoald, "POST", "/containers/create", b'{"Image": "' + b"x" * (17 << 20) + b'"}')
+def test_oversized_body_is_rejected_but_long_url_is_accepted(shoald: Daemon) -> None:
+    got, answer = send_request(shoald, "POST", "/containers/create", b'{"Image": "' + b"x" * (17 << 20) + b'"}')
     assert got == 413, answer
     assert shoald.ask("/tasks", filters={"name": ["x" * 100_000]}) == []
 
 
-def test_garbage_on_the_socket_does_not_disturb_others(shoald: Daemon) -> None:
+def test_garbage_on_the_socket_does_not_affect_other_clients(shoald: Daemon) -> None:
     for garbage in (b"\x00" * 4096, b"GET\r\n\r\n", b"POST /x HTTP/1.1\r\nContent-Length: -5\r\n\r\n", b"A" * 100_000):
         with socket.socket(socket.AF_UNIX) as client:
             client.connect(str(shoald.socket))

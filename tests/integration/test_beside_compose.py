@@ -11,13 +11,13 @@ from typing import Any
 
 import pytest
 
-from tests.harness.beside import Both, Side
+from tests.harness.beside import ComposeComparison, ProjectRunner
 from tests.harness.daemon import REPO, Daemon, daemon
 from tests.harness.images import archive, busybox_archive, busybox_layer, layer
-from tests.harness.plugins import needs
+from tests.harness.plugins import requires_plugin
 from tests.harness.wait import until
 
-pytestmark = needs("compose")
+pytestmark = requires_plugin("compose")
 
 DATA = REPO / "tests" / "data" / "beside"
 FILES = {
@@ -30,7 +30,7 @@ FILES = {
     ".env": "VARIABLE=value\n",
 }
 PORTS = (8080, 8081, 8082, 8083, 8084, 8085, 8090, 8091)
-STARTS = {
+EXPECTED_STARTS = {
     **dict.fromkeys(("db", "migrate", "web", "after", "fails", "no", "disabled", "killed"), 1),
     **dict.fromkeys(("never-healthy", "always-starting", "sick-later"), 1),
     "workers": 2,
@@ -39,10 +39,10 @@ STARTS = {
     "gets-up": 3,
     "until-well": 2,
 }  # of each program
-ROOTS = "they are read-only files of root with mode 444"
-DIFFERENT = {
-    r"files [-+]path: /(file|run/secrets/(file|named)) regular file": ROOTS,
-    r"files [+]mount: /(inline|secret) ro": ROOTS,
+ROOT_OWNED_NOTE = "they are read-only files of root with mode 444"
+KNOWN_DIFFERENCES = {
+    r"files [-+]path: /(file|run/secrets/(file|named)) regular file": ROOT_OWNED_NOTE,
+    r"files [+]mount: /(inline|secret) ro": ROOT_OWNED_NOTE,
 }
 
 
@@ -66,24 +66,24 @@ def daemons(shoald: Daemon, tmp_path_factory: pytest.TempPathFactory) -> Iterato
 
 
 @pytest.fixture
-def both(request: pytest.FixtureRequest, daemons: tuple[Daemon, Daemon], tmp_path: Path) -> Iterator[Both]:
+def both(request: pytest.FixtureRequest, daemons: tuple[Daemon, Daemon], tmp_path: Path) -> Iterator[ComposeComparison]:
     """With the file of the test's parameter."""
-    made = Both(*daemons, tmp_path, {**FILES, "compose.yaml": (DATA / request.param).read_text()})
+    made = ComposeComparison(*daemons, tmp_path, {**FILES, "compose.yaml": (DATA / request.param).read_text()})
     yield made
     if made.shoal.shoald.ask("/services"):
         made.do("down", "-v")
     until(lambda: not made.shoal.containers(), "the tasks are gone")
 
 
-def said(side: Side) -> dict[str, Counter[str]]:
+def collect_output(side: ProjectRunner) -> dict[str, Counter[str]]:
     """What each program has told by now, and what its container is known by, line by line."""
     return {
-        name: Counter([*side.shoald.docker("logs", found[-1]["Id"]).splitlines(), *_known_by(found[-1])])
+        name: Counter([*side.shoald.docker("logs", found[-1]["Id"]).splitlines(), *_describe_config(found[-1])])
         for name, found in side.containers().items()
     }
 
 
-def _known_by(container: dict[str, Any]) -> Iterator[str]:
+def _describe_config(container: dict[str, Any]) -> Iterator[str]:
     config = container["Config"]
     labels = (label for label in sorted(config["Labels"].items()) if not label[0].startswith(("com.docker.", "shoal.")))
     yield from (f"label: {name}={value}" for name, value in labels)
@@ -91,8 +91,8 @@ def _known_by(container: dict[str, Any]) -> Iterator[str]:
     yield f"stop: {config.get('StopSignal')} {config.get('StopTimeout')}"
 
 
-def differences(both: Both) -> list[str]:
-    compose, shoal = said(both.compose), said(both.shoal)
+def differences(both: ComposeComparison) -> list[str]:
+    compose, shoal = collect_output(both.compose), collect_output(both.shoal)
     names = sorted(compose.keys() | shoal.keys())
     pairs = [(name, compose.get(name, Counter()), shoal.get(name, Counter())) for name in names]
     return [
@@ -104,24 +104,24 @@ def differences(both: Both) -> list[str]:
 
 
 @pytest.mark.parametrize("both", ["programs.yaml"], indirect=True)
-def test_programs_see_the_same(both: Both) -> None:
+def test_containers_see_the_same_environment(both: ComposeComparison) -> None:
     both.do("up", "-d")
     for side in (both.compose, both.shoal):
-        until(lambda side=side: all(_ended(one) for one in side.containers().values()), "all have ended that do")  # type: ignore[misc]
+        until(lambda side=side: all(_is_finished(one) for one in side.containers().values()), "all have ended that do")  # type: ignore[misc]
     found = differences(both)
     manual = (REPO / "docs" / "stacks.md").read_text()
-    for pattern, sentence in DIFFERENT.items():
+    for pattern, sentence in KNOWN_DIFFERENCES.items():
         assert sentence in manual
         assert any(re.match(pattern, line) for line in found), f"no difference any more: {pattern}"
-    assert [line for line in found if not any(re.match(pattern, line) for pattern in DIFFERENT)] == []
+    assert [line for line in found if not any(re.match(pattern, line) for pattern in KNOWN_DIFFERENCES)] == []
 
 
-def _ended(containers: list[dict[str, Any]]) -> bool:
+def _is_finished(containers: list[dict[str, Any]]) -> bool:
     """A neighbour runs on for others to see."""
     return containers[-1]["State"]["Status"] == "exited" or containers[-1]["Config"]["Entrypoint"][0] == "sleep"
 
 
-def ends(side: Side) -> dict[str, object]:
+def collect_outcomes(side: ProjectRunner) -> dict[str, object]:
     """How often each program was started, in which order at first those that wait for one another, and what became of it."""
     told = side.folder / "said" / "starts"
     starts = told.read_text().split() if told.exists() else []
@@ -134,19 +134,23 @@ def ends(side: Side) -> dict[str, object]:
 
 
 @pytest.mark.parametrize("both", ["ends.yaml"], indirect=True)
-def test_the_same_comes_of_them(both: Both) -> None:
+def test_start_order_restarts_and_final_states_match(both: ComposeComparison) -> None:
     both.do("up", "-d")
-    until(lambda: ends(both.compose)["starts"] == STARTS, lambda: f"all have started: {ends(both.compose)}", every=0.3)
-    _until_same(both, ends)
-    _until_same(both, lambda side: {str(port): side.page(port) for port in PORTS})
+    until(
+        lambda: collect_outcomes(both.compose)["starts"] == EXPECTED_STARTS,
+        lambda: f"all have started: {collect_outcomes(both.compose)}",
+        every=0.3,
+    )
+    _wait_until_equal(both, collect_outcomes)
+    _wait_until_equal(both, lambda side: {str(port): side.page(port) for port in PORTS})
     both.do("up", "-d")
-    _until_same(both, ends)
+    _wait_until_equal(both, collect_outcomes)
     both.do("down", "-v")
     killed = [(side.folder / "said" / "killed").read_text() for side in (both.compose, both.shoal)]
     assert killed == ["usr1\n"] * 2
 
 
-def _until_same(both: Both, look: Callable[[Side], dict[str, object]]) -> None:
+def _wait_until_equal(both: ComposeComparison, look: Callable[[ProjectRunner], dict[str, object]]) -> None:
     def different() -> dict[str, tuple[object, object]]:
         compose, shoal = look(both.compose), look(both.shoal)
         pairs = {key: (compose.get(key), shoal.get(key)) for key in compose.keys() | shoal.keys()}

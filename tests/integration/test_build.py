@@ -21,28 +21,28 @@ import pytest
 import zstandard
 from docker.errors import APIError, BuildError
 
-from tests.harness.builds import Builds
+from tests.harness.builds import BuildClient
 from tests.harness.daemon import Daemon
 from tests.harness.images import layer
 from tests.harness.machine import command_lines, run
 from tests.harness.wait import until
-from tests.unit.buildkit.wires import Files
-from worker.buildkit.grpc import Caller
-from worker.buildkit.http2 import Link
+from tests.unit.buildkit.wires import FakeSession
+from worker.buildkit.grpc import GrpcClient
+from worker.buildkit.http2 import Http2Connection
 from worker.buildkit.messages import Empty, ListWorkersResponse, StatusResponse
 from worker.buildkit.protobuf import decode
-from worker.buildkit.session import Tunnel
+from worker.buildkit.session import GrpcTunnel
 from worker.buildkit.session_messages import Bytes
 
 
 @pytest.fixture(scope="module")
-def builds(shoald: Daemon) -> Iterator[Builds]:
-    made = Builds(shoald)
+def builds(shoald: Daemon) -> Iterator[BuildClient]:
+    made = BuildClient(shoald)
     yield made
     made.close()
 
 
-def test_config_of_every_instruction(builds: Builds) -> None:
+def test_every_instruction_sets_image_config(builds: BuildClient) -> None:
     built = builds.build(
         """FROM busybox
 MAINTAINER me
@@ -83,7 +83,7 @@ CMD hello
     assert built.text.endswith(f"Successfully built {built.id[7:19]}\nSuccessfully tagged every:1\n")
 
 
-def test_dockerfiles_as_buildkit_reads_them(builds: Builds) -> None:
+def test_dockerfile_edge_cases_match_buildkit(builds: BuildClient) -> None:
     """A mount without a target, ARG after ENV, a base's ARG, a user that nobody knows yet, a path where the base has none."""
     built = builds.build(
         """FROM scratch AS made
@@ -109,7 +109,7 @@ CMD
     assert "[Warning] ExposeInvalidFormat" in built.text
 
 
-def test_squash_leaves_one_layer_with_what_differs_in_the_end(builds: Builds) -> None:
+def test_squash_produces_one_layer_with_the_net_changes(builds: BuildClient) -> None:
     dockerfile = """FROM busybox
 RUN mkdir -p /kept/deep /gone && echo one > /kept/deep/1 && dd if=/dev/zero of=/big bs=1M count=3 && echo hello > /hello
 RUN rm -r /big /gone /kept /bin/vi && mkdir /kept && echo two > /kept/2 && ln /hello /kept/link
@@ -128,14 +128,14 @@ RUN rm -r /tmp && ln -s kept /tmp && chmod 700 /kept
     assert builds.build(dockerfile, squash="1").id == built.id
 
 
-def test_onbuild_runs_in_the_next_build_and_goes_no_further(builds: Builds) -> None:
+def test_onbuild_runs_in_child_build_and_is_not_inherited(builds: BuildClient) -> None:
     parent = builds.build("FROM busybox\nONBUILD COPY f /from-child\nONBUILD RUN cat /from-child > /seen\n")
     child = builds.build(f"FROM {parent.id}\n", {"f": b"content"})
     assert builds.run(child, "cat /seen") == "content"
     assert not builds.config(child).get("OnBuild")
 
 
-def test_onbuild_copies_from_images_and_stages(builds: Builds) -> None:
+def test_onbuild_copies_from_images_and_stages(builds: BuildClient) -> None:
     parent = builds.build("FROM busybox\nONBUILD COPY --from=busybox /etc/group /g\nONBUILD COPY --from=made /f /f\n")
     text = "FROM busybox AS deep\nRUN echo deep > /f\nFROM deep AS made\nRUN echo made >> /f\n"
     built = builds.build(f"{text}FROM {parent.id}\nRUN cat /f\n")
@@ -143,7 +143,7 @@ def test_onbuild_copies_from_images_and_stages(builds: Builds) -> None:
     assert "RUN echo made" in built.text
 
 
-def test_run_has_the_users_environment(builds: Builds) -> None:
+def test_run_uses_configured_user_and_environment(builds: BuildClient) -> None:
     built = builds.build(
         """FROM busybox
 ARG TOKEN
@@ -164,7 +164,7 @@ RUN ["/bin/sh", "-c", "echo $0 exact >> out"]
     assert not any("http://proxy" in line for line in builds.history(built))
 
 
-def test_heredocs(builds: Builds) -> None:
+def test_heredocs(builds: BuildClient) -> None:
     built = builds.build(
         """FROM busybox
 ENV who=me
@@ -194,7 +194,7 @@ EOF
     )
 
 
-def test_copies_owners_modes_globs(builds: Builds) -> None:
+def test_copy_handles_owners_modes_and_globs(builds: BuildClient) -> None:
     files = {
         "a.txt": b"a",
         "b.txt": b"b",
@@ -245,7 +245,7 @@ COPY --parents d/e ./c.md /parents/
     ]  # fmt: skip
 
 
-def test_copies_cannot_leave_the_context_or_the_root(builds: Builds) -> None:
+def test_copy_cannot_escape_context_or_rootfs(builds: BuildClient) -> None:
     files = {"out": "/etc", "up": "../../../../etc/shadow", "d": None, "d/abs": "/etc/hostname", "ok": b"mine"}
     for source in ("out/shadow", "up", "../../etc/shadow"):
         assert "not found" in builds.fails(f"FROM busybox\nCOPY {source} /x\n", files)["message"]
@@ -256,14 +256,14 @@ def test_copies_cannot_leave_the_context_or_the_root(builds: Builds) -> None:
     assert not Path("/tmp/esc").exists()
 
 
-def test_a_folder_and_a_file_do_not_replace_each_other(builds: Builds) -> None:
+def test_copy_rejects_file_and_directory_conflicts(builds: BuildClient) -> None:
     files = {"d": None, "d/etc": b"x", "f": b"x"}
     assert "cannot overwrite directory" in builds.fails("FROM busybox\nCOPY d /\n", files)["message"]
     assert "is no folder" in builds.fails("FROM busybox\nCOPY f /bin/busybox/\n", files)["message"]
     assert "must be a directory" in builds.fails("FROM busybox\nCOPY f d /x\n", files)["message"]
 
 
-def test_add_extracts_archives_of_all_kinds(builds: Builds) -> None:
+def test_add_extracts_archives_of_all_kinds(builds: BuildClient) -> None:
     plain = layer({"in": None, "in/f": b"content"}, modes={"in/f": 0o640})
     files = {
         "a.tar": plain,
@@ -283,7 +283,7 @@ def test_add_extracts_archives_of_all_kinds(builds: Builds) -> None:
     )
 
 
-def test_a_hostile_archive_stays_where_it_is_put(builds: Builds) -> None:
+def test_add_rejects_archive_that_escapes_its_destination(builds: BuildClient) -> None:
     for name in ("../up", "/../../up"):
         with pytest.raises(BuildError, match=r"contains '\.\.'"):
             builds.build("FROM busybox\nADD a.tar /x/\n", {"a.tar": layer({name: b"x"})})
@@ -305,7 +305,7 @@ def site(shoald: Daemon, tmp_path: Path) -> Iterator[str]:
     process.wait()
 
 
-def test_add_of_an_address(builds: Builds, site: str) -> None:
+def test_add_downloads_url(builds: BuildClient, site: str) -> None:
     digest = hashlib.sha256(b"fetched").hexdigest()
     text = f"FROM busybox\nADD --checksum=sha256:{digest} {site}/file.txt /x/\nADD --chmod=755 {site}/file.txt /y\n"
     built = builds.build(text)
@@ -317,7 +317,7 @@ def test_add_of_an_address(builds: Builds, site: str) -> None:
     assert "answered 404" in builds.fails(f"FROM busybox\nADD {site}/none /x\n")["message"]
 
 
-def test_add_of_a_repository(builds: Builds, site: str, tmp_path: Path) -> None:
+def test_add_clones_git_repository(builds: BuildClient, site: str, tmp_path: Path) -> None:
     folder = tmp_path / "r.git"
     (folder / "sub").mkdir(parents=True)
     (folder / "sub" / "f").write_text("from git")
@@ -348,11 +348,11 @@ ADD {site}/r.git?ref=v1&subdir=sub /s/
         ("ADD --checksum=sha256:00 f /x", "local sources"),
     ],
 )
-def test_what_add_does_not_fetch(builds: Builds, line: str, words: str) -> None:
+def test_invalid_add_and_copy_sources_are_rejected(builds: BuildClient, line: str, words: str) -> None:
     assert words in builds.fails(f"FROM busybox\n{line}\n", {"f": b""})["message"]
 
 
-def test_stages_targets_and_copies_between(builds: Builds) -> None:
+def test_multi_stage_build_with_target_and_copy_from(builds: BuildClient) -> None:
     text = """FROM busybox AS one
 RUN mkdir -p /out && echo one > /out/f && chown 7:8 /out/f
 FROM busybox AS two
@@ -377,7 +377,7 @@ COPY --from=busybox --chown=1:1 /etc/passwd /etc/
         builds.build(text, target="none")
 
 
-def test_stages_that_the_target_does_not_need(builds: Builds, shoald: Daemon) -> None:
+def test_failure_in_unused_stage_does_not_fail_build(builds: BuildClient, shoald: Daemon) -> None:
     """Docker's older builder builds them; its clients know no other one. What fails there harms nobody."""
     text = "FROM busybox AS never\nCOPY missing /\nFROM busybox\nENV A=1\n"
     done = shoald.shoal("build", "-q", "-", stdin=text)
@@ -386,32 +386,32 @@ def test_stages_that_the_target_does_not_need(builds: Builds, shoald: Daemon) ->
     assert "A=1" in builds.client.api.inspect_image(built.id)["Config"]["Env"]
 
 
-def test_owners_are_kept_between_stages_only(builds: Builds) -> None:
+def test_copy_from_stage_preserves_owner_and_mode(builds: BuildClient) -> None:
     built = builds.build(
         "FROM busybox AS a\nRUN mkdir /o && touch /o/f && chown -R 7:8 /o && chmod 4755 /o/f\nFROM busybox\nCOPY --from=a /o /o\n"
     )
     assert builds.run(built, "stat -c '%u:%g %a' /o/f") == "7:8 4755\n"
 
 
-def test_scratch_has_nothing_of_ours(builds: Builds, shoald: Daemon) -> None:
+def test_scratch_image_contains_no_builder_files(builds: BuildClient, shoald: Daemon) -> None:
     built = builds.build("FROM scratch\nCOPY f /etc/f\nWORKDIR /w\n", {"f": b"x"})
     copy = builds.build(f"FROM busybox\nCOPY --from={built.id} / /all/\n")
     assert builds.run(copy, "cd /all; find . | sort").split() == [".", "./etc", "./etc/f", "./w"]
 
 
-def test_an_image_that_adds_nothing_is_its_base(builds: Builds) -> None:
+def test_build_without_changes_returns_base_image(builds: BuildClient) -> None:
     base = builds.client.images.get("busybox")
     assert builds.build("FROM busybox AS a\nFROM a\n", tag="same:1").id == base.id
     assert "same:1" in builds.client.images.get("busybox").tags
     assert builds.build("FROM busybox\n", labels={"a": "1"}).id != base.id
 
 
-def test_what_is_written_to_etc_hostname_is_the_images(builds: Builds) -> None:
+def test_write_to_etc_hostname_persists_across_steps(builds: BuildClient) -> None:
     built = builds.build("FROM busybox\nRUN echo mine > /etc/hostname\nRUN cat /etc/hostname > /seen\n")
     assert builds.run(built, "cat /seen") == "mine\n"
 
 
-def test_whiteouts_and_empty_layers(builds: Builds) -> None:
+def test_whiteouts_and_empty_layers(builds: BuildClient) -> None:
     built = builds.build(
         "FROM busybox\nRUN mkdir /d && touch /d/a /d/b\nRUN rm -rf /d/a /home && mkdir /home\nRUN true\nRUN true\n"
     )
@@ -419,14 +419,14 @@ def test_whiteouts_and_empty_layers(builds: Builds) -> None:
     assert len(builds.client.api.inspect_image(built.id)["RootFS"]["Layers"]) == 3
 
 
-def test_args_before_from_and_platform_args(builds: Builds) -> None:
+def test_args_before_from_and_platform_args(builds: BuildClient) -> None:
     text = "ARG TAG=nope\nARG KEEP=kept\nFROM busybox:$TAG\nARG KEEP\nARG TARGETARCH\nARG TAG\nRUN echo $KEEP $TARGETARCH $TAG > /a\n"
     built = builds.build(text, buildargs={"TAG": "latest", "UNUSED": "1"})
     assert builds.run(built, "cat /a") == "kept amd64 latest\n"
     assert "[UNUSED] were not consumed" in built.text
 
 
-def test_the_images_time_can_be_given(builds: Builds) -> None:
+def test_source_date_epoch_sets_image_timestamps(builds: BuildClient) -> None:
     text = "FROM scratch\nCOPY f /epoch\nENV a=1\n"
     built = [builds.build(text, {"f": b""}, buildargs={"SOURCE_DATE_EPOCH": "86400"}, nocache=True) for _ in range(2)]
     assert built[0].id == built[1].id
@@ -437,7 +437,7 @@ def test_the_images_time_can_be_given(builds: Builds) -> None:
         builds.build(text, {"f": b""}, buildargs={"SOURCE_DATE_EPOCH": "soon"})
 
 
-def _traced(shoald: Daemon, query: str, *options: str) -> tuple[str, list[StatusResponse]]:
+def _build_with_trace(shoald: Daemon, query: str, *options: str) -> tuple[str, list[StatusResponse]]:
     """The image's id and what BuildKit's messages told, of POST /build?version=2."""
     answer = [json.loads(row) for row in shoald.curl(f"/build?version=2&{query}", "-X", "POST", *options).splitlines()]
     assert answer[-1]["id"] == "moby.image.id", answer
@@ -445,31 +445,33 @@ def _traced(shoald: Daemon, query: str, *options: str) -> tuple[str, list[Status
     return answer[-1]["aux"]["ID"], [decode(trace, StatusResponse) for trace in traces]
 
 
-def test_messages_of_buildkit(shoald: Daemon, tmp_path: Path) -> None:
+def test_version_2_build_streams_buildkit_status(shoald: Daemon, tmp_path: Path) -> None:
     (tmp_path / "c.tar").write_bytes(layer({"Dockerfile": b"FROM busybox\nRUN echo said\n"}))
-    id, told = _traced(shoald, "t=two", "-H", "Content-Type: application/x-tar", "--data-binary", f"@{tmp_path}/c.tar")
+    id, told = _build_with_trace(
+        shoald, "t=two", "-H", "Content-Type: application/x-tar", "--data-binary", f"@{tmp_path}/c.tar"
+    )
     assert shoald.docker("image", "inspect", "-f", "{{.Id}}", "two").strip() == id
     assert "[2/2] RUN echo said" in {vertex.name for status in told for vertex in status.vertexes}
     assert b"".join(one.msg for status in told for one in status.logs) == b"said\n"
 
 
-async def test_a_session_of_buildkit(shoald: Daemon) -> None:
+async def test_buildkit_session_supplies_files_and_secrets(shoald: Daemon) -> None:
     """The client gives its files, and a secret, when it is asked."""
     tree = {
         "Dockerfile": b"FROM busybox\nCOPY f /\nRUN --mount=type=secret,id=s cat /run/secrets/s > /seen\n",
         "f": b"F",
     }
-    files = Files({"context": tree, "dockerfile": tree}, secrets={"s": b"geheim"})
+    files = FakeSession({"context": tree, "dockerfile": tree}, secrets={"s": b"geheim"})
     reader, writer = await asyncio.open_unix_connection(shoald.socket)
     writer.write(
         b"POST /session HTTP/1.1\r\nHost: d\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n"
         b"X-Docker-Expose-Session-Uuid: mine\r\n\r\n"
     )
     assert b"101" in await reader.readuntil(b"\r\n\r\n")
-    serving = asyncio.create_task(Link(_Socket(reader, writer), files.serve).run())
+    serving = asyncio.create_task(Http2Connection(_Socket(reader, writer), files.serve).run())
     query = "session=mine&remote=client-session&t=three"
-    _, told = await asyncio.to_thread(_traced, shoald, query)
-    await asyncio.to_thread(_traced, shoald, f"{query}&outputs=" + quote('[{"Type":"tar"}]'))
+    _, told = await asyncio.to_thread(_build_with_trace, shoald, query)
+    await asyncio.to_thread(_build_with_trace, shoald, f"{query}&outputs=" + quote('[{"Type":"tar"}]'))
     writer.close()
     await serving
     assert "[internal] load build context" in {vertex.name for status in told for vertex in status.vertexes}
@@ -478,20 +480,20 @@ async def test_a_session_of_buildkit(shoald: Daemon) -> None:
         assert "seen" in archive.getnames()
 
 
-async def test_a_client_of_buildkit_that_speaks_http2_at_once(shoald: Daemon) -> None:
+async def test_buildkit_client_with_http2_prior_knowledge(shoald: Daemon) -> None:
     """Its session is inside of the one connection that it has."""
     reader, writer = await asyncio.open_unix_connection(shoald.socket)
-    link = Link(_Socket(reader, writer))
+    link = Http2Connection(_Socket(reader, writer))
     serving = asyncio.create_task(link.run())
     await asyncio.sleep(0)  # its greeting comes first
-    found = await Caller(link).call("/moby.buildkit.v1.Control/ListWorkers", Empty(), ListWorkersResponse)
+    found = await GrpcClient(link).call("/moby.buildkit.v1.Control/ListWorkers", Empty(), ListWorkersResponse)
     assert [worker.platforms[0].os for worker in found.record] == ["linux"]
     tree = {"Dockerfile": b"FROM busybox\nCOPY f /\n", "f": b"x" * 3_000_000}
-    files = Files({"context": tree, "dockerfile": tree})
+    files = FakeSession({"context": tree, "dockerfile": tree})
     named = [("x-docker-expose-session-uuid", "inside")]
-    async with Caller(link).open("/moby.buildkit.v1.Control/Session", Bytes, named) as pipe:
-        giving = asyncio.create_task(Link(Tunnel(pipe), files.serve).run())
-        await asyncio.to_thread(_traced, shoald, "session=inside&remote=client-session&t=four")
+    async with GrpcClient(link).open("/moby.buildkit.v1.Control/Session", Bytes, named) as pipe:
+        giving = asyncio.create_task(Http2Connection(GrpcTunnel(pipe), files.serve).run())
+        await asyncio.to_thread(_build_with_trace, shoald, "session=inside&remote=client-session&t=four")
         await pipe.end()
         await giving
     writer.close()
@@ -499,7 +501,7 @@ async def test_a_client_of_buildkit_that_speaks_http2_at_once(shoald: Daemon) ->
     assert shoald.docker("run", "--rm", "--network=none", "four", "wc", "-c", "/f") == "3000000 /f\n"
 
 
-def test_a_context_of_its_own_and_a_build_that_is_cancelled(shoald: Daemon, tmp_path: Path) -> None:
+def test_build_with_separately_uploaded_context_can_be_canceled(shoald: Daemon, tmp_path: Path) -> None:
     """As Docker's client does it where it has no buildx: the context comes by another request, and Ctrl-C by a third."""
     (tmp_path / "c.tar").write_bytes(layer({"Dockerfile": b"FROM busybox\nRUN sleep 3333\n"}))
     body = ("-X", "POST", "-H", "Content-Type: application/x-tar", "--data-binary", f"@{tmp_path}/c.tar")
@@ -524,12 +526,12 @@ class _Socket:
         await self._writer.drain()
 
 
-def test_long_arguments(builds: Builds) -> None:
+def test_long_arguments(builds: BuildClient) -> None:
     text = "FROM busybox\nARG LONG\nRUN echo ${#LONG} > /a\n"
     assert builds.run(builds.build(text, buildargs={"LONG": "x" * 60_000}), "cat /a") == "60000\n"
 
 
-def test_another_platform_than_the_machines(builds: Builds) -> None:
+def test_cross_build_records_target_platform(builds: BuildClient) -> None:
     """What is made on this machine for another one says so."""
     text = (
         "FROM --platform=$BUILDPLATFORM busybox AS build\nARG TARGETARCH\nRUN echo $TARGETARCH > /a\n"
@@ -539,7 +541,7 @@ def test_another_platform_than_the_machines(builds: Builds) -> None:
     assert (image["Os"], image["Architecture"], image["Variant"]) == ("linux", "arm", "v7")
 
 
-def test_a_failing_command(builds: Builds) -> None:
+def test_failing_run_reports_exit_code(builds: BuildClient) -> None:
     detail = builds.fails("FROM busybox\nRUN echo so far && exit 3\n")
     assert detail == {
         "code": 3,
@@ -548,7 +550,7 @@ def test_a_failing_command(builds: Builds) -> None:
     assert "executable file not found" in builds.fails('FROM busybox\nRUN ["nothere"]\n')["message"]
 
 
-def test_containers_of_commands_stay_where_the_client_wants_them(builds: Builds) -> None:
+def test_intermediate_containers_honor_rm_and_forcerm(builds: BuildClient) -> None:
     """As the classic builder leaves them: a failed one unless it is forced away, the others by --rm=false."""
     dockerfile = """FROM busybox
 ARG WHO=me
@@ -585,12 +587,12 @@ RUN echo $WHO was here; echo two > /two; echo bad >&2; exit 3
         ("# syntax=mine\nFROM busybox\n", "is not supported"),
     ],
 )
-def test_mistakes_are_refused_at_once(builds: Builds, text: str, words: str) -> None:
+def test_invalid_dockerfile_is_rejected_before_building(builds: BuildClient, text: str, words: str) -> None:
     with pytest.raises(APIError, match=words):
         builds.messages(text)
 
 
-def test_mistakes_in_the_request(builds: Builds, shoald: Daemon) -> None:
+def test_invalid_build_request_is_rejected(builds: BuildClient, shoald: Daemon) -> None:
     for query, words in (
         ("outputs=x", "outputs are not supported"),
         ("colour=red&platform=x/y/z/a", "invalid platform"),
@@ -602,22 +604,22 @@ def test_mistakes_in_the_request(builds: Builds, shoald: Daemon) -> None:
         assert words in shoald.curl(f"/build?{query}", "-X", "POST", "--data-binary", "FROM busybox\n"), query
     assert "is empty" in shoald.curl("/build", "-X", "POST")
     assert "Cannot locate specified Dockerfile: other" in shoald.curl(
-        "/build?dockerfile=other", "-X", "POST", "--data-binary", f"@{_tar(shoald)}"
+        "/build?dockerfile=other", "-X", "POST", "--data-binary", f"@{_write_context_tar(shoald)}"
     )
 
 
-def _tar(shoald: Daemon) -> Path:
+def _write_context_tar(shoald: Daemon) -> Path:
     path = shoald.folder / "context.tar"
     path.write_bytes(layer({"f": b"x"}))
     return path
 
 
-def test_a_lone_dockerfile_and_a_quiet_build(builds: Builds, shoald: Daemon) -> None:
+def test_quiet_build_of_bare_dockerfile_returns_only_image_id(builds: BuildClient, shoald: Daemon) -> None:
     answer = shoald.curl("/build?q=1&t=lone:1", "-X", "POST", "--data-binary", "FROM busybox\nENV lone=1\n")
     assert answer == '{"stream":"' + builds.client.api.inspect_image("lone:1")["Id"] + '\\n"}\n'
 
 
-def test_dockerignore_drops_what_clients_always_send(builds: Builds) -> None:
+def test_dockerignore_can_exclude_itself_and_the_dockerfile(builds: BuildClient) -> None:
     files = {".dockerignore": b"Dockerfile\n.dockerignore\n", "f": b"x"}
     built = builds.build("FROM busybox\nCOPY . /c/\n", files)
     assert builds.run(built, "ls -A /c", "--user", "nobody") == "f\n"

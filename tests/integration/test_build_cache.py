@@ -12,19 +12,19 @@ from urllib.parse import quote
 
 import pytest
 
-from tests.harness.builds import Builds, Files
+from tests.harness.builds import BuildClient, Files
 from tests.harness.daemon import Daemon
 from tests.harness.wait import until
 
 
 @pytest.fixture(scope="module")
-def builds(shoald: Daemon) -> Iterator[Builds]:
-    made = Builds(shoald)
+def builds(shoald: Daemon) -> Iterator[BuildClient]:
+    made = BuildClient(shoald)
     yield made
     made.close()
 
 
-def test_a_build_again_is_the_same_image(builds: Builds) -> None:
+def test_cached_rebuild_produces_the_same_image(builds: BuildClient) -> None:
     text = "FROM busybox\nARG a\nCOPY f /f\nRUN cat /f && date > /d\nWORKDIR /w\nENV x=1\n"
     first, second = (builds.build(text, {"f": b"1"}) for _ in range(2))
     assert (first.cached, second.cached) == (0, 5)
@@ -43,13 +43,15 @@ def test_a_build_again_is_the_same_image(builds: Builds) -> None:
         ({"f": b"1"}, {"network_mode": "none"}, 1),
     ],
 )
-def test_what_counts(builds: Builds, files: Files, options: dict[str, object], hits: int) -> None:
+def test_cache_key_depends_only_on_relevant_inputs(
+    builds: BuildClient, files: Files, options: dict[str, object], hits: int
+) -> None:
     text = "FROM busybox\nCOPY f /counts\nRUN cat /counts\nARG late\nRUN echo $late\n"
     builds.build(text, {"f": b"1"})
     assert builds.build(text, files, **options).cached == hits
 
 
-def test_the_order_of_labels_and_hosts_does_not_count(builds: Builds) -> None:
+def test_cache_key_ignores_order_of_labels_and_hosts(builds: BuildClient) -> None:
     """Go's clients send them in another one each time."""
     text = "FROM busybox\nRUN cat /etc/hosts > /hosts\n"
     pairs = {"one": "198.51.100.1", "two": "198.51.100.2", "three": "198.51.100.3"}
@@ -58,7 +60,7 @@ def test_the_order_of_labels_and_hosts_does_not_count(builds: Builds) -> None:
     assert (first.id, second.cached) == (second.id, 2)
 
 
-def test_times_do_not_count(builds: Builds, shoald: Daemon) -> None:
+def test_cache_key_ignores_mtimes(builds: BuildClient, shoald: Daemon) -> None:
     path = shoald.folder / "times.tar"
     answers = []
     for mtime in (1, 2_000_000_000):
@@ -71,7 +73,7 @@ def test_times_do_not_count(builds: Builds, shoald: Daemon) -> None:
     assert [answer.count("Using cache") for answer in answers] == [0, 1]
 
 
-def test_files_from_other_stages_count_by_content(builds: Builds) -> None:
+def test_files_from_other_stages_are_keyed_by_content(builds: BuildClient) -> None:
     text = """FROM busybox AS a
 COPY f /unrelated
 RUN echo same > /out
@@ -83,7 +85,7 @@ RUN --mount=from=a,source=/out,target=/in cat /in
     assert builds.build(text, {"f": b"2"}).cached == 2
 
 
-def test_the_cache_outlives_the_daemon(builds: Builds, shoald: Daemon) -> None:
+def test_cache_survives_daemon_restart_and_crash(builds: BuildClient, shoald: Daemon) -> None:
     text = "FROM busybox\nRUN echo long > /long\nRUN cat /long\nRUN false\n"
     builds.fails(text)
     shoald.stop()
@@ -94,7 +96,7 @@ def test_the_cache_outlives_the_daemon(builds: Builds, shoald: Daemon) -> None:
     assert sum("Using cache" in str(message) for message in builds.messages(text)) == 2
 
 
-def test_a_damaged_record_is_a_miss(builds: Builds, shoald: Daemon) -> None:
+def test_damaged_record_is_a_cache_miss(builds: BuildClient, shoald: Daemon) -> None:
     text = "FROM busybox\nRUN echo torn > /torn\nRUN cat /torn\n"
     builds.fails(text + "RUN false\n")
     shoald.stop()
@@ -109,7 +111,7 @@ def test_a_damaged_record_is_a_miss(builds: Builds, shoald: Daemon) -> None:
     assert builds.run(built, "cat /torn") == "torn\n"
 
 
-def test_cache_from_an_image(builds: Builds, shoald: Daemon) -> None:
+def test_cache_from_an_image(builds: BuildClient, shoald: Daemon) -> None:
     text = "FROM busybox\nENV a=1\nCOPY f /from\nRUN date > /from-date\nRUN cat /from\n"
     before = builds.run(builds.build(text, {"f": b"1"}, tag="cached:1"), "cat /from-date")
     archive = shoald.folder / "cached.tar"
@@ -125,7 +127,7 @@ def test_cache_from_an_image(builds: Builds, shoald: Daemon) -> None:
     assert builds.build(text, {"f": b"2"}, cache_from=["cached:1"]).cached == 1  # ENV
 
 
-def test_pruning(builds: Builds, shoald: Daemon) -> None:
+def test_pruning(builds: BuildClient, shoald: Daemon) -> None:
     kept = builds.build("FROM busybox\nRUN echo image > /image\n", tag="kept:1")
     big = "RUN dd if=/dev/zero of=/big bs=1M count=3 2>/dev/null"
     builds.fails(f"FROM busybox\n{big}\nRUN --mount=type=cache,target=/c echo x > /c/x\nRUN false\n")
@@ -146,7 +148,7 @@ def test_pruning(builds: Builds, shoald: Daemon) -> None:
     assert list((shoald.root / "build" / "snapshots").iterdir()) == []
 
 
-def test_cached_layers_survive_their_image(builds: Builds, shoald: Daemon) -> None:
+def test_cached_layers_survive_their_image(builds: BuildClient, shoald: Daemon) -> None:
     text = "FROM busybox\nRUN date +%s%N > /stays\n"
     first = builds.build(text)
     before = builds.run(first, "cat /stays")
@@ -156,7 +158,7 @@ def test_cached_layers_survive_their_image(builds: Builds, shoald: Daemon) -> No
     assert builds.run(again, "cat /stays") == before
 
 
-def test_stages_run_side_by_side(builds: Builds) -> None:
+def test_independent_stages_run_concurrently(builds: BuildClient) -> None:
     """Each waits for the other's sign, through a cache mount."""
     wait = "for i in $(seq 900); do [ -e /c/{other} ] && exit 0; sleep 0.1; done; exit 1"
     run = "RUN --mount=type=cache,id=side,target=/c touch /c/{me} && touch /{me} && " + wait
@@ -172,12 +174,12 @@ def test_stages_run_side_by_side(builds: Builds) -> None:
     assert numbers == list(range(1, 8))
 
 
-def test_one_failing_stage_ends_the_others(builds: Builds) -> None:
+def test_failing_stage_cancels_the_others(builds: BuildClient) -> None:
     text = "FROM busybox AS a\nRUN sleep 1000\nFROM busybox\nRUN exit 4\nCOPY --from=a /x /x\n"
     assert builds.fails(text)["code"] == 4
 
 
-def test_the_same_step_of_many_builds_is_done_once(builds: Builds) -> None:
+def test_step_shared_by_concurrent_builds_runs_once(builds: BuildClient) -> None:
     text = "FROM busybox\nRUN --mount=type=cache,id=once,target=/c echo x >> /c/n && sleep 1 && cp /c/n /n\n"
     with ThreadPoolExecutor(5) as pool:
         made = list(pool.map(lambda n: builds.build(text, labels={"n": str(n)}), range(5)))
@@ -185,7 +187,7 @@ def test_the_same_step_of_many_builds_is_done_once(builds: Builds) -> None:
     assert {builds.run(one, "wc -l < /n") for one in made} == {"1\n"}
 
 
-def test_targets_of_one_dockerfile_at_the_same_time(builds: Builds) -> None:
+def test_targets_of_one_dockerfile_build_concurrently(builds: BuildClient) -> None:
     """As compose and bake build them: one is finished, which moves its layers, while another one stands on them."""
     text = "FROM busybox AS a\nARG n\nRUN mkdir /o && touch /o/$n\nFROM busybox AS b\nCOPY --from=a /o /o\nRUN ls /o\n"
     with ThreadPoolExecutor(3) as pool:
@@ -195,14 +197,14 @@ def test_targets_of_one_dockerfile_at_the_same_time(builds: Builds) -> None:
             assert all(job.result().id for job in jobs)
 
 
-def test_locked_caches_wait_and_private_ones_do_not_meet(builds: Builds) -> None:
+def test_locked_and_private_cache_mounts_are_exclusive(builds: BuildClient) -> None:
     text = "FROM busybox\nARG n\nRUN --mount=type=cache,id={0},sharing={0},target=/c mkdir /c/busy && sleep 0.3 && rmdir /c/busy\n"
     with ThreadPoolExecutor(6) as pool:
         jobs = [(sharing, str(n)) for sharing in ("locked", "private") for n in range(3)]
         list(pool.map(lambda job: builds.build(text.format(job[0]), buildargs={"n": job[1]}), jobs))
 
 
-def test_the_docker_command_line(builds: Builds, shoald: Daemon, tmp_path: Path) -> None:
+def test_docker_cli_builds_with_classic_builder(builds: BuildClient, shoald: Daemon, tmp_path: Path) -> None:
     (tmp_path / "Dockerfile").write_text("FROM busybox\nCOPY . /c\nRUN ls -A /c\n")
     (tmp_path / "in").write_text("x")
     (tmp_path / "out").write_text("x")

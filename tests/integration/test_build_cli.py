@@ -17,7 +17,7 @@ from tests.harness.machine import command_lines, run
 from tests.harness.wait import until
 
 
-def _write(folder: Path, **files: str) -> Path:
+def _write_files(folder: Path, **files: str) -> Path:
     for name, content in files.items():
         path = folder / name.replace("__", "/")
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -25,12 +25,12 @@ def _write(folder: Path, **files: str) -> Path:
     return folder
 
 
-def _output(shoald: Daemon, image: str, *command: str) -> str:
+def _run_image(shoald: Daemon, image: str, *command: str) -> str:
     return shoald.docker("run", "--rm", "--network", "none", image, *command)
 
 
-def test_a_build(shoald: Daemon, tmp_path: Path) -> None:
-    context = _write(
+def test_build_with_args_labels_secrets_and_cache(shoald: Daemon, tmp_path: Path) -> None:
+    context = _write_files(
         tmp_path / "c",
         Dockerfile="""
 FROM busybox AS one
@@ -52,8 +52,8 @@ CMD cat /made
     )  # fmt: skip
     assert (done.returncode, done.stdout) == (0, ""), done.stderr
     assert "[one 3/4] COPY . /c" in done.stderr
-    assert _output(shoald, "cli") == "given geheim\n"
-    assert _output(shoald, "cli:2", "ls", "-A", "/c") == ".dockerignore\nkept\n"
+    assert _run_image(shoald, "cli") == "given geheim\n"
+    assert _run_image(shoald, "cli:2", "ls", "-A", "/c") == ".dockerignore\nkept\n"
     (found,) = json.loads(shoald.docker("image", "inspect", "cli"))
     assert found["Id"] == (tmp_path / "id").read_text()
     assert found["Config"]["Labels"] == {"from": "file", "more": "x"}
@@ -63,25 +63,25 @@ CMD cat /made
     assert "CACHED" not in anew.stderr
 
 
-def test_further_contexts(shoald: Daemon, tmp_path: Path) -> None:
+def test_named_build_contexts(shoald: Daemon, tmp_path: Path) -> None:
     text = "FROM base\nCOPY . /c\nCOPY --from=beside . /b\n"
-    context = _write(tmp_path / "c", Dockerfile=text, own="1")
-    beside = _write(tmp_path / "b", sub__kept="2", left="no")
+    context = _write_files(tmp_path / "c", Dockerfile=text, own="1")
+    beside = _write_files(tmp_path / "b", sub__kept="2", left="no")
     (beside / ".dockerignore").write_text("left\n.dockerignore\n")
     options = (f"--build-context=beside={beside}", "--build-context=base=docker-image://busybox")
     done = shoald.shoal("build", "-t", "more", *options, str(context))
     assert done.returncode == 0, done.stderr
-    found = _output(shoald, "more", "find", "/b", "/c", "-type", "f").split()
+    found = _run_image(shoald, "more", "find", "/b", "/c", "-type", "f").split()
     assert sorted(found) == ["/b/sub/kept", "/c/Dockerfile", "/c/own"]
     done = shoald.shoal("build", "--build-context", "a=./nowhere", str(context))
     assert (done.returncode, "the build context a at './nowhere' is not there" in done.stderr) == (1, True)
 
 
-def test_an_agent_for_a_key(shoald: Daemon, tmp_path: Path) -> None:
+def test_ssh_key_is_forwarded_through_a_temporary_agent(shoald: Daemon, tmp_path: Path) -> None:
     """What commands write to the socket comes to an agent of this machine that has the key; twice, for each needs a connection."""
     run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(tmp_path / "key"))
     public = base64.b64decode((tmp_path / "key.pub").read_text().split()[1])
-    context = _write(
+    context = _write_files(
         tmp_path / "c", Dockerfile='FROM busybox\nRUN --mount=type=ssh test -S "$SSH_AUTH_SOCK" && sleep 4445\n'
     )
     client = subprocess.Popen(
@@ -103,9 +103,9 @@ def test_an_agent_for_a_key(shoald: Daemon, tmp_path: Path) -> None:
     until(lambda: agent_arguments not in command_lines(), "the agent has ended")
 
 
-def test_the_secret_is_nowhere(shoald: Daemon, tmp_path: Path) -> None:
+def test_build_secret_is_not_written_to_disk(shoald: Daemon, tmp_path: Path) -> None:
     text = "FROM busybox\nRUN --mount=type=secret,id=s wc -c /run/secrets/s\n"
-    _write(tmp_path, c__Dockerfile=text, s="sehr geheim")
+    _write_files(tmp_path, c__Dockerfile=text, s="sehr geheim")
     done = shoald.shoal("build", "--secret", f"id=s,src={tmp_path}/s", "-t", "closed", f"{tmp_path}/c")
     assert done.returncode == 0, done.stderr
     places = [shoald.root, shoald.state, shoald.log]
@@ -113,23 +113,23 @@ def test_the_secret_is_nowhere(shoald: Daemon, tmp_path: Path) -> None:
     assert found.stdout == ""
 
 
-def test_standard_input_and_archives(shoald: Daemon, tmp_path: Path) -> None:
+def test_build_from_stdin_and_archives(shoald: Daemon, tmp_path: Path) -> None:
     text = "FROM busybox\nRUN echo alone > /f\n"
     assert shoald.shoal("build", "-q", "-t", "in", "-", stdin=text).returncode == 0
-    assert _output(shoald, "in", "cat", "/f") == "alone\n"
-    context = _write(tmp_path / "c", a="A")
+    assert _run_image(shoald, "in", "cat", "/f") == "alone\n"
+    context = _write_files(tmp_path / "c", a="A")
     done = shoald.shoal("build", "-t", "beside", "-f", "-", str(context), stdin="FROM busybox\nCOPY . /c\n")
     assert done.returncode == 0, done.stderr
-    assert _output(shoald, "beside", "ls", "-A", "/c") == "a\n"
-    _write(context, Dockerfile="FROM busybox\nCOPY a /b\n")
+    assert _run_image(shoald, "beside", "ls", "-A", "/c") == "a\n"
+    _write_files(context, Dockerfile="FROM busybox\nCOPY a /b\n")
     run("tar", "-C", str(context), "-czf", str(tmp_path / "c.tgz"), ".")
     assert shoald.shoal("build", "-t", "packed", str(tmp_path / "c.tgz")).returncode == 0
-    assert _output(shoald, "packed", "cat", "/b") == "A"
+    assert _run_image(shoald, "packed", "cat", "/b") == "A"
     assert shoald.shoal("build", "--compress", "-t", "small", str(context)).returncode == 0
 
 
-def test_the_exit_code_is_the_commands(shoald: Daemon, tmp_path: Path) -> None:
-    context = _write(tmp_path / "c", Dockerfile="FROM busybox\nRUN echo said; exit 7\n")
+def test_build_exits_with_code_of_failed_command(shoald: Daemon, tmp_path: Path) -> None:
+    context = _write_files(tmp_path / "c", Dockerfile="FROM busybox\nRUN echo said; exit 7\n")
     done = shoald.shoal("build", "-q", str(context))
     assert (done.returncode, done.stdout) == (7, "")
     assert " > [2/2] RUN echo said; exit 7:\nsaid\n" in done.stderr
@@ -146,27 +146,29 @@ def test_the_exit_code_is_the_commands(shoald: Daemon, tmp_path: Path) -> None:
         (["-t", "UPPER"], "UPPER"),
     ],
 )
-def test_refused(shoald: Daemon, tmp_path: Path, options: list[str], said: str) -> None:
-    context = _write(tmp_path / "c", Dockerfile="FROM busybox\nRUN true\n")
+def test_invalid_options_are_rejected(shoald: Daemon, tmp_path: Path, options: list[str], said: str) -> None:
+    context = _write_files(tmp_path / "c", Dockerfile="FROM busybox\nRUN true\n")
     done = shoald.shoal("build", *options, str(context))
     assert done.returncode == 1
     assert said in done.stderr
 
 
-def test_limits_and_hosts(shoald: Daemon, tmp_path: Path) -> None:
+def test_ulimit_shm_size_and_add_host_apply_to_run(shoald: Daemon, tmp_path: Path) -> None:
     text = "FROM busybox\nRUN ulimit -n > /n; df -k /dev/shm | tail -1 > /shm; grep friend /etc/hosts > /hosts\n"
-    context = _write(tmp_path / "c", Dockerfile=text)
+    context = _write_files(tmp_path / "c", Dockerfile=text)
     done = shoald.shoal(
         "build", "-t", "limited", "--ulimit", "nofile=99", "--shm-size", "1m", "--add-host", "friend:192.0.2.7", "-m", "64m",
         "--network", "none", str(context),
     )  # fmt: skip
     assert done.returncode == 0, done.stderr
-    shown = _output(shoald, "limited", "sh", "-c", "cat /n; awk '{print $2}' /shm; awk '{print $1}' /hosts")
+    shown = _run_image(shoald, "limited", "sh", "-c", "cat /n; awk '{print $2}' /shm; awk '{print $1}' /hosts")
     assert shown.split() == ["99", "1024", "192.0.2.7"]
 
 
-def test_a_terminal_sees_steps_go_by(shoald: Daemon, tmp_path: Path) -> None:
-    context = _write(tmp_path / "c", Dockerfile="FROM busybox\nRUN for i in 1 2 3; do echo line $i; sleep 0.3; done\n")
+def test_terminal_shows_live_progress(shoald: Daemon, tmp_path: Path) -> None:
+    context = _write_files(
+        tmp_path / "c", Dockerfile="FROM busybox\nRUN for i in 1 2 3; do echo line $i; sleep 0.3; done\n"
+    )
     ours, theirs = pty.openpty()
     client = subprocess.Popen(
         [sys.executable, "-m", "shoal", "-H", shoald.url, "build", str(context)],
@@ -187,8 +189,8 @@ def test_a_terminal_sees_steps_go_by(shoald: Daemon, tmp_path: Path) -> None:
     assert "\033[J" in text
 
 
-def test_a_build_given_up_ends(shoald: Daemon, tmp_path: Path) -> None:
-    context = _write(tmp_path / "c", Dockerfile="FROM busybox\nRUN echo begun; sleep 6666\n")
+def test_killing_the_client_cancels_the_build(shoald: Daemon, tmp_path: Path) -> None:
+    context = _write_files(tmp_path / "c", Dockerfile="FROM busybox\nRUN echo begun; sleep 6666\n")
     client = subprocess.Popen(
         [sys.executable, "-m", "shoal", "-H", shoald.url, "build", "--progress=plain", str(context)],
         stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, cwd=REPO,
@@ -203,7 +205,7 @@ def test_a_build_given_up_ends(shoald: Daemon, tmp_path: Path) -> None:
     until(lambda: "sleep\x006666" not in command_lines(), "the command is gone")
 
 
-def test_the_cache_is_pruned(shoald: Daemon, tmp_path: Path) -> None:
+def test_builder_prune_reclaims_cache(shoald: Daemon, tmp_path: Path) -> None:
     text = "FROM busybox\nRUN head -c 100000 /dev/zero > /z\n"
     assert shoald.shoal("build", "-t", "gone", "-", stdin=text).returncode == 0
     assert shoald.shoal("rmi", "gone").returncode == 0

@@ -10,15 +10,15 @@ from pathlib import Path
 
 import pytest
 
-from common.listing import opening, record
-from tests.harness.builds import Builds
+from common.listing import encode_record, encode_transfer_header
+from tests.harness.builds import BuildClient
 from tests.harness.daemon import REPO, Daemon, daemon
 from tests.harness.images import busybox_archive
-from tests.harness.plugins import Client, needs
+from tests.harness.plugins import DockerCli, requires_plugin
 from tests.harness.wait import until
 
 Build = Callable[..., str]
-_SHOW = "cd /c; for f in $(find d -type f -o -type l | sort); do echo $f $(stat -c '%a %h' $f) $(readlink $f || cat $f); done"
+_LIST_FILES_SCRIPT = "cd /c; for f in $(find d -type f -o -type l | sort); do echo $f $(stat -c '%a %h' $f) $(readlink $f || cat $f); done"
 
 
 @pytest.fixture
@@ -35,9 +35,9 @@ def context(tmp_path: Path) -> Path:
     return top
 
 
-@pytest.fixture(params=["shoal", pytest.param("buildx", marks=needs("buildx"))])
+@pytest.fixture(params=["shoal", pytest.param("buildx", marks=requires_plugin("buildx"))])
 def build(request: pytest.FixtureRequest, shoald: Daemon, context: Path, tmp_path: Path) -> Build:
-    run = shoald.shoal if request.param == "shoal" else Client(shoald, tmp_path).run
+    run = shoald.shoal if request.param == "shoal" else DockerCli(shoald, tmp_path).run
 
     def build(*flags: str) -> str:
         done = run("build", "-q", *flags, str(context))
@@ -54,23 +54,28 @@ def _write(path: Path, text: str) -> None:
     os.utime(path, ns=(1_700_000_000_500_000_000,) * 2)
 
 
-def _shown(shoald: Daemon, image: str, script: str = _SHOW) -> list[str]:
+def _run_script(shoald: Daemon, image: str, script: str = _LIST_FILES_SCRIPT) -> list[str]:
     return shoald.docker("run", "--rm", "--network", "none", image, "sh", "-c", script).splitlines()
 
 
-def test_each_change_is_seen(shoald: Daemon, build: Build, context: Path) -> None:
+def test_rebuild_detects_every_kind_of_file_change(shoald: Daemon, build: Build, context: Path) -> None:
     d, first = context / "d", build()
     assert build() == first
     for old, new in (("a", "c"), ("b", "a"), ("c", "b")):
         (d / old).rename(d / new)
-    assert _shown(shoald, build()) == ["d/a 644 1 bbb", "d/b 644 1 aaa"]
+    assert _run_script(shoald, build()) == ["d/a 644 1 bbb", "d/b 644 1 aaa"]
     (d / "a").chmod(0o755)
     os.link(d / "b", d / "hard")
     (d / "soft").symlink_to("a")
-    assert _shown(shoald, build()) == ["d/a 755 1 bbb", "d/b 644 2 aaa", "d/hard 644 2 aaa", "d/soft 777 1 a"]
+    assert _run_script(shoald, build()) == ["d/a 755 1 bbb", "d/b 644 2 aaa", "d/hard 644 2 aaa", "d/soft 777 1 a"]
     (d / "hard").write_text("new")
     (context / ".dockerignore").write_text("d/[bs]*\nDockerfile\n")
-    assert _shown(shoald, build(), f"{_SHOW}; ls") == ["d/a 755 1 bbb", "d/hard 644 1 new", "d", "many"]
+    assert _run_script(shoald, build(), f"{_LIST_FILES_SCRIPT}; ls") == [
+        "d/a 755 1 bbb",
+        "d/hard 644 1 new",
+        "d",
+        "many",
+    ]
     for path in (context / ".dockerignore", *d.iterdir()):
         path.unlink()
     for name in "ab":
@@ -78,7 +83,7 @@ def test_each_change_is_seen(shoald: Daemon, build: Build, context: Path) -> Non
     assert build() == first
 
 
-def test_a_mounted_context_counts_by_its_content(shoald: Daemon, build: Build, context: Path) -> None:
+def test_mounted_context_is_keyed_by_content(shoald: Daemon, build: Build, context: Path) -> None:
     (context / "Dockerfile").write_text(
         "FROM busybox\nRUN --mount=target=/m,rw cp /m/d/a /a && echo x > /m/d/b\nCOPY d/b /\n"
     )
@@ -86,15 +91,15 @@ def test_a_mounted_context_counts_by_its_content(shoald: Daemon, build: Build, c
     os.utime(context / "d/a")
     assert build() == first
     (context / "d/a").write_text("new")
-    assert _shown(shoald, build(), "cat /a /b") == ["newbbb"]
+    assert _run_script(shoald, build(), "cat /a /b") == ["newbbb"]
 
 
-def test_builds_at_once_and_a_prune(shoald: Daemon, build: Build, context: Path) -> None:
+def test_cached_context_supports_concurrent_builds_and_prune(shoald: Daemon, build: Build, context: Path) -> None:
     with ThreadPoolExecutor() as pool:
         assert len({*pool.map(lambda _: build(), range(3))}) == 1
         (context / "d/a").write_text("new")
         (image,) = {*pool.map(lambda _: build(), range(2))}
-    assert _shown(shoald, image, "cat /c/d/a") == ["new"]
+    assert _run_script(shoald, image, "cat /c/d/a") == ["new"]
 
     def sizes() -> list[int]:
         rows = shoald.ask("/system/df", type="build-cache")["BuildCache"] or []
@@ -105,19 +110,19 @@ def test_builds_at_once_and_a_prune(shoald: Daemon, build: Build, context: Path)
     assert build() == image
 
 
-def test_a_transfer_that_is_refused_leaves_no_kept_folder(shoald: Daemon, tmp_path: Path) -> None:
-    (tmp_path / "body").write_bytes(record(b"FROM scratch") + b"\0\0\0\x09")
+def test_rejected_transfer_leaves_no_cached_context(shoald: Daemon, tmp_path: Path) -> None:
+    (tmp_path / "body").write_bytes(encode_record(b"FROM scratch") + b"\0\0\0\x09")
     assert "complete" in shoald.curl("/shoal/v1/build?folder=refused", "--data-binary", f"@{tmp_path}/body")
     until(lambda: "refused" not in str(shoald.ask("/system/df", type="build-cache")["BuildCache"]), "it is gone")
 
 
-def test_shoal_sees_a_change_whose_time_was_set_back(shoald: Daemon, context: Path) -> None:
+def test_shoal_build_detects_change_with_unchanged_mtime(shoald: Daemon, context: Path) -> None:
     for text in ("one", "two"):
         _write(context / "d/a", text)
-        assert _shown(shoald, shoald.shoal("build", "-q", str(context)).stdout.strip(), "cat /c/d/a") == [text]
+        assert _run_script(shoald, shoald.shoal("build", "-q", str(context)).stdout.strip(), "cat /c/d/a") == [text]
 
 
-def test_a_listing_gives_the_image_of_an_archive(shoald: Daemon, context: Path, tmp_path: Path) -> None:
+def test_incremental_and_archive_transfers_give_the_same_image(shoald: Daemon, context: Path, tmp_path: Path) -> None:
     (tmp_path / "Elsewhere").write_text("FROM scratch\nCOPY . /\n")
     (context / ".dockerignore").write_text("d\n!d/a\n")
     ways = (
@@ -128,13 +133,13 @@ def test_a_listing_gives_the_image_of_an_archive(shoald: Daemon, context: Path, 
     assert listed == packed != ""
 
 
-def test_names_that_are_no_utf8(shoald: Daemon, context: Path) -> None:
+def test_non_utf8_file_names(shoald: Daemon, context: Path) -> None:
     (context / "d/caf\udce9").write_text("content")
     done = shoald.shoal("build", "-q", str(context.rename(context.with_name("caf\udce9"))))
-    assert _shown(shoald, done.stdout.strip(), "cat /c/d/caf?") == ["content"]
+    assert _run_script(shoald, done.stdout.strip(), "cat /c/d/caf?") == ["content"]
 
 
-def test_a_daemon_that_is_killed_during_a_transfer(context: Path) -> None:
+def test_cached_context_recovers_from_crash_during_transfer(context: Path) -> None:
     with daemon() as own:
         own.docker("load", "-i", str(busybox_archive()))
         first = own.shoal("build", "-q", str(context)).stdout
@@ -152,10 +157,10 @@ def test_a_daemon_that_is_killed_during_a_transfer(context: Path) -> None:
         assert own.shoal("build", "-q", str(context)).stdout == first != ""
 
 
-@needs("buildx")
-def test_buildx_sends_what_the_dockerfile_reads(shoald: Daemon, context: Path, tmp_path: Path) -> None:
+@requires_plugin("buildx")
+def test_buildx_sends_only_files_that_the_dockerfile_reads(shoald: Daemon, context: Path, tmp_path: Path) -> None:
     """And the rest for a link, and for the triggers of a base image."""
-    buildx = Client(shoald, tmp_path)
+    buildx = DockerCli(shoald, tmp_path)
 
     def built(dockerfile: str, *flags: str) -> str:
         (context / "Dockerfile").write_text(dockerfile)
@@ -167,19 +172,19 @@ def test_buildx_sends_what_the_dockerfile_reads(shoald: Daemon, context: Path, t
     (context / "link").symlink_to("d")
     (context / ".dockerignore").write_text("many/1?\n!many/11\n")
     image = built("FROM busybox\nCOPY d/a many/1? *ignore /c/\n")
-    assert _shown(shoald, image, "ls -A /c") == [".dockerignore", "11", "a"]
+    assert _run_script(shoald, image, "ls -A /c") == [".dockerignore", "11", "a"]
     assert not any(shoald.root.glob("build/caches/*/data/files/d/unread"))
-    assert _shown(shoald, built("FROM busybox\nCOPY link/a link/b /c/\n"), "cat /c/*") == ["aaabbb"]
+    assert _run_script(shoald, built("FROM busybox\nCOPY link/a link/b /c/\n"), "cat /c/*") == ["aaabbb"]
     built("FROM busybox\nONBUILD COPY d/b /c/\n", "-t", "with-trigger")
     for lines, shown in (("", "bbb"), ("COPY d/a /c/\n", "aaabbb")):
-        assert _shown(shoald, built(f"FROM with-trigger\n{lines}"), "cat /c/*") == [shown]
+        assert _run_script(shoald, built(f"FROM with-trigger\n{lines}"), "cat /c/*") == [shown]
 
 
 @pytest.mark.parametrize("size", [10, 2 << 20], ids=["small", "large"])
-def test_an_archive_that_came_before(shoald: Daemon, size: int) -> None:
+def test_repeated_context_archive_builds_correctly(shoald: Daemon, size: int) -> None:
     """Its files are there for two stages that are not in the cache, and one that differs in its last file is another."""
     dockerfile = "FROM busybox AS one\nCOPY z /one\nFROM busybox\nCOPY z /two\nCOPY --from=one /one /\n"
-    with closing(Builds(shoald)) as builds:
+    with closing(BuildClient(shoald)) as builds:
         files = {"padding": bytes(size), "z": b"1"}
         first = builds.build(dockerfile, files)
         assert builds.build(dockerfile, files).id == first.id
@@ -192,11 +197,17 @@ def test_an_archive_that_came_before(shoald: Daemon, size: int) -> None:
     [
         ("", b"", "folder=…"),
         ("?folder=x", b"\0\0\0\x09FROM", "ends before Dockerfile does"),
-        ("?folder=x", record(b"FROM scratch") + b"\0\0\0\x09", "before they were complete"),
-        ("?folder=x", record(b"FROM scratch") + opening(record(b"?"), ()), "cannot be read"),
+        ("?folder=x", encode_record(b"FROM scratch") + b"\0\0\0\x09", "before they were complete"),
+        (
+            "?folder=x",
+            encode_record(b"FROM scratch") + encode_transfer_header(encode_record(b"?"), ()),
+            "cannot be read",
+        ),
     ],
 )
-def test_a_listing_that_is_refused(shoald: Daemon, tmp_path: Path, query: str, body: bytes, told: str) -> None:
+def test_malformed_context_listing_is_rejected(
+    shoald: Daemon, tmp_path: Path, query: str, body: bytes, told: str
+) -> None:
     (tmp_path / "body").write_bytes(body)
     answer = shoald.curl(f"/shoal/v1/build{query}", "--data-binary", f"@{tmp_path}/body", "-w", "%{http_code}")
     assert told in answer

@@ -10,14 +10,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.builds import Builds
+from tests.harness.builds import BuildClient
 from tests.harness.daemon import Daemon, daemon
 from tests.harness.images import busybox_archive, layer
 from tests.harness.machine import run
 from tests.harness.wait import until
 
 ROUNDS = 5
-TEXT = """FROM busybox AS tools
+DOCKERFILE = """FROM busybox AS tools
 RUN for i in $(seq 200); do echo $i > /t$i; done
 FROM busybox
 COPY d /d
@@ -28,31 +28,31 @@ RUN rm -r /d && wc -l < /all > /lines
 
 
 @pytest.fixture
-def builds(shoald: Daemon) -> Iterator[Builds]:
-    made = Builds(shoald)
+def builds(shoald: Daemon) -> Iterator[BuildClient]:
+    made = BuildClient(shoald)
     yield made
     made.close()
 
 
-def _damaged(root: Path) -> list[str]:
+def _corrupt_blobs(root: Path) -> list[str]:
     """Blobs that are not what their names say."""
     blobs = (root / "images" / "blobs" / "sha256").iterdir()
     return [blob.name for blob in blobs if hashlib.sha256(blob.read_bytes()).hexdigest() != blob.name]
 
 
-def _own_leftovers(shoald: Daemon) -> list[Path]:
+def _build_leftovers(shoald: Daemon) -> list[Path]:
     folders = [shoald.root / "build" / "work", shoald.root / "images" / "tmp"]
     left = [path for folder in folders for path in folder.iterdir()]
     return [*left, *(shoald.root / "layers").glob("tmp-*"), *(shoald.state / "runtime").glob("build-*")]
 
 
-def test_a_daemon_killed_at_random_points(builds: Builds, shoald: Daemon) -> None:
+def test_daemon_crash_during_build_leaks_and_corrupts_nothing(builds: BuildClient, shoald: Daemon) -> None:
     seed = random.randrange(1 << 32)
     print("seed", seed)  # noqa: T201 - to run the same again
     chance = random.Random(seed)
     context = {"d": None, **{f"d/{n}": f"{n}\n".encode() for n in range(50)}}
     path = shoald.folder / "faults.tar"
-    path.write_bytes(layer({"Dockerfile": TEXT.encode(), **context}))
+    path.write_bytes(layer({"Dockerfile": DOCKERFILE.encode(), **context}))
     mounts = shoald.snapshot().mounts
     for number in range(ROUNDS):
         command = ["curl", "-sS", "--unix-socket", str(shoald.socket), "-X", "POST", "--data-binary", f"@{path}"]
@@ -64,26 +64,26 @@ def test_a_daemon_killed_at_random_points(builds: Builds, shoald: Daemon) -> Non
         shoald.kill()
         client.wait(30)
         shoald.start()
-        until(lambda: _own_leftovers(shoald) == [], "nothing is left of the build")
-        assert _damaged(shoald.root) == []
+        until(lambda: _build_leftovers(shoald) == [], "nothing is left of the build")
+        assert _corrupt_blobs(shoald.root) == []
         assert shoald.snapshot().mounts == mounts
-    built = builds.build(TEXT, context, tag="faults:1")
+    built = builds.build(DOCKERFILE, context, tag="faults:1")
     assert builds.run(built, "cat /lines; ls /tools | grep -c '^t[0-9]'; ls -d /d 2>/dev/null; true") == "50\n200\n"
 
 
-def test_a_full_disk(tmp_path: Path) -> None:
+def test_build_fails_cleanly_on_full_disk(tmp_path: Path) -> None:
     disk = Path("/dev/shm") / f"full-{os.getpid()}"
     disk.mkdir()
     run("mount", "-t", "tmpfs", "-o", "size=48m", "tmpfs", str(disk))
     try:
         with daemon(disk=disk) as small:
             small.docker("load", "-i", str(busybox_archive()))
-            builds = Builds(small)
+            builds = BuildClient(small)
             assert builds.fails("FROM busybox\nRUN dd if=/dev/zero of=/big bs=1M count=100\n")["code"] == 1
             big = {"f": os.urandom(20 << 20)}
             detail = builds.fails("FROM busybox\nCOPY f /1\nCOPY f /2\n", big)
             assert "no space left" in detail["message"].lower()
-            until(lambda: _own_leftovers(small) == [], "nothing is left of the build")
+            until(lambda: _build_leftovers(small) == [], "nothing is left of the build")
             small.curl("/build/prune?all=1", "-X", "POST")
             assert builds.run(builds.build("FROM busybox\nRUN echo fine > /f\n"), "cat /f") == "fine\n"
             builds.close()

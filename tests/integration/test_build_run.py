@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from examples.lab.processes import crowd
-from tests.harness.builds import Builds
+from examples.lab.processes import load_factor
+from tests.harness.builds import BuildClient
 from tests.harness.daemon import Daemon
 from tests.harness.images import layer
 from tests.harness.machine import Snapshot
@@ -20,14 +20,14 @@ from tests.harness.wait import until
 
 
 @pytest.fixture(scope="module")
-def builds(shoald: Daemon) -> Iterator[Builds]:
+def builds(shoald: Daemon) -> Iterator[BuildClient]:
     until(lambda: '"br-' in shoald.snapshot().nft, "the rules of the ingress network exist")
-    made = Builds(shoald)
+    made = BuildClient(shoald)
     yield made
     made.close()
 
 
-def test_cache_mounts_live_on_and_stay_out_of_the_image(builds: Builds) -> None:
+def test_cache_mounts_persist_and_stay_out_of_the_image(builds: BuildClient) -> None:
     text = (
         "FROM busybox\nARG n\nRUN --mount=type=cache,id=pkg,target=/cache,mode=0750,uid=7 "
         "echo $n >> /cache/f; cp /cache/f /seen; stat -c '%a %u' /cache >> /seen\n"
@@ -40,7 +40,7 @@ def test_cache_mounts_live_on_and_stay_out_of_the_image(builds: Builds) -> None:
     assert row["Description"] == "cached mount pkg"
 
 
-def test_bind_mounts_of_context_stage_and_image(builds: Builds) -> None:
+def test_bind_mounts_of_context_stage_and_image(builds: BuildClient) -> None:
     built = builds.build(
         """FROM busybox AS other
 RUN mkdir /o && echo stage > /o/f
@@ -54,19 +54,19 @@ RUN --mount=from=other,source=/o,target=/st cat /st/f >> /all
     assert builds.run(built, "cat /all; ls -d /ctx /st /pw 2>/dev/null; true") == "context\nstage\n3\nstage\n"
 
 
-def test_bind_mounts_stay_inside(builds: Builds) -> None:
+def test_bind_mount_cannot_escape_the_context(builds: BuildClient) -> None:
     detail = builds.fails("FROM busybox\nRUN --mount=source=esc/shadow,target=/x cat /x\n", {"esc": "/etc"})
     assert "not found" in detail["message"]
 
 
-def test_tmpfs_mounts(builds: Builds) -> None:
+def test_tmpfs_mounts(builds: BuildClient) -> None:
     built = builds.build(
         "FROM busybox\nRUN --mount=type=tmpfs,target=/t,size=1m df -k /t | tail -1 > /df && echo x > /t/x\n"
     )
     assert builds.run(built, "cat /df; ls /t 2>&1 || true").split()[:2] == ["tmpfs", "1024"]
 
 
-def test_secrets_reach_the_command_and_nothing_else(builds: Builds, shoald: Daemon) -> None:
+def test_secrets_are_available_to_run_but_never_stored(builds: BuildClient, shoald: Daemon) -> None:
     text = """FROM busybox
 RUN --mount=type=secret,id=key cat /run/secrets/key | md5sum > /a && stat -c %a /run/secrets/key >> /a
 RUN --mount=type=secret,id=key,env=KEY --mount=type=secret,id=other,target=/s,mode=0444 echo "$KEY" | md5sum >> /a; ls /s >> /a
@@ -103,7 +103,7 @@ RUN --mount=type=secret,id=missing test ! -e /run/secrets/missing
     assert "no SSH agent 'default'" in builds.fails(required)["message"]
 
 
-def test_networks(builds: Builds, shoald: Daemon) -> None:
+def test_run_honors_network_mode_and_extra_hosts(builds: BuildClient, shoald: Daemon) -> None:
     text = "FROM busybox\nARG n\nRUN {} ip -o addr | grep -c 'inet ' > /n; cat /etc/hosts > /h\n"
     built = builds.build(text.format(""), extra_hosts={"db": "10.9.8.7"})
     assert builds.run(built, "cat /n; grep db /h").split()[:3] == ["2", "10.9.8.7", "db"]
@@ -115,7 +115,7 @@ def test_networks(builds: Builds, shoald: Daemon) -> None:
     assert "build" not in shoald.docker("ps", "-a", "--format", "{{.Names}}")
 
 
-def test_limits(builds: Builds) -> None:
+def test_run_honors_memory_and_shm_limits(builds: BuildClient) -> None:
     files = "/sys/fs/cgroup/memory/memory.limit_in_bytes /sys/fs/cgroup/memory.max"
     text = f"FROM busybox\nARG n\nRUN cat {files} 2>/dev/null > /m; df -k /dev/shm | tail -1 >> /m\n"
     limits = {"memory": 64 << 20, "memswap": 64 << 20}
@@ -131,17 +131,17 @@ def _leftovers(shoald: Daemon) -> list[Path]:
     return [*(shoald.root / "build" / "work").iterdir(), *(shoald.state / "runtime").glob("build-*")]
 
 
-def _traces(before: Snapshot, after: Snapshot) -> list[str]:
+def _leaked_resources(before: Snapshot, after: Snapshot) -> list[str]:
     """What a build may leave on a machine whose daemon is another process than before."""
     return [line for line in before.differences(after) if line.startswith(("mounts:", "links:", "cgroups:"))]
 
 
-SLOW = "FROM busybox\nRUN echo $$ > /started; echo running; sleep 1000\n"
+SLOW_DOCKERFILE = "FROM busybox\nRUN echo $$ > /started; echo running; sleep 1000\n"
 
 
-def _start_slow(shoald: Daemon) -> subprocess.Popen[bytes]:
+def _start_slow_build(shoald: Daemon) -> subprocess.Popen[bytes]:
     path = shoald.folder / "slow.tar"
-    path.write_bytes(layer({"Dockerfile": SLOW.encode()}))
+    path.write_bytes(layer({"Dockerfile": SLOW_DOCKERFILE.encode()}))
     command = [
         "curl",
         "-sSN",
@@ -158,7 +158,7 @@ def _start_slow(shoald: Daemon) -> subprocess.Popen[bytes]:
 
 def _wait_running(client: subprocess.Popen[bytes]) -> None:
     assert client.stdout is not None
-    deadline = time.monotonic() + 30 * crowd()
+    deadline = time.monotonic() + 30 * load_factor()
     seen = b""
     while b'"running' not in seen:
         assert time.monotonic() < deadline, seen
@@ -168,9 +168,9 @@ def _wait_running(client: subprocess.Popen[bytes]) -> None:
             seen += piece
 
 
-def test_a_build_whose_client_goes_away_leaves_nothing(builds: Builds, shoald: Daemon) -> None:
+def test_build_is_cleaned_up_after_client_disconnects(builds: BuildClient, shoald: Daemon) -> None:
     before = shoald.snapshot()
-    client = _start_slow(shoald)
+    client = _start_slow_build(shoald)
     _wait_running(client)
     assert _leftovers(shoald)
     client.kill()
@@ -179,16 +179,16 @@ def test_a_build_whose_client_goes_away_leaves_nothing(builds: Builds, shoald: D
     until(lambda: before.differences(shoald.snapshot()) == [], "mounts, links, cgroups and processes are as before")
 
 
-def test_a_build_under_a_daemon_that_is_killed_leaves_nothing(builds: Builds, shoald: Daemon) -> None:
+def test_build_is_cleaned_up_after_daemon_crash(builds: BuildClient, shoald: Daemon) -> None:
     text = "FROM busybox\nRUN echo kept > /kept\n"
     before = shoald.snapshot()
     builds.build(text)
-    client = _start_slow(shoald)
+    client = _start_slow_build(shoald)
     _wait_running(client)
     shoald.kill()
     client.communicate()
     assert _leftovers(shoald)
     shoald.start()
     until(lambda: not _leftovers(shoald), "nothing is left of the build")
-    until(lambda: not _traces(before, shoald.snapshot()), "mounts, links and cgroups are as before")
+    until(lambda: not _leaked_resources(before, shoald.snapshot()), "mounts, links and cgroups are as before")
     assert builds.build(text).cached == 1

@@ -15,13 +15,13 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from tests.harness.daemon import Daemon, daemon
 from tests.harness.images import busybox_archive
 from tests.harness.machine import command_lines
-from tests.harness.plugins import Client, needs
+from tests.harness.plugins import DockerCli, requires_plugin
 from tests.harness.wait import until
 
-pytestmark = needs("buildx")
+pytestmark = requires_plugin("buildx")
 
 
-class Buildx(Client):
+class Buildx(DockerCli):
     def build(self, *arguments: str, stdin: bytes | None = None) -> str:
         """What was told."""
         done = self.run("build", "--progress=plain", *arguments, stdin=stdin)
@@ -41,7 +41,7 @@ def context(tmp_path: Path) -> Path:
     return folder
 
 
-def _write(folder: Path, **files: str) -> Path:
+def _write_files(folder: Path, **files: str) -> Path:
     for name, content in files.items():
         path = folder / name.replace("__", "/")
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -49,9 +49,9 @@ def _write(folder: Path, **files: str) -> Path:
     return folder
 
 
-def test_a_build_of_many_parts(buildx: Buildx, context: Path, tmp_path: Path) -> None:
+def test_multi_stage_build_with_common_options(buildx: Buildx, context: Path, tmp_path: Path) -> None:
     """Stages, files, ignored ones, arguments, labels, a secret, further contexts, an id to keep."""
-    _write(
+    _write_files(
         context,
         Dockerfile="""
 FROM busybox AS one
@@ -71,7 +71,7 @@ CMD cat /made
     (context / ".dockerignore").write_text("left\n*.md\n")
     (context / "name with ü").write_text("u")
     os.symlink("kept", context / "link")
-    _write(tmp_path / "other", far="away")
+    _write_files(tmp_path / "other", far="away")
     (tmp_path / "secret").write_text("geheim")
     told = buildx.build(
         "-t", "many", "-t", "many:2", "--build-arg", "A=given", "--label", "more=x", "--iidfile", str(tmp_path / "id"),
@@ -93,8 +93,10 @@ CMD cat /made
     )
 
 
-def test_the_second_time_nothing_is_done(buildx: Buildx, context: Path) -> None:
-    _write(context, Dockerfile="FROM busybox AS made\nCOPY a /\nRUN cat /proc/sys/kernel/random/uuid > /when\n", a="1")
+def test_rebuild_is_cached_unless_no_cache_filter_is_set(buildx: Buildx, context: Path) -> None:
+    _write_files(
+        context, Dockerfile="FROM busybox AS made\nCOPY a /\nRUN cat /proc/sys/kernel/random/uuid > /when\n", a="1"
+    )
     buildx.build("-t", "cached", str(context))
     first = buildx.output("cached", "cat", "/when")
     assert buildx.build("-t", "cached", str(context)).count("CACHED") == 2
@@ -103,18 +105,18 @@ def test_the_second_time_nothing_is_done(buildx: Buildx, context: Path) -> None:
     assert buildx.output("cached", "cat", "/when") != first
 
 
-def test_a_context_that_changed(buildx: Buildx, context: Path) -> None:
+def test_rebuild_picks_up_context_changes(buildx: Buildx, context: Path) -> None:
     """The next build begins with the files that this one got."""
-    _write(context, Dockerfile="FROM busybox\nCOPY . /c\n", a="1", b="1", gone="1")
+    _write_files(context, Dockerfile="FROM busybox\nCOPY . /c\n", a="1", b="1", gone="1")
     buildx.build("-t", "changing", str(context))
     (context / "gone").unlink()
-    buildx.build("-t", "changing", str(_write(context, a="22", new="1")))
+    buildx.build("-t", "changing", str(_write_files(context, a="22", new="1")))
     assert buildx.output("changing", "sh", "-c", "cd /c; grep . [!D]*").split() == ["a:22", "b:1", "new:1"]
     assert "source.local" in buildx.run("buildx", "du", "--verbose").stdout
 
 
-def test_a_command_that_fails_shows_where(buildx: Buildx, context: Path) -> None:
-    _write(context, Dockerfile="FROM busybox\n\nRUN echo before; exit 3\n")
+def test_failing_run_shows_its_dockerfile_line(buildx: Buildx, context: Path) -> None:
+    _write_files(context, Dockerfile="FROM busybox\n\nRUN echo before; exit 3\n")
     done = buildx.run("build", "--progress=plain", str(context))
     assert done.returncode == 1
     assert " before\n" in done.stderr
@@ -122,9 +124,9 @@ def test_a_command_that_fails_shows_where(buildx: Buildx, context: Path) -> None
     assert "non-zero code: 3" in done.stderr
 
 
-def test_a_dockerfile_that_is_a_link(buildx: Buildx, context: Path) -> None:
+def test_symlinked_dockerfile_resolves_only_within_the_context(buildx: Buildx, context: Path) -> None:
     """Within what the client sends; never to a file of the node."""
-    _write(context, Real="FROM busybox\nRUN echo linked\n")
+    _write_files(context, Real="FROM busybox\nRUN echo linked\n")
     (context / "Dockerfile").symlink_to("Real")
     assert "linked\n" in buildx.build("--no-cache", str(context))
     (context / "Dockerfile").unlink()
@@ -140,26 +142,26 @@ def test_a_dockerfile_that_is_a_link(buildx: Buildx, context: Path) -> None:
         ("FROM busybox\nRUN --mount=type=secret,id=no,required=true true\n", "no"),
     ],
 )
-def test_mistakes(buildx: Buildx, context: Path, dockerfile: str, said: str) -> None:
-    done = buildx.run("build", "--progress=plain", str(_write(context, Dockerfile=dockerfile)))
+def test_dockerfile_errors_are_reported(buildx: Buildx, context: Path, dockerfile: str, said: str) -> None:
+    done = buildx.run("build", "--progress=plain", str(_write_files(context, Dockerfile=dockerfile)))
     assert done.returncode == 1
     assert said in done.stderr
 
 
-def test_standard_input(buildx: Buildx, context: Path, tmp_path: Path) -> None:
+def test_build_from_stdin(buildx: Buildx, context: Path, tmp_path: Path) -> None:
     buildx.build("-t", "alone", "-", stdin=b"FROM busybox\nRUN echo alone > /f\n")
     assert buildx.output("alone", "cat", "/f") == "alone\n"
-    buildx.build("-t", "beside", "-f", "-", str(_write(context, a="A")), stdin=b"FROM busybox\nCOPY a /\n")
+    buildx.build("-t", "beside", "-f", "-", str(_write_files(context, a="A")), stdin=b"FROM busybox\nCOPY a /\n")
     assert buildx.output("beside", "cat", "/a") == "A"
     with tarfile.open(tmp_path / "c.tgz", "w:gz") as archive:
-        archive.add(_write(context, Dockerfile="FROM busybox\nCOPY a /b\n"), ".")
+        archive.add(_write_files(context, Dockerfile="FROM busybox\nCOPY a /b\n"), ".")
     buildx.build("-t", "packed", "-", stdin=(tmp_path / "c.tgz").read_bytes())
     assert buildx.output("packed", "cat", "/b") == "A"
 
 
-def test_a_repository(buildx: Buildx, context: Path) -> None:
+def test_build_from_git_repository(buildx: Buildx, context: Path) -> None:
     target = 'target "default" {\n context = "web"\n tags = ["baked"]\n}\n'
-    _write(
+    _write_files(
         context,
         **{"r__web__Dockerfile": "FROM busybox\nCOPY . /w\n", "r__web__f": "from git", "r__docker-bake.hcl": target},
     )
@@ -171,11 +173,13 @@ def test_a_repository(buildx: Buildx, context: Path) -> None:
         stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
     )  # fmt: skip
     try:
-        until(lambda: _listens(buildx.shoald, 9418), "git's server listens")
+        until(lambda: _is_listening(buildx.shoald, 9418), "git's server listens")
         buildx.build("-t", "cloned", "git://127.0.0.1/r#v1:web")
         assert buildx.output("cloned", "ls", "-A", "/w") == "Dockerfile\nf\n"
         further = ("--build-context", "far=git://127.0.0.1/r?tag=v1&subdir=web")
-        buildx.build("-t", "cloned", *further, str(_write(context, Dockerfile="FROM busybox\nCOPY --from=far f /\n")))
+        buildx.build(
+            "-t", "cloned", *further, str(_write_files(context, Dockerfile="FROM busybox\nCOPY --from=far f /\n"))
+        )
         assert buildx.output("cloned", "cat", "/f") == "from git"
         baked = buildx.run("buildx", "bake", "git://127.0.0.1/r")
         assert baked.returncode == 0, baked.stderr
@@ -187,15 +191,15 @@ def test_a_repository(buildx: Buildx, context: Path) -> None:
         server.wait()
 
 
-def _listens(shoald: Daemon, port: int) -> bool:
+def _is_listening(shoald: Daemon, port: int) -> bool:
     return f":{port} " in subprocess.run(shoald.inside("ss", "-ltn"), capture_output=True, text=True, check=True).stdout
 
 
-def test_an_agent_of_the_client(buildx: Buildx, context: Path, tmp_path: Path) -> None:
+def test_ssh_agent_is_forwarded(buildx: Buildx, context: Path, tmp_path: Path) -> None:
     """What a command writes to the socket comes to the agent that buildx makes of a key."""
     key = Ed25519PrivateKey.generate()
     (tmp_path / "key").write_bytes(key.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption()))
-    _write(context, Dockerfile='FROM busybox\nRUN --mount=type=ssh test -S "$SSH_AUTH_SOCK" && sleep 4444\n')
+    _write_files(context, Dockerfile='FROM busybox\nRUN --mount=type=ssh test -S "$SSH_AUTH_SOCK" && sleep 4444\n')
     client = buildx.start("build", "--ssh", f"default={tmp_path}/key", str(context))
     until(lambda: "sleep\x004444" in command_lines(), "the command runs", timeout=30)
     (socket_path,) = (buildx.shoald.root / "build" / "work").glob("*/agent-0")
@@ -208,8 +212,8 @@ def test_an_agent_of_the_client(buildx: Buildx, context: Path, tmp_path: Path) -
     client.wait(20)
 
 
-def test_files_for_the_client(buildx: Buildx, context: Path, tmp_path: Path) -> None:
-    _write(context, Dockerfile="FROM scratch\nCOPY a d /x/\n", a="A", d__b="B" * 300_000)
+def test_local_and_tar_outputs_are_exported(buildx: Buildx, context: Path, tmp_path: Path) -> None:
+    _write_files(context, Dockerfile="FROM scratch\nCOPY a d /x/\n", a="A", d__b="B" * 300_000)
     os.symlink("../a", context / "d/link")
     buildx.build("-o", f"type=local,dest={tmp_path}/out", str(context))
     found = {str(path.relative_to(tmp_path / "out")) for path in (tmp_path / "out").rglob("*")}
@@ -220,8 +224,8 @@ def test_files_for_the_client(buildx: Buildx, context: Path, tmp_path: Path) -> 
         assert {name.strip("./") for name in archive.getnames()} - {""} == found
 
 
-def test_a_build_given_up_leaves_nothing(buildx: Buildx, context: Path) -> None:
-    _write(context, Dockerfile="FROM busybox\nRUN sleep 7777\n")
+def test_interrupted_build_is_cleaned_up(buildx: Buildx, context: Path) -> None:
+    _write_files(context, Dockerfile="FROM busybox\nRUN sleep 7777\n")
     client = buildx.start("build", str(context))
     until(lambda: "sleep\x007777" in command_lines(), "the command runs", timeout=30)
     client.send_signal(signal.SIGINT)
@@ -231,15 +235,17 @@ def test_a_build_given_up_leaves_nothing(buildx: Buildx, context: Path) -> None:
     until(lambda: not list(work.iterdir()), "the builder's folders are gone")
 
 
-def test_the_builder_is_described(buildx: Buildx) -> None:
+def test_buildx_inspect_and_ls_show_the_builder(buildx: Buildx) -> None:
     shown = buildx.run("buildx", "inspect").stdout
     assert "Status:           running" in shown
     assert "linux/amd64" in shown
     assert "running" in buildx.run("buildx", "ls").stdout
 
 
-def test_the_cache(buildx: Buildx, context: Path) -> None:
-    buildx.build("-t", "gone", str(_write(context, Dockerfile="FROM busybox\nRUN head -c 100000 /dev/zero > /z\n")))
+def test_buildx_du_and_prune(buildx: Buildx, context: Path) -> None:
+    buildx.build(
+        "-t", "gone", str(_write_files(context, Dockerfile="FROM busybox\nRUN head -c 100000 /dev/zero > /z\n"))
+    )
     buildx.shoald.docker("rmi", "gone")
     used = buildx.run("buildx", "du").stdout
     assert "100kB" in used or "100" in used
@@ -261,24 +267,25 @@ def test_the_cache(buildx: Buildx, context: Path) -> None:
         (("--build-arg", "BUILDKIT_SYNTAX=example.com/frontend"), "not supported"),
     ],
 )
-def test_refused(buildx: Buildx, context: Path, options: tuple[str, ...], said: str) -> None:
-    done = buildx.run("build", *options, str(_write(context, Dockerfile="FROM busybox\n")))
+def test_unsupported_options_are_rejected(buildx: Buildx, context: Path, options: tuple[str, ...], said: str) -> None:
+    done = buildx.run("build", *options, str(_write_files(context, Dockerfile="FROM busybox\n")))
     assert done.returncode == 1, done.stderr
     assert said in done.stderr
 
 
-def test_two_at_once(buildx: Buildx, tmp_path: Path) -> None:
+def test_concurrent_builds(buildx: Buildx, tmp_path: Path) -> None:
     contexts = [
-        _write(tmp_path / name, Dockerfile=f"FROM busybox\nRUN sleep 1; echo {name} > /n\n") for name in ("p", "q")
+        _write_files(tmp_path / name, Dockerfile=f"FROM busybox\nRUN sleep 1; echo {name} > /n\n")
+        for name in ("p", "q")
     ]
     clients = [buildx.start("build", "-t", f"both:{folder.name}", str(folder)) for folder in contexts]
     assert [client.wait(60) for client in clients] == [0, 0]
     assert [buildx.output(f"both:{folder.name}", "cat", "/n") for folder in contexts] == ["p\n", "q\n"]
 
 
-def test_the_daemon_stops_in_the_middle_of_a_build(context: Path, tmp_path: Path) -> None:
+def test_daemon_shutdown_during_build_is_clean(context: Path, tmp_path: Path) -> None:
     """Nothing of the build is left, and the log has no word of trouble."""
-    _write(context, Dockerfile="FROM busybox\nRUN sleep 5555\n")
+    _write_files(context, Dockerfile="FROM busybox\nRUN sleep 5555\n")
     with daemon() as made:
         made.docker("load", "-i", str(busybox_archive()))
         client = Buildx(made, tmp_path).start("build", str(context))

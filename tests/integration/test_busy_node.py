@@ -14,26 +14,26 @@ import worker.daemon
 from common.identity import Identity, IdentityFile
 from common.identity.start import ManagerStart
 from common.settings import Settings
-from tests.harness.clockwork import Clockwork, run
+from tests.harness.clockwork import VirtualTimeLoop, run
 from tests.harness.netns import host
-from tests.harness.serving import working
+from tests.harness.serving import background_tasks
 from worker.membership.membership import Membership
 
 MINUTES = 10
-SELDOM, LONGEST = (
+STALL_PROBABILITY, MAX_STALL = (
     0.01,
     5.0,
 )  # how often something else has the processor between two looks at the clock, and for how many seconds
 
 
-class Beside:
+class InProcessManager:
     """The manager as a task beside the daemon's, where a child process would have a clock of its own."""
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
         self._task: asyncio.Task[None] | None = None
 
-    def want(self, start: ManagerStart | None) -> None:
+    def set_desired(self, start: ManagerStart | None) -> None:
         if self._task is not None:
             self._task.cancel()
         if start is not None:
@@ -42,7 +42,7 @@ class Beside:
     def update(self, identity: Identity) -> None:
         raise AssertionError("a node that is alone has no certificate")
 
-    async def stopped(self) -> None:
+    async def wait_stopped(self) -> None:
         if self._task is not None:
             await asyncio.wait([self._task])
 
@@ -56,33 +56,33 @@ async def _no_updates() -> AsyncIterator[Identity]:
     yield Identity()
 
 
-async def _nodes(settings: Settings) -> list[str]:
+async def _node_states(settings: Settings) -> list[str]:
     connector = aiohttp.UnixConnector(str(settings.state / "shoal.sock"))
     async with aiohttp.ClientSession(connector=connector) as session, session.get("http://d/nodes") as answer:
         return [node["Status"]["State"] for node in await answer.json()]
 
 
-def test_all_loops_of_a_node_give_way() -> None:
+def test_node_loops_keep_running_and_yield_under_cpu_stalls() -> None:
     folder, random = Path("/dev/shm") / f"shoal-busy-{os.urandom(3).hex()}", Random(0)
     settings = Settings(root=folder / "root", state=folder / "state", registry=["off"])
     for made in (settings.root, settings.state):
         made.mkdir(parents=True)
 
-    async def live(_: Clockwork) -> None:
-        file, child = IdentityFile(settings.root), Beside(settings)
+    async def run_node(_: VirtualTimeLoop) -> None:
+        file, child = IdentityFile(settings.root), InProcessManager(settings)
         member = Membership(settings, file, file.load(), child)
         await member.start()
-        async with working(worker.daemon.run(settings, member), member.run(), member.watch()) as tasks:
+        async with background_tasks(worker.daemon.run(settings, member), member.run(), member.watch_address()) as tasks:
             for _ in range(MINUTES):
                 await asyncio.sleep(60)
                 child.check()
                 assert not any(task.done() for task in tasks), tasks
-            assert await _nodes(settings) == ["ready"]
-        child.want(None)
-        await child.stopped()
+            assert await _node_states(settings) == ["ready"]
+        child.set_desired(None)
+        await child.wait_stopped()
 
     try:
         with host():
-            run(live, late=lambda: random.uniform(0, LONGEST) if random.random() < SELDOM else 0.0)
+            run(run_node, late=lambda: random.uniform(0, MAX_STALL) if random.random() < STALL_PROBABILITY else 0.0)
     finally:
         shutil.rmtree(folder)

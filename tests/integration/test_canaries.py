@@ -2,7 +2,7 @@
 
 from tests.harness.services import Services
 
-ASKS = "1 of 3 tasks has the new version, the others wait for approval: shoal service approve web"
+APPROVAL_PROMPT = "1 of 3 tasks has the new version, the others wait for approval: shoal service approve web"
 
 
 def versions(services: Services) -> list[str]:
@@ -10,7 +10,7 @@ def versions(services: Services) -> list[str]:
     return sorted(" ".join(services.environment(task)) for task in services.running("web"))
 
 
-def test_an_update_waits_until_somebody_approves_it(services: Services) -> None:
+def test_canary_update_waits_for_approval(services: Services) -> None:
     """Docker's clients keep the canary, tell the question, and scale meanwhile; the wait outlives the daemon."""
     daemon = services.daemon
     services.create(
@@ -18,13 +18,13 @@ def test_an_update_waits_until_somebody_approves_it(services: Services) -> None:
     )
     services.until_running("web", 3)
     told = daemon.shoal("service", "update", "--update-canary", "1", "--env-add", "V=2", "web")
-    assert (told.returncode, ASKS in told.stdout) == (0, True), told
+    assert (told.returncode, APPROVAL_PROMPT in told.stdout) == (0, True), told
     assert versions(services) == ["V=1", "V=1", "V=2"]
 
     daemon.kill()
     daemon.start()
     told = daemon.docker_result("service", "update", "--env-rm", "V", "--env-add", "V=3", "web")
-    assert (told.returncode, f"service update paused: {ASKS}" in told.stderr) == (1, True), told
+    assert (told.returncode, f"service update paused: {APPROVAL_PROMPT}" in told.stderr) == (1, True), told
     assert versions(services) == ["V=1", "V=1", "V=3"]
     daemon.docker("service", "scale", "--detach", "web=4")
     services.until_running("web", 4)
@@ -35,7 +35,7 @@ def test_an_update_waits_until_somebody_approves_it(services: Services) -> None:
     assert versions(services) == ["V=3"] * 4
 
 
-def test_an_update_that_nobody_approved_is_rolled_back(services: Services) -> None:
+def test_unapproved_canary_can_be_rolled_back(services: Services) -> None:
     services.create(
         "web", "--replicas", "3", "--env", "V=1", "--update-monitor", "100ms", "--rollback-monitor", "100ms"
     )
@@ -46,7 +46,7 @@ def test_an_update_that_nobody_approved_is_rolled_back(services: Services) -> No
     assert versions(services) == ["V=1"] * 3
 
 
-def test_an_update_follows_its_canary_after_a_quiet_while(services: Services) -> None:
+def test_canary_is_promoted_automatically_after_delay(services: Services) -> None:
     services.create("web", "--replicas", "3", "--env", "V=1", "--update-monitor", "100ms")
     services.until_running("web", 3)
     told = services.daemon.shoal(

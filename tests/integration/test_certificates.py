@@ -18,25 +18,25 @@ from common.errors import Conflict, Forbidden, InvalidArgument, ShoalError, TooL
 from common.identity import Identity, requests
 from common.identity.certificate import Certificate
 from common.identity.requests import JoinRequest
-from common.identity.tls import LOCKED, SERVER_NAME, Peer, Tls, pinned
-from common.identity.token import token_of
+from common.identity.tls import LOCKED_ROLE, SERVER_NAME, Peer, Tls, pinned_context
+from common.identity.token import make_join_token
 from common.identity.trust import tls_info
 from common.ids import object_id
 from common.model import Node, NodeDescription, NodeSpec, Receiver, ReceiverSpec
-from common.model.beyond import BEFORE
+from common.model.beyond import LEGACY_FEATURES
 from common.model.node import CAConfig, ManagerStatus
-from common.users import SERVER_UNIT
+from common.users import SERVER_OU
 from manager.api import ca
-from manager.api.ca import Certification
-from manager.api.server import application, serve
+from manager.api.ca import NodeCertificateApi
+from manager.api.server import create_local_app, serve
 from manager.ca import removal
-from manager.ca.guard import RAFT, SESSION
-from manager.ca.rotation import respecified
-from manager.ca.tokens import renewed
-from manager.loops.roles import Roles
-from tests.harness.authorities import make_authority
-from tests.harness.identities import Root
-from tests.harness.manager import CLUSTER, OWN, Manager, identity_of, issued, manager
+from manager.ca.guard import RAFT_STREAM_PATH, SESSION_PATH
+from manager.ca.rotation import apply_cluster_spec
+from manager.ca.tokens import rotate_join_secrets
+from manager.loops.roles import RoleChangeLoop
+from tests.harness.authorities import make_root_ca
+from tests.harness.identities import RootIssuer
+from tests.harness.manager import CLUSTER, MANAGER_ID, Manager, identity_of, issue_identity, manager
 from tests.harness.ports import free_port
 
 STATUS = "/shoal/v1/status"
@@ -48,25 +48,25 @@ async def server() -> AsyncIterator[Manager]:
         yield made
 
 
-async def ask(server: Manager, identity: Identity, path: str) -> Any:
+async def get_as(server: Manager, identity: Identity, path: str) -> Any:
     """What the port answers the node at `path`. Raises what it refuses with."""
-    return msgspec.json.decode(await requests.send("GET", server.address, path, Tls(identity).client))
+    return msgspec.json.decode(await requests.call_manager_once("GET", server.address, path, Tls(identity).client))
 
 
 async def renew(server: Manager, identity: Identity) -> Identity:
-    key, csr = requests.make_key()
-    return identity_of(await requests.renew(server.address, Tls(identity).client, csr), key)
+    key, csr = requests.generate_key_and_csr()
+    return identity_of(await requests.request_renewal(server.address, Tls(identity).client, csr), key)
 
 
-def made_up(root: str) -> str:
-    return token_of(root, object_id())
+def forged_token(root: str) -> str:
+    return make_join_token(root, object_id())
 
 
 # -- joining
 
 
 @pytest.mark.parametrize("role", ["worker", "manager"])
-async def test_a_node_joins_by_its_token(server: Manager, role: str) -> None:
+async def test_node_joins_with_the_role_of_its_token(server: Manager, role: str) -> None:
     identity = await server.join(role, hostname="host1", availability="drain")
     node = server.node(identity.node_id)
     assert (node.spec, node.description.hostname) == (NodeSpec(role=role, availability="drain"), "host1")
@@ -74,49 +74,53 @@ async def test_a_node_joins_by_its_token(server: Manager, role: str) -> None:
     assert identity.keys is not None
     assert identity.keys.cluster == (bytes(32) if role == "manager" else b"")
     who = Peer(node.id, role, CLUSTER)
-    assert msgspec.convert(await ask(server, identity, places.PATH), Peer) == who
+    assert msgspec.convert(await get_as(server, identity, places.ATTACHMENTS_PATH), Peer) == who
 
 
 async def test_a_wrong_token_is_refused(server: Manager) -> None:
-    token, before = made_up(server.identity.roots), server.store.view().revision
+    token, before = forged_token(server.identity.roots), server.store.view().revision
     root = await requests.fetch_root(server.address, token)
     with pytest.raises(Forbidden, match="A valid join token is necessary"):
-        await requests.join(server.address, root, JoinRequest(token=token, csr=requests.make_key()[1]))
+        await requests.request_join(
+            server.address, root, JoinRequest(token=token, csr=requests.generate_key_and_csr()[1])
+        )
     assert server.store.view().revision == before
 
 
-async def test_a_manager_of_an_earlier_release_hears_what_it_could_not_read(server: Manager) -> None:
+async def test_older_manager_cannot_join_cluster_that_uses_newer_features(server: Manager) -> None:
     """It says nothing of what it knows."""
     await server.put(Receiver(id="r", spec=ReceiverSpec(name="ops")))
     with pytest.raises(
         Conflict, match=r"node old is of an earlier release, which knows no receivers of messages \(ops\)"
     ):
-        await server.join("manager", hostname="old", knows=BEFORE)
-    assert (await server.join("worker", hostname="old", knows=BEFORE)).role == "worker"
+        await server.join("manager", hostname="old", knows=LEGACY_FEATURES)
+    assert (await server.join("worker", hostname="old", knows=LEGACY_FEATURES)).role == "worker"
     assert (await server.join("manager", hostname="new")).role == "manager"
 
 
-async def test_a_token_of_another_root_trusts_nobody_here(server: Manager) -> None:
+async def test_token_for_another_root_fails_fingerprint_check(server: Manager) -> None:
     with pytest.raises(InvalidArgument, match="does not match fingerprint"):
-        await requests.fetch_root(server.address, made_up(Root().pem))
+        await requests.fetch_root(server.address, forged_token(RootIssuer().pem))
 
 
-async def test_who_only_shows_the_right_root_is_found_out(server: Manager) -> None:
+async def test_impostor_serving_the_real_root_fails_tls_verification(server: Manager) -> None:
     real = server.identity.roots
-    impostor = Root().identity(OWN, cluster_id=CLUSTER)
+    impostor = RootIssuer().identity(MANAGER_ID, cluster_id=CLUSTER)
     server.tls.reload(impostor)
     root = await requests.fetch_root(server.address, server.tokens.worker)
     assert root == real
     with pytest.raises(Unavailable, match=r"cannot be asked.*certificate"):
-        await requests.join(server.address, root, JoinRequest(token="secret", csr=""))
+        await requests.request_join(server.address, root, JoinRequest(token="secret", csr=""))
 
 
-async def test_a_token_that_was_replaced_is_good_for_nothing(server: Manager) -> None:
+async def test_rotated_join_token_is_rejected(server: Manager) -> None:
     old = server.tokens.worker
-    fresh = renewed(server.cluster.join_secrets, server.context.vault, "worker")
+    fresh = rotate_join_secrets(server.cluster.join_secrets, server.context.vault, "worker")
     await server.put(replace(server.cluster, join_secrets=fresh))
     with pytest.raises(Forbidden):
-        await requests.join(server.address, server.identity.roots, JoinRequest(token=old, csr=requests.make_key()[1]))
+        await requests.request_join(
+            server.address, server.identity.roots, JoinRequest(token=old, csr=requests.generate_key_and_csr()[1])
+        )
     assert (await server.join()).role == "worker"
 
 
@@ -125,30 +129,32 @@ async def test_a_token_that_was_replaced_is_good_for_nothing(server: Manager) ->
     [
         ({"csr": "x"}, InvalidArgument),
         ({"csr": "x" * 70_000}, TooLarge),
-        ({"csr": requests.make_key()[1], "availability": "lazy"}, InvalidArgument),
+        ({"csr": requests.generate_key_and_csr()[1], "availability": "lazy"}, InvalidArgument),
     ],
 )
-async def test_a_bad_wish_makes_no_node(server: Manager, wish: dict[str, str], kind: type[ShoalError]) -> None:
+async def test_invalid_join_request_creates_no_node(
+    server: Manager, wish: dict[str, str], kind: type[ShoalError]
+) -> None:
     before = server.store.view().count(Node)
     request = JoinRequest(token=server.tokens.worker, **wish)
     with pytest.raises(kind):
-        await requests.join(server.address, server.identity.roots, request)
+        await requests.request_join(server.address, server.identity.roots, request)
     assert server.store.view().count(Node) == before
 
 
-async def test_nobody_at_the_address(server: Manager) -> None:
+async def test_unreachable_manager_raises_unavailable(server: Manager) -> None:
     address = f"127.0.0.1:{free_port()}"
     with pytest.raises(Unavailable, match=f"the manager at {address} cannot be asked"):
         await requests.fetch_root(address, server.tokens.worker)
 
 
-async def test_new_certificates_leave_open_connections_alone(server: Manager) -> None:
+async def test_renewal_keeps_existing_connections_open(server: Manager) -> None:
     worker = await server.join()
     client, url = Tls(worker), f"https://{server.address}"
     ports = []
     async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=client.client)) as session:
         for _ in range(2):
-            async with session.get(f"{url}{places.PATH}", server_hostname=SERVER_NAME) as response:
+            async with session.get(f"{url}{places.ATTACHMENTS_PATH}", server_hostname=SERVER_NAME) as response:
                 await response.read()
                 ports.append(response.headers["X-Port"])
             await server.renew()
@@ -159,25 +165,25 @@ async def test_new_certificates_leave_open_connections_alone(server: Manager) ->
 # -- who is let in
 
 
-async def test_a_certificate_is_needed(server: Manager) -> None:
-    for path in (places.PATH, STATUS, RAFT, "/nowhere"):
+async def test_requests_without_certificate_are_unauthorized(server: Manager) -> None:
+    for path in (places.ATTACHMENTS_PATH, STATUS, RAFT_STREAM_PATH, "/nowhere"):
         with pytest.raises(Unauthorized, match="certificate is needed"):
-            await requests.send("GET", server.address, path, pinned(server.identity.roots))
+            await requests.call_manager_once("GET", server.address, path, pinned_context(server.identity.roots))
     with pytest.raises(Unauthorized):
-        await requests.renew(server.address, pinned(server.identity.roots), requests.make_key()[1])
+        await requests.request_renewal(
+            server.address, pinned_context(server.identity.roots), requests.generate_key_and_csr()[1]
+        )
 
 
-async def test_connections_without_a_certificate_are_kept_for_seconds(
-    server: Manager, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(unauthenticated, "PATIENCE", 0.2)
+async def test_unauthenticated_connections_time_out(server: Manager, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(unauthenticated, "UNAUTHENTICATED_TIMEOUT", 0.2)
     host, _, port = server.address.rpartition(":")
 
     def connect(context: ssl.SSLContext) -> Awaitable[tuple[asyncio.StreamReader, asyncio.StreamWriter]]:
         return asyncio.open_connection(host, int(port), ssl=context, server_hostname=SERVER_NAME)
 
     known, writer = await connect(Tls(await server.join()).client)
-    nobody = pinned(server.identity.roots)
+    nobody = pinned_context(server.identity.roots)
     for said in (b"", b"GET "):
         reader, idle = await connect(nobody)
         idle.write(said)
@@ -186,114 +192,125 @@ async def test_connections_without_a_certificate_are_kept_for_seconds(
                 assert await reader.read() == b""
         idle.close()
     reader, slow = await connect(nobody)
-    slow.write(f"POST {requests.JOIN} HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\n{{".encode())
+    slow.write(f"POST {requests.JOIN_PATH} HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\n{{".encode())
     async with asyncio.timeout(10):
         await reader.readuntil(b"body did not come within")
     slow.close()
-    writer.write(f"GET {places.PATH} HTTP/1.1\r\nHost: x\r\n\r\n".encode())
+    writer.write(f"GET {places.ATTACHMENTS_PATH} HTTP/1.1\r\nHost: x\r\n\r\n".encode())
     assert b"200 OK" in await known.readline()
     writer.close()
 
 
-async def test_a_worker_does_nothing_of_a_managers(server: Manager) -> None:
+async def test_worker_cannot_use_manager_routes(server: Manager) -> None:
     worker, other = await server.join(), await server.join("manager")
-    for path in (STATUS, RAFT, "/nowhere"):
+    for path in (STATUS, RAFT_STREAM_PATH, "/nowhere"):
         with pytest.raises(Forbidden, match=f"node {worker.node_id} is not a manager"):
-            await ask(server, worker, path)
-    assert (await ask(server, other, STATUS))["node_id"] == other.node_id
+            await get_as(server, worker, path)
+    assert (await get_as(server, other, STATUS))["node_id"] == other.node_id
 
 
-async def test_a_locked_manager_is_let_in_as_a_worker_and_gets_no_keys(server: Manager) -> None:
+async def test_locked_manager_has_worker_access_and_gets_no_keys(server: Manager) -> None:
     node_id = (await server.join("manager")).node_id
-    stand_in, late = (issued(server, Peer(node_id, LOCKED, CLUSTER), timedelta(seconds=life)) for life in (3600, -2))
-    assert (await ask(server, stand_in, places.PATH))["node_id"] == node_id
-    for path in (STATUS, RAFT):
+    stand_in, late = (
+        issue_identity(server, Peer(node_id, LOCKED_ROLE, CLUSTER), timedelta(seconds=life)) for life in (3600, -2)
+    )
+    assert (await get_as(server, stand_in, places.ATTACHMENTS_PATH))["node_id"] == node_id
+    for path in (STATUS, RAFT_STREAM_PATH):
         with pytest.raises(Forbidden, match=f"node {node_id} is not a manager"):
-            await ask(server, stand_in, path)
+            await get_as(server, stand_in, path)
     with pytest.raises(Forbidden, match="is locked"):
         await renew(server, stand_in)
     assert late.keys is not None
     with pytest.raises(Forbidden, match="is locked"):
-        await requests.revive(server.address, late.roots, late.certificate, late.keys.tls)
+        await requests.request_expired_renewal(server.address, late.roots, late.certificate, late.keys.tls)
     with pytest.raises(Forbidden, match="only a manager's own node"):
-        await requests.send(
-            "POST", server.address, requests.STAND_IN, Tls(server.identity).client, requests.RenewRequest(csr="")
+        await requests.call_manager_once(
+            "POST",
+            server.address,
+            requests.LOCKED_CERTIFICATE_PATH,
+            Tls(server.identity).client,
+            requests.RenewRequest(csr=""),
         )
 
 
-async def test_a_node_speaks_for_itself_alone(server: Manager) -> None:
+async def test_node_cannot_act_for_another_node(server: Manager) -> None:
     worker = await server.join()
-    for node_id, sentence in ((OWN, f"cannot ask for node {OWN}"), (worker.node_id, "network net not found")):
-        wish = places.PlaceRequest(node_id=node_id, container_id="c", network="net")
+    for node_id, sentence in (
+        (MANAGER_ID, f"cannot ask for node {MANAGER_ID}"),
+        (worker.node_id, "network net not found"),
+    ):
+        wish = places.AttachRequest(node_id=node_id, container_id="c", network="net")
         with pytest.raises(ShoalError, match=sentence):
-            await requests.send("POST", server.address, places.PATH, Tls(worker).client, wish)
+            await requests.call_manager_once("POST", server.address, places.ATTACHMENTS_PATH, Tls(worker).client, wish)
 
 
-async def test_a_foreign_certificate_ends_in_the_handshake(server: Manager) -> None:
-    stranger = replace(Root().identity(OWN, cluster_id=CLUSTER), roots=server.identity.roots)
+async def test_foreign_certificate_fails_the_handshake(server: Manager) -> None:
+    stranger = replace(RootIssuer().identity(MANAGER_ID, cluster_id=CLUSTER), roots=server.identity.roots)
     with pytest.raises(Unavailable, match="cannot be asked"):
-        await ask(server, stranger, STATUS)
+        await get_as(server, stranger, STATUS)
 
 
 async def test_a_node_of_another_cluster_of_the_same_root_is_refused(server: Manager) -> None:
-    other = issued(server, Peer(OWN, "manager", "cluster9"), timedelta(days=1))
+    other = issue_identity(server, Peer(MANAGER_ID, "manager", "cluster9"), timedelta(days=1))
     with pytest.raises(Forbidden, match="another cluster"):
-        await ask(server, other, RAFT)
+        await get_as(server, other, RAFT_STREAM_PATH)
 
 
-async def test_a_removed_node_is_out_at_once(server: Manager) -> None:
+async def test_removed_node_loses_access_immediately(server: Manager) -> None:
     worker, other = await server.join(), await server.join("manager")
-    url = f"https://{server.address}{SESSION}"
+    url = f"https://{server.address}{SESSION_PATH}"
     async with (
         aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=Tls(worker).client)) as session,
         session.get(url, server_hostname=SERVER_NAME) as response,
     ):
         assert await response.content.readexactly(5) == b"begun"
         nodes = [server.node(worker.node_id), server.node(other.node_id)]
-        await server.store.commit(removal.removed(server.store.view(), *nodes))
+        await server.store.commit(removal.node_removal_changes(server.store.view(), *nodes))
         with pytest.raises(aiohttp.ClientPayloadError):
             await response.content.read()
     for identity in (worker, other):
-        for path in (places.PATH, RAFT):
+        for path in (places.ATTACHMENTS_PATH, RAFT_STREAM_PATH):
             with pytest.raises(Forbidden, match="it was removed"):
-                await ask(server, identity, path)
+                await get_as(server, identity, path)
         with pytest.raises(Forbidden, match="it was removed"):
             await renew(server, identity)
     assert set(server.cluster.removed_nodes) == {worker.node_id, other.node_id}
 
 
-async def test_a_manager_that_is_behind_listens_to_members_that_it_does_not_know(server: Manager) -> None:
-    unknown = issued(server, Peer("later", "manager", CLUSTER), timedelta(days=1))
-    assert (await ask(server, unknown, RAFT))["node_id"] == "later"
+async def test_lagging_manager_accepts_raft_from_unknown_manager(server: Manager) -> None:
+    unknown = issue_identity(server, Peer("later", "manager", CLUSTER), timedelta(days=1))
+    assert (await get_as(server, unknown, RAFT_STREAM_PATH))["node_id"] == "later"
     with pytest.raises(Forbidden):
-        await ask(server, unknown, STATUS)
+        await get_as(server, unknown, STATUS)
     with pytest.raises(Forbidden):
-        await ask(server, issued(server, Peer("later", "worker", CLUSTER), timedelta(days=1)), RAFT)
+        await get_as(
+            server, issue_identity(server, Peer("later", "worker", CLUSTER), timedelta(days=1)), RAFT_STREAM_PATH
+        )
 
 
-async def test_a_manager_that_is_behind_on_promotions_listens_too(server: Manager) -> None:
-    promoted = issued(server, Peer("b", "manager", CLUSTER), timedelta(days=1))
+async def test_lagging_manager_accepts_raft_from_newly_promoted_node(server: Manager) -> None:
+    promoted = issue_identity(server, Peer("b", "manager", CLUSTER), timedelta(days=1))
     await server.put(Node(id="b"))
-    assert (await ask(server, promoted, RAFT))["node_id"] == "b"
+    assert (await get_as(server, promoted, RAFT_STREAM_PATH))["node_id"] == "b"
     with pytest.raises(Forbidden, match="is not a manager"):
-        await ask(server, promoted, STATUS)
+        await get_as(server, promoted, STATUS)
     await server.put(replace(server.node("b"), demoted_at=datetime.now(UTC)))
     with pytest.raises(Forbidden, match="is not a manager"):  # its certificate is from before
-        await ask(server, promoted, RAFT)
+        await get_as(server, promoted, RAFT_STREAM_PATH)
     await server.put(replace(server.node("b"), demoted_at=datetime.now(UTC) - timedelta(hours=2)))
-    await ask(server, promoted, RAFT)
+    await get_as(server, promoted, RAFT_STREAM_PATH)
 
 
-async def test_a_demoted_manager_is_one_until_it_has_left_the_group(server: Manager) -> None:
+async def test_demoted_manager_keeps_its_role_until_it_leaves_raft(server: Manager) -> None:
     identity = await server.join("manager")
     node = server.node(identity.node_id)
     await server.put(replace(node, spec=NodeSpec(role="worker"), manager_status=ManagerStatus()))
     assert (await renew(server, identity)).role == "manager"
-    await ask(server, identity, RAFT)
+    await get_as(server, identity, RAFT_STREAM_PATH)
     await server.put(replace(server.node(identity.node_id), manager_status=None))
-    await server.step(Roles())
+    await server.step(RoleChangeLoop())
     with pytest.raises(Forbidden, match="is not a manager"):
-        await ask(server, identity, RAFT)
+        await get_as(server, identity, RAFT_STREAM_PATH)
     worker = await renew(server, identity)
     assert worker.role == "worker"
     assert worker.keys is not None
@@ -303,127 +320,133 @@ async def test_a_demoted_manager_is_one_until_it_has_left_the_group(server: Mana
 # -- renewing
 
 
-async def test_a_node_renews_in_the_role_that_it_is_wanted_in(server: Manager) -> None:
+async def test_renewal_issues_certificate_for_desired_role(server: Manager) -> None:
     identity = await server.join()
     node = server.node(identity.node_id)
     await server.put(replace(node, spec=replace(node.spec, role="manager")))
     with pytest.raises(Forbidden):  # by its certificate it is a worker still
-        await ask(server, identity, STATUS)
+        await get_as(server, identity, STATUS)
     promoted = await renew(server, identity)
     assert promoted.node_id == identity.node_id
     assert promoted.keys is not None
     assert promoted.keys.cluster == bytes(32)
-    await ask(server, promoted, STATUS)
+    await get_as(server, promoted, STATUS)
 
 
-async def test_the_clusters_expiry_counts() -> None:
+async def test_certificate_lifetime_follows_cluster_setting() -> None:
     async with manager(CAConfig(node_cert_expiry=7200 * 10**9)) as server:
         identity = await server.join()
-        own = Certificate.of_pem(identity.certificate)
+        own = Certificate.from_pem(identity.certificate)
         assert own.not_after - own.not_before == pytest.approx(3 * 3600, abs=5)
         assert server.node(identity.node_id).certified_until.timestamp() == own.not_after
         longer = replace(server.cluster.spec, ca_config=CAConfig())
         await server.put(replace(server.cluster, spec=longer))
-        own = Certificate.of_pem((await renew(server, identity)).certificate)
+        own = Certificate.from_pem((await renew(server, identity)).certificate)
         assert server.node(identity.node_id).certified_until.timestamp() == own.not_after
 
 
-async def test_an_ended_certificate_comes_back_by_its_key(server: Manager) -> None:
+async def test_expired_certificate_is_reissued_with_proof_of_key(server: Manager) -> None:
     await server.put(Node(id="late"))
-    late = issued(server, Peer("late", "worker", CLUSTER), timedelta(seconds=-2))
+    late = issue_identity(server, Peer("late", "worker", CLUSTER), timedelta(seconds=-2))
     assert late.keys is not None
     with pytest.raises(Unavailable):  # the handshake takes it no more
         await renew(server, late)
-    answer = await requests.revive(server.address, late.roots, late.certificate, late.keys.tls)
+    answer = await requests.request_expired_renewal(server.address, late.roots, late.certificate, late.keys.tls)
     back = identity_of(answer, late.keys.tls)
-    assert (await ask(server, back, places.PATH))["node_id"] == "late"
+    assert (await get_as(server, back, places.ATTACHMENTS_PATH))["node_id"] == "late"
     with pytest.raises(Forbidden, match="not signed by the key"):
-        await requests.revive(server.address, late.roots, late.certificate, requests.make_key()[0])
+        await requests.request_expired_renewal(
+            server.address, late.roots, late.certificate, requests.generate_key_and_csr()[0]
+        )
     with pytest.raises(InvalidArgument, match="still valid"):
-        await requests.revive(server.address, late.roots, back.certificate, late.keys.tls)
+        await requests.request_expired_renewal(server.address, late.roots, back.certificate, late.keys.tls)
 
 
-async def test_a_node_takes_the_way_that_it_has_to_a_new_certificate(server: Manager, tmp_path: Path) -> None:
+async def test_renewal_handles_valid_expired_and_local_socket_cases(server: Manager, tmp_path: Path) -> None:
     worker = await server.join()
-    answer, key = await requests.renewed(server.address, worker)
+    answer, key = await requests.renew_node_certificate(server.address, worker)
     assert (answer.node_id, key == (worker.keys and worker.keys.tls)) == (worker.node_id, False)
-    late = replace(issued(server, Peer(worker.node_id, "worker", CLUSTER), timedelta(seconds=-2)), role="worker")
-    answer, key = await requests.renewed(server.address, late)
-    assert await ask(server, identity_of(answer, key), places.PATH)
-    own = issued(server, Peer(OWN, "manager", CLUSTER), timedelta(seconds=-2))
+    late = replace(
+        issue_identity(server, Peer(worker.node_id, "worker", CLUSTER), timedelta(seconds=-2)), role="worker"
+    )
+    answer, key = await requests.renew_node_certificate(server.address, late)
+    assert await get_as(server, identity_of(answer, key), places.ATTACHMENTS_PATH)
+    own = issue_identity(server, Peer(MANAGER_ID, "manager", CLUSTER), timedelta(seconds=-2))
     async with serve(
-        application(Certification(server.context).routes(), server.context.store), tmp_path / "manager.sock"
+        create_local_app(NodeCertificateApi(server.context).routes(), server.context.store), tmp_path / "manager.sock"
     ):
-        answer, key = await requests.renewed(f"unix://{tmp_path}/manager.sock", own)
-    assert await ask(server, identity_of(answer, key), STATUS)
+        answer, key = await requests.renew_node_certificate(f"unix://{tmp_path}/manager.sock", own)
+    assert await get_as(server, identity_of(answer, key), STATUS)
     with pytest.raises(Unavailable, match="this node's manager cannot be asked"):
-        await requests.renewed(f"unix://{tmp_path}/manager.sock", own)
+        await requests.renew_node_certificate(f"unix://{tmp_path}/manager.sock", own)
 
 
-async def test_a_node_that_was_off_for_too_long_joins_anew(server: Manager, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_node_must_rejoin_after_expiry_grace_period(server: Manager, monkeypatch: pytest.MonkeyPatch) -> None:
     await server.put(Node(id="late"))
-    late = issued(server, Peer("late", "worker", CLUSTER), timedelta(seconds=-5))
-    monkeypatch.setattr(ca, "GRACE", timedelta(seconds=1))
+    late = issue_identity(server, Peer("late", "worker", CLUSTER), timedelta(seconds=-5))
+    monkeypatch.setattr(ca, "RENEWAL_GRACE_PERIOD", timedelta(seconds=1))
     assert late.keys is not None
     with pytest.raises(Forbidden, match="let it leave and join again"):
-        await requests.revive(server.address, late.roots, late.certificate, late.keys.tls)
+        await requests.request_expired_renewal(server.address, late.roots, late.certificate, late.keys.tls)
 
 
-async def test_what_does_not_come_back(server: Manager) -> None:
+async def test_ineligible_expired_certificates_are_not_reissued(server: Manager) -> None:
     await server.put(Node(id="late"))
     root = server.cluster.root_ca
     assert root is not None
-    gone = issued(server, Peer("gone", "worker", CLUSTER), timedelta(seconds=-2))
-    foreign = Root().identity("late", "worker", CLUSTER, life=timedelta(seconds=-2))
-    other = issued(server, Peer("late", "worker", "cluster9"), timedelta(seconds=-2))
-    api = issued(server, Peer("late", SERVER_UNIT, CLUSTER), timedelta(seconds=-2))
+    gone = issue_identity(server, Peer("gone", "worker", CLUSTER), timedelta(seconds=-2))
+    foreign = RootIssuer().identity("late", "worker", CLUSTER, life=timedelta(seconds=-2))
+    other = issue_identity(server, Peer("late", "worker", "cluster9"), timedelta(seconds=-2))
+    api = issue_identity(server, Peer("late", SERVER_OU, CLUSTER), timedelta(seconds=-2))
     refused = {"it was removed": gone, "does not come from": foreign, "another cluster": other, "is no node's": api}
     for sentence, identity in refused.items():
         assert identity.keys is not None
         with pytest.raises(Forbidden, match=sentence):
-            await requests.revive(server.address, root.certificate, identity.certificate, identity.keys.tls)
+            await requests.request_expired_renewal(
+                server.address, root.certificate, identity.certificate, identity.keys.tls
+            )
 
 
 # -- roots
 
 
 @pytest.mark.parametrize("kind", ["", "ec", "rsa", "ed25519"])
-async def test_roots_change_while_nodes_come_and_go(server: Manager, kind: str) -> None:
+async def test_root_rotation_completes_while_nodes_join(server: Manager, kind: str) -> None:
     """By the cluster's own new root, and by users' roots of each kind of key."""
     worker, token = await server.join(), server.tokens.worker
-    pair = make_authority(kind) if kind else None
+    pair = make_root_ca(kind) if kind else None
     config = CAConfig(signing_ca_cert=pair.certificate, signing_ca_key=pair.key) if pair else CAConfig(force_rotate=1)
     spec = replace(server.cluster.spec, ca_config=config)
-    await server.put(respecified(server.cluster, spec, server.context.vault))
+    await server.put(apply_cluster_spec(server.cluster, spec, server.context.vault))
     missed, pinned_to = await server.join(), server.identity.roots  # it will know the old root alone
     missed = replace(missed, roots=pinned_to)
 
-    await follow(server, worker, missed)
+    await report_tls_info(server, worker, missed)
     await server.step()
     assert server.cluster.root_rotation is not None
     assert server.cluster.root_rotation.issuing
     await server.renew()
-    assert await ask(server, missed, places.PATH)
+    assert await get_as(server, missed, places.ATTACHMENTS_PATH)
     joined = await server.join()  # by the old root's token
     assert server.tokens.worker == token
 
     worker, missed = await renew(server, worker), await renew(server, missed)
-    await follow(server, worker, missed, joined, server.identity)
+    await report_tls_info(server, worker, missed, joined, server.identity)
     await server.step()
     assert server.cluster.root_rotation is None
     await server.renew()
     for identity in (worker, missed, joined, await server.join()):
-        assert await ask(server, identity, places.PATH)
+        assert await get_as(server, identity, places.ATTACHMENTS_PATH)
     with pytest.raises(InvalidArgument, match="does not match fingerprint"):
         await requests.fetch_root(server.address, token)
     if pair:
         assert server.identity.roots == pair.certificate
 
 
-async def test_a_certificate_by_a_dropped_root_is_out(server: Manager) -> None:
+async def test_certificate_from_retired_root_is_rejected(server: Manager) -> None:
     worker = await server.join()
     await server.put(
-        respecified(
+        apply_cluster_spec(
             server.cluster, replace(server.cluster.spec, ca_config=CAConfig(force_rotate=1)), server.context.vault
         )
     )
@@ -435,7 +458,7 @@ async def test_a_certificate_by_a_dropped_root_is_out(server: Manager) -> None:
         await renew(server, worker)
 
 
-async def follow(server: Manager, *identities: Identity) -> None:
+async def report_tls_info(server: Manager, *identities: Identity) -> None:
     """Let the nodes tell of their trust as their sessions would, the first time with the roots they are told."""
     for identity in (*identities, server.identity):
         told = tls_info(replace(identity, roots=server.cluster.tls_info.trust_root))

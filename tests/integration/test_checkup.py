@@ -3,13 +3,13 @@
 import json
 from typing import Any
 
-from tests.harness.cluster import team
+from tests.harness.cluster import daemon_cluster
 from tests.harness.daemon import Daemon
 from tests.harness.machine import run
 from tests.harness.wait import until
 
 LEVELS = ("error", "warning", "unknown", "repaired")
-WALL = "{ chain FORWARD { type filter hook forward priority 0; policy drop; }; }"
+DROP_FORWARD_RULES = "{ chain FORWARD { type filter hook forward priority 0; policy drop; }; }"
 
 
 def doctor(by: Daemon, *flags: str) -> tuple[int, list[dict[str, Any]]]:
@@ -18,7 +18,7 @@ def doctor(by: Daemon, *flags: str) -> tuple[int, list[dict[str, Any]]]:
     return done.returncode, [json.loads(line) for line in done.stdout.splitlines()]
 
 
-def errors(by: Daemon) -> set[str]:
+def error_topics(by: Daemon) -> set[str]:
     code, found = doctor(by)
     order = [LEVELS.index(one["Level"]) for one in found]
     assert order == sorted(order)
@@ -27,23 +27,23 @@ def errors(by: Daemon) -> set[str]:
     return topics
 
 
-def test_what_is_broken_is_told_on_every_node() -> None:
-    with team(1, 1) as made:
+def test_doctor_reports_and_repairs_failures_on_manager_and_worker() -> None:
+    with daemon_cluster(1, 1) as made:
         manager, worker = made.daemons
-        until(lambda: errors(manager) == set(), "nothing is wrong with a new cluster", every=0.5)
-        assert errors(worker) == set()
+        until(lambda: error_topics(manager) == set(), "nothing is wrong with a new cluster", every=0.5)
+        assert error_topics(worker) == set()
         assert "Looked at 2 nodes" in manager.shoal("doctor").stdout
 
         assert worker.shoal("node", "ok-to-stop", "self").returncode == 1  # no manager
         assert manager.shoal("node", "ok-to-stop", made.node_id(worker)).stdout.endswith(" may stop now.\n")
         assert "quorum" in manager.shoal("node", "ok-to-stop", "self", "--json").stdout
 
-        run(*worker.inside("nft", f"add table ip filter {WALL}"))
-        assert errors(manager) == errors(worker) == {"firewall"}
+        run(*worker.inside("nft", f"add table ip filter {DROP_FORWARD_RULES}"))
+        assert error_topics(manager) == error_topics(worker) == {"firewall"}
         run(*worker.inside("nft", "delete table ip filter"))
 
         run(*worker.inside("sysctl", "net.ipv4.ip_forward=0"))  # of the namespace that both have
-        assert errors(manager) == {"forwarding"}
+        assert error_topics(manager) == {"forwarding"}
         code, found = doctor(worker, "--repair")
         assert [one["Topic"] for one in found if one["Level"] == "repaired"] == ["forwarding"]
         assert code == 0
@@ -53,7 +53,7 @@ def test_what_is_broken_is_told_on_every_node() -> None:
         assert doctor(manager, "--repair")[0] == 0
 
         worker.kill()
-        until(lambda: errors(manager) == {"nodes"}, "the worker is told to be down", every=0.5)
+        until(lambda: error_topics(manager) == {"nodes"}, "the worker is told to be down", every=0.5)
         worker.start()
         manager.kill()
-        assert errors(worker) == {"managers"}
+        assert error_topics(worker) == {"managers"}

@@ -18,14 +18,26 @@ from typing import Any
 
 import pytest
 
-from examples.lab.processes import crowd
+from examples.lab.processes import load_factor
 from tests.harness.daemon import REPO, Daemon
 from tests.harness.wait import until
 
-HEAVY = ("aiohttp", "rich", "msgspec", "ssl", "asyncio", "yaml", "email", "http", "urllib", "dataclasses", "subprocess")
+HEAVY_MODULES = (
+    "aiohttp",
+    "rich",
+    "msgspec",
+    "ssl",
+    "asyncio",
+    "yaml",
+    "email",
+    "http",
+    "urllib",
+    "dataclasses",
+    "subprocess",
+)
 
 
-def ok(daemon: Daemon, *arguments: str, stdin: str | None = None) -> str:
+def run_ok(daemon: Daemon, *arguments: str, stdin: str | None = None) -> str:
     """Standard output of a command that must succeed."""
     result = daemon.shoal(*arguments, stdin=stdin)
     assert result.returncode == 0, f"{arguments}: {result.returncode}\n{result.stdout}{result.stderr}"
@@ -35,7 +47,7 @@ def ok(daemon: Daemon, *arguments: str, stdin: str | None = None) -> str:
 @contextmanager
 def container(daemon: Daemon, *arguments: str) -> Iterator[str]:
     """A container that `run -d` made; removed afterwards."""
-    name = ok(daemon, "run", "-d", *arguments).strip()
+    name = run_ok(daemon, "run", "-d", *arguments).strip()
     try:
         yield name
     finally:
@@ -66,7 +78,7 @@ class Terminal:
         os.write(self.master, text.encode())
 
     def wait_for(self, text: str, timeout: float = 20.0) -> None:
-        deadline = time.monotonic() + timeout * crowd()
+        deadline = time.monotonic() + timeout * load_factor()
         while text.encode() not in self.output:
             ready, _, _ = select.select([self.master], [], [], max(deadline - time.monotonic(), 0))
             assert ready, f"{text!r} did not come: {self.output!r}"
@@ -93,7 +105,7 @@ def terminal(daemon: Daemon, *arguments: str, **size: int) -> Iterator[Terminal]
         made.close()
 
 
-def background(daemon: Daemon, *arguments: str) -> subprocess.Popen[str]:
+def start_in_background(daemon: Daemon, *arguments: str) -> subprocess.Popen[str]:
     return subprocess.Popen(
         [sys.executable, "-m", "shoal", "-H", daemon.url, *arguments],
         stdin=subprocess.PIPE,
@@ -104,13 +116,13 @@ def background(daemon: Daemon, *arguments: str) -> subprocess.Popen[str]:
     )
 
 
-def test_version_loads_nothing_that_it_does_not_need(shoald: Daemon) -> None:
+def test_version_imports_no_heavy_modules(shoald: Daemon) -> None:
     program = (
         "import sys; from cli.main import run; code = run(sys.argv[2:]); "
         "print([name for name in sys.argv[1].split(',') if name in sys.modules]); sys.exit(code)"
     )
     result = subprocess.run(
-        [sys.executable, "-c", program, ",".join(HEAVY), "-H", shoald.url, "version"],
+        [sys.executable, "-c", program, ",".join(HEAVY_MODULES), "-H", shoald.url, "version"],
         capture_output=True,
         text=True,
         cwd=REPO,
@@ -120,14 +132,14 @@ def test_version_loads_nothing_that_it_does_not_need(shoald: Daemon) -> None:
     assert result.stdout.splitlines()[-1] == "[]"
 
 
-def test_run_gives_streams_and_exit_code(shoald: Daemon) -> None:
+def test_run_forwards_output_and_exit_code(shoald: Daemon) -> None:
     result = shoald.shoal("run", "--rm", "busybox", "sh", "-c", "echo out; echo err >&2; exit 7")
     assert (result.returncode, result.stdout, result.stderr) == (7, "out\n", "err\n")
 
 
-def test_run_feeds_its_input(shoald: Daemon) -> None:
+def test_run_forwards_stdin(shoald: Daemon) -> None:
     text = "line\n" * 50_000
-    assert ok(shoald, "run", "--rm", "-i", "busybox", "cat", stdin=text) == text
+    assert run_ok(shoald, "run", "--rm", "-i", "busybox", "cat", stdin=text) == text
 
 
 @pytest.mark.parametrize(
@@ -145,7 +157,7 @@ def test_exit_codes_of_run(shoald: Daemon, arguments: tuple[str, ...], code: int
     assert (result.returncode, part in result.stderr) == (code, True), result.stderr
 
 
-def test_a_terminal_of_its_own(shoald: Daemon) -> None:
+def test_interactive_run_follows_terminal_resize(shoald: Daemon) -> None:
     with terminal(shoald, "run", "--rm", "-it", "busybox", "sh", rows=33, columns=99) as shell:
         shell.wait_for("# ")
         shell.type("echo $((40+2)); stty size\n")
@@ -158,7 +170,7 @@ def test_a_terminal_of_its_own(shoald: Daemon) -> None:
         assert shell.end() == 5
 
 
-def test_a_terminal_has_its_size_from_the_first_moment(shoald: Daemon) -> None:
+def test_run_and_exec_set_initial_terminal_size(shoald: Daemon) -> None:
     with terminal(shoald, "run", "--rm", "-it", "busybox", "stty", "size", rows=33, columns=99) as shell:
         shell.wait_for("33 99")
         assert shell.end() == 0
@@ -178,7 +190,7 @@ def test_detach_and_attach(shoald: Daemon) -> None:
         shell.type("\x10\x11")
         assert shell.end() == 0
     try:
-        assert ok(shoald, "inspect", "-f", "{{.State.Running}}", "kept") == "true\n"
+        assert run_ok(shoald, "inspect", "-f", "{{.State.Running}}", "kept") == "true\n"
         with terminal(shoald, "attach", "--detach-keys", "x,y", "kept") as shell:
             shell.type("echo again$((1+1))\n")
             shell.wait_for("again2")
@@ -193,8 +205,8 @@ def test_detach_and_attach(shoald: Daemon) -> None:
 
 def test_exec(shoald: Daemon) -> None:
     with container(shoald, "-e", "A=1", "busybox", "sleep", "1000") as name:
-        assert ok(shoald, "exec", "-e", "B=2", "-w", "/tmp", name, "sh", "-c", "echo $A$B $PWD") == "12 /tmp\n"
-        assert ok(shoald, "exec", "-i", name, "cat", stdin="in\n") == "in\n"
+        assert run_ok(shoald, "exec", "-e", "B=2", "-w", "/tmp", name, "sh", "-c", "echo $A$B $PWD") == "12 /tmp\n"
+        assert run_ok(shoald, "exec", "-i", name, "cat", stdin="in\n") == "in\n"
         assert shoald.shoal("exec", name, "sh", "-c", "exit 9").returncode == 9
         assert shoald.shoal("exec", name, "nosuchcommand").returncode == 127
         with terminal(shoald, "exec", "-it", name, "sh") as shell:
@@ -203,9 +215,9 @@ def test_exec(shoald: Daemon) -> None:
             assert shell.end() == 4
 
 
-def test_signals_are_passed_on(shoald: Daemon) -> None:
+def test_run_forwards_signals(shoald: Daemon) -> None:
     script = "trap 'echo caught; exit 8' TERM; echo ready; while :; do sleep 0.1; done"
-    process = background(shoald, "run", "--rm", "busybox", "sh", "-c", script)
+    process = start_in_background(shoald, "run", "--rm", "busybox", "sh", "-c", script)
     assert process.stdout is not None
     assert process.stdout.readline() == "ready\n"
     process.terminate()
@@ -213,14 +225,14 @@ def test_signals_are_passed_on(shoald: Daemon) -> None:
     assert (process.returncode, out, err) == (8, "caught\n", "")
 
 
-def test_following_logs_and_stopping(shoald: Daemon) -> None:
+def test_logs_follow_exits_cleanly_on_sigint(shoald: Daemon) -> None:
     with container(shoald, "busybox", "sh", "-c", "echo one; echo two >&2; sleep 1000") as name:
-        until(lambda: "one" in ok(shoald, "logs", name), "the log has its line")
+        until(lambda: "one" in run_ok(shoald, "logs", name), "the log has its line")
         until(lambda: "two" in shoald.shoal("logs", name).stderr, "the log has the line from stderr")
         result = shoald.shoal("logs", name)
         assert (result.stdout, result.stderr) == ("one\n", "two\n")
-        assert re.match(r"\d{4}-\S+Z one\n", ok(shoald, "logs", "--tail", "all", "-t", name))
-        process = background(shoald, "logs", "-f", name)
+        assert re.match(r"\d{4}-\S+Z one\n", run_ok(shoald, "logs", "--tail", "all", "-t", name))
+        process = start_in_background(shoald, "logs", "-f", name)
         assert process.stdout is not None
         assert process.stdout.readline() == "one\n"
         process.send_signal(signal.SIGINT)
@@ -229,7 +241,7 @@ def test_following_logs_and_stopping(shoald: Daemon) -> None:
         assert "Traceback" not in err
 
 
-def test_a_reader_that_goes_away(shoald: Daemon) -> None:
+def test_logs_exits_quietly_on_broken_pipe(shoald: Daemon) -> None:
     with container(shoald, "busybox", "sh", "-c", "yes | head -n 100000; sleep 1000") as name:
         command = f"{sys.executable} -m shoal -H {shoald.url} logs -f {name} | head -n 1"
         result = subprocess.run(command, shell=True, capture_output=True, text=True, cwd=REPO, timeout=60, check=False)
@@ -238,83 +250,83 @@ def test_a_reader_that_goes_away(shoald: Daemon) -> None:
 
 def test_lists_and_inspection(shoald: Daemon) -> None:
     with container(shoald, "--name", "listed", "-l", "tier=front", "-p", "8081:80", "busybox", "sleep", "1000") as name:
-        assert ok(shoald, "ps", "-q", "-f", "name=listed") == f"{name[:12]}\n"
-        assert "0.0.0.0:8081->80/tcp" in ok(shoald, "ps", "-f", "name=listed")
-        row = json.loads(ok(shoald, "ps", "-f", "label=tier=front", "--json"))
+        assert run_ok(shoald, "ps", "-q", "-f", "name=listed") == f"{name[:12]}\n"
+        assert "0.0.0.0:8081->80/tcp" in run_ok(shoald, "ps", "-f", "name=listed")
+        row = json.loads(run_ok(shoald, "ps", "-f", "label=tier=front", "--json"))
         assert (row["Names"], row["State"]) == ("listed", "running")
-        assert ok(shoald, "inspect", "-f", '{{index .Config.Labels "tier"}}', "listed") == "front\n"
-        assert "80/tcp -> 0.0.0.0:8081" in ok(shoald, "port", "listed")
-        assert "sleep 1000" in ok(shoald, "top", "listed")
-        assert "listed" in ok(shoald, "stats", "--no-stream", "--format", "{{.Name}} {{.MemUsage}}", "listed")
-        ok(shoald, "rename", "listed", "renamed")
-        ok(shoald, "update", "--memory", "64m", "renamed")
-        assert ok(shoald, "inspect", "-f", "{{.HostConfig.Memory}}", "renamed") == f"{64 << 20}\n"
-        ok(shoald, "pause", "renamed")
-        assert "(Paused)" in ok(shoald, "ps")
-        ok(shoald, "unpause", "renamed")
-        ok(shoald, "stop", "-t", "0", "renamed")
-        assert ok(shoald, "wait", "renamed") == "137\n"
-        events = ok(
+        assert run_ok(shoald, "inspect", "-f", '{{index .Config.Labels "tier"}}', "listed") == "front\n"
+        assert "80/tcp -> 0.0.0.0:8081" in run_ok(shoald, "port", "listed")
+        assert "sleep 1000" in run_ok(shoald, "top", "listed")
+        assert "listed" in run_ok(shoald, "stats", "--no-stream", "--format", "{{.Name}} {{.MemUsage}}", "listed")
+        run_ok(shoald, "rename", "listed", "renamed")
+        run_ok(shoald, "update", "--memory", "64m", "renamed")
+        assert run_ok(shoald, "inspect", "-f", "{{.HostConfig.Memory}}", "renamed") == f"{64 << 20}\n"
+        run_ok(shoald, "pause", "renamed")
+        assert "(Paused)" in run_ok(shoald, "ps")
+        run_ok(shoald, "unpause", "renamed")
+        run_ok(shoald, "stop", "-t", "0", "renamed")
+        assert run_ok(shoald, "wait", "renamed") == "137\n"
+        events = run_ok(
             shoald, "events", "--since", "5m", "--until", "0s", "-f", f"container={name}", "--format", "{{.Action}}"
         )
         assert {"create", "start", "rename", "pause", "unpause", "die"} <= set(events.split())
 
 
-def test_copies(shoald: Daemon, tmp_path: Path) -> None:
+def test_cp_and_diff(shoald: Daemon, tmp_path: Path) -> None:
     (tmp_path / "src/sub").mkdir(parents=True)
     (tmp_path / "src/sub/file").write_text("text")
     (tmp_path / "src/link").symlink_to("sub/file")
     with container(shoald, "busybox", "sleep", "1000") as name:
-        ok(shoald, "cp", f"{tmp_path}/src", f"{name}:/tmp/copy")
-        ok(shoald, "cp", f"{tmp_path}/src/.", f"{name}:/tmp")
-        assert ok(shoald, "exec", name, "cat", "/tmp/copy/link", "/tmp/sub/file") == "texttext"
-        ok(shoald, "cp", f"{name}:/tmp/copy", f"{tmp_path}/back")
+        run_ok(shoald, "cp", f"{tmp_path}/src", f"{name}:/tmp/copy")
+        run_ok(shoald, "cp", f"{tmp_path}/src/.", f"{name}:/tmp")
+        assert run_ok(shoald, "exec", name, "cat", "/tmp/copy/link", "/tmp/sub/file") == "texttext"
+        run_ok(shoald, "cp", f"{name}:/tmp/copy", f"{tmp_path}/back")
         assert (tmp_path / "back/sub/file").read_text() == "text"
         assert (tmp_path / "back/link").readlink() == Path("sub/file")
-        ok(shoald, "cp", f"{name}:/tmp/copy/sub/file", f"{tmp_path}/back")
+        run_ok(shoald, "cp", f"{name}:/tmp/copy/sub/file", f"{tmp_path}/back")
         assert (tmp_path / "back/file").read_text() == "text"
         assert shoald.shoal("cp", f"{name}:/nosuch", str(tmp_path)).returncode == 1
-        assert "C /tmp" in ok(shoald, "diff", name)
+        assert "C /tmp" in run_ok(shoald, "diff", name)
 
 
 def test_images(shoald: Daemon, tmp_path: Path) -> None:
     with container(shoald, "busybox", "sh", "-c", "echo made > /made; sleep 1000") as name:
-        until(lambda: "/made" in ok(shoald, "diff", name), "the file is there")
-        ok(shoald, "commit", "-m", "a change", name, "made:1")
-        ok(shoald, "export", "-o", f"{tmp_path}/fs.tar", name)
+        until(lambda: "/made" in run_ok(shoald, "diff", name), "the file is there")
+        run_ok(shoald, "commit", "-m", "a change", name, "made:1")
+        run_ok(shoald, "export", "-o", f"{tmp_path}/fs.tar", name)
     try:
-        assert ok(shoald, "run", "--rm", "made:1", "cat", "/made") == "made\n"
-        assert "a change" in ok(shoald, "history", "made:1")
-        ok(shoald, "tag", "made:1", "made:2")
-        ok(shoald, "save", "-o", f"{tmp_path}/made.tar", "made:1", "made:2")
-        ok(shoald, "rmi", "made:1", "made:2")
-        assert ok(shoald, "images", "-q", "made") == ""
-        assert "made:2" in ok(shoald, "load", "-i", f"{tmp_path}/made.tar")
-        ok(shoald, "import", f"{tmp_path}/fs.tar", "made:3")
-        assert sorted(ok(shoald, "images", "--format", "{{.Tag}}", "made").split()) == ["1", "2", "3"]
+        assert run_ok(shoald, "run", "--rm", "made:1", "cat", "/made") == "made\n"
+        assert "a change" in run_ok(shoald, "history", "made:1")
+        run_ok(shoald, "tag", "made:1", "made:2")
+        run_ok(shoald, "save", "-o", f"{tmp_path}/made.tar", "made:1", "made:2")
+        run_ok(shoald, "rmi", "made:1", "made:2")
+        assert run_ok(shoald, "images", "-q", "made") == ""
+        assert "made:2" in run_ok(shoald, "load", "-i", f"{tmp_path}/made.tar")
+        run_ok(shoald, "import", f"{tmp_path}/fs.tar", "made:3")
+        assert sorted(run_ok(shoald, "images", "--format", "{{.Tag}}", "made").split()) == ["1", "2", "3"]
     finally:
         shoald.shoal("rmi", "-f", "made:1", "made:2", "made:3")
 
 
 def test_networks_and_volumes(shoald: Daemon) -> None:
-    ok(shoald, "network", "create", "--subnet", "10.77.0.0/24", "--gateway", "10.77.0.1", "back")
-    ok(shoald, "volume", "create", "--label", "a=b", "data")
+    run_ok(shoald, "network", "create", "--subnet", "10.77.0.0/24", "--gateway", "10.77.0.1", "back")
+    run_ok(shoald, "volume", "create", "--label", "a=b", "data")
     try:
         with container(
             shoald, "--network", "back", "--ip", "10.77.0.9", "-v", "data:/data", "busybox", "sleep", "1000"
         ) as name:
             address = "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}"
-            assert ok(shoald, "inspect", "-f", address, name) == "10.77.0.9\n"
+            assert run_ok(shoald, "inspect", "-f", address, name) == "10.77.0.9\n"
             assert shoald.shoal("volume", "rm", "data").returncode == 1
-            ok(shoald, "network", "disconnect", "back", name)
-            ok(shoald, "network", "connect", "--alias", "www", "back", name)
-        assert ok(shoald, "volume", "ls", "-q", "-f", "label=a=b") == "data\n"
-        assert "back" in ok(shoald, "network", "ls")
+            run_ok(shoald, "network", "disconnect", "back", name)
+            run_ok(shoald, "network", "connect", "--alias", "www", "back", name)
+        assert run_ok(shoald, "volume", "ls", "-q", "-f", "label=a=b") == "data\n"
+        assert "back" in run_ok(shoald, "network", "ls")
     finally:
         shoald.shoal("network", "rm", "back")
         shoald.shoal("volume", "rm", "data")
-    assert "Total reclaimed space" in ok(shoald, "system", "prune", "-f")
-    assert "Images" in ok(shoald, "system", "df")
+    assert "Total reclaimed space" in run_ok(shoald, "system", "prune", "-f")
+    assert "Images" in run_ok(shoald, "system", "df")
 
 
 @pytest.fixture
@@ -325,7 +337,7 @@ def swarm(shoald: Daemon, monkeypatch: pytest.MonkeyPatch) -> Daemon:
 
 
 def task_states(daemon: Daemon, service: str) -> list[Any]:
-    lines = ok(
+    lines = run_ok(
         daemon, "service", "ps", "-f", "desired-state=running", "--format", "{{.Name}} {{.CurrentState}}", service
     )
     return [" ".join(line.split()[:2]) for line in lines.splitlines()]
@@ -333,14 +345,14 @@ def task_states(daemon: Daemon, service: str) -> list[Any]:
 
 def test_services(swarm: Daemon) -> None:
     flags = ("--name", "web", "--replicas", "2", "--stop-grace-period", "0s", "-e", "A=1")
-    out = ok(swarm, "service", "create", *flags, "busybox", "sh", "-c", "echo up $A; sleep 1000")
+    out = run_ok(swarm, "service", "create", *flags, "busybox", "sh", "-c", "echo up $A; sleep 1000")
     assert "overall progress: 2 out of 2 tasks" in out
     assert "converged" in out
     try:
         assert task_states(swarm, "web") == ["web.1 Running", "web.2 Running"]
-        assert "3 out of 3" in ok(swarm, "service", "scale", "web=3")
-        assert ok(swarm, "service", "ls", "--format", "{{.Name}} {{.Replicas}}") == "web 3/3\n"
-        ok(
+        assert "3 out of 3" in run_ok(swarm, "service", "scale", "web=3")
+        assert run_ok(swarm, "service", "ls", "--format", "{{.Name}} {{.Replicas}}") == "web 3/3\n"
+        run_ok(
             swarm,
             "service",
             "update",
@@ -352,18 +364,18 @@ def test_services(swarm: Daemon) -> None:
             "100ms",
             "web",
         )
-        until(lambda: ok(swarm, "service", "logs", "--raw", "web").count("up 2") == 3, "the new tasks have logged")
-        assert "| up 2" in ok(swarm, "service", "logs", "web")
-        ok(swarm, "service", "rollback", "web")
-        env = ok(swarm, "service", "inspect", "-f", "{{json .Spec.TaskTemplate.ContainerSpec.Env}}", "web")
+        until(lambda: run_ok(swarm, "service", "logs", "--raw", "web").count("up 2") == 3, "the new tasks have logged")
+        assert "| up 2" in run_ok(swarm, "service", "logs", "web")
+        run_ok(swarm, "service", "rollback", "web")
+        env = run_ok(swarm, "service", "inspect", "-f", "{{json .Spec.TaskTemplate.ContainerSpec.Env}}", "web")
         assert env == '["A=1"]\n'
-        assert "Replicated" in ok(swarm, "service", "inspect", "--pretty", "web")
+        assert "Replicated" in run_ok(swarm, "service", "inspect", "--pretty", "web")
     finally:
         swarm.shoal("service", "rm", "web")
     assert swarm.shoal("service", "ps", "web").returncode == 1
 
 
-def test_a_service_that_cannot_start(swarm: Daemon) -> None:
+def test_unschedulable_service_shows_reason_and_detaches_on_ctrl_c(swarm: Daemon) -> None:
     with terminal(
         swarm, "service", "create", "--name", "never", "--constraint", "node.labels.x==y", "busybox"
     ) as screen:
@@ -376,11 +388,11 @@ def test_a_service_that_cannot_start(swarm: Daemon) -> None:
 
 def test_secrets_configs_and_nodes(swarm: Daemon, tmp_path: Path) -> None:
     (tmp_path / "conf").write_text("content")
-    ok(swarm, "secret", "create", "-l", "a=b", "key", "-", stdin="s3cret")
-    ok(swarm, "config", "create", "conf", str(tmp_path / "conf"))
+    run_ok(swarm, "secret", "create", "-l", "a=b", "key", "-", stdin="s3cret")
+    run_ok(swarm, "config", "create", "conf", str(tmp_path / "conf"))
     try:
-        assert ok(swarm, "secret", "ls", "--format", "{{.Name}}") == "key\n"
-        assert "content" in ok(swarm, "config", "inspect", "--pretty", "conf")
+        assert run_ok(swarm, "secret", "ls", "--format", "{{.Name}}") == "key\n"
+        assert "content" in run_ok(swarm, "config", "inspect", "--pretty", "conf")
         show = "cat /run/secrets/key /etc/conf; sleep 1000"
         flags = (
             "--name",
@@ -392,30 +404,32 @@ def test_secrets_configs_and_nodes(swarm: Daemon, tmp_path: Path) -> None:
             "--stop-grace-period",
             "0s",
         )
-        ok(swarm, "service", "create", *flags, "busybox", "sh", "-c", show)
-        until(lambda: "s3cretcontent" in ok(swarm, "service", "logs", "--raw", "reader"), "the task has read both")
+        run_ok(swarm, "service", "create", *flags, "busybox", "sh", "-c", show)
+        until(lambda: "s3cretcontent" in run_ok(swarm, "service", "logs", "--raw", "reader"), "the task has read both")
     finally:
         swarm.shoal("service", "rm", "reader")
         until(lambda: swarm.shoal("secret", "rm", "key").returncode == 0, "the secret is free")
         swarm.shoal("config", "rm", "conf")
-    node = ok(swarm, "node", "ls", "-q").strip()
-    ok(swarm, "node", "update", "--label-add", "zone=a", node)
-    assert ok(swarm, "node", "inspect", "self", "-f", "{{.Spec.Labels.zone}}") == "a\n"
-    assert "Leader" in ok(swarm, "node", "ls")
+    node = run_ok(swarm, "node", "ls", "-q").strip()
+    run_ok(swarm, "node", "update", "--label-add", "zone=a", node)
+    assert run_ok(swarm, "node", "inspect", "self", "-f", "{{.Spec.Labels.zone}}") == "a\n"
+    assert "Leader" in run_ok(swarm, "node", "ls")
 
 
-def test_what_a_service_refers_to_can_change(swarm: Daemon) -> None:
-    ok(swarm, "network", "create", "-d", "overlay", "side")
-    ok(swarm, "secret", "create", "later", "-", stdin="x")
-    ok(swarm, "service", "create", "-d", "--name", "changing", "--stop-grace-period", "0s", "busybox", "sleep", "1000")
+def test_service_update_adds_and_removes_networks_and_secrets(swarm: Daemon) -> None:
+    run_ok(swarm, "network", "create", "-d", "overlay", "side")
+    run_ok(swarm, "secret", "create", "later", "-", stdin="x")
+    run_ok(
+        swarm, "service", "create", "-d", "--name", "changing", "--stop-grace-period", "0s", "busybox", "sleep", "1000"
+    )
     attached = "{{range .Spec.TaskTemplate.Networks}}{{.Target}} {{end}}"
     secrets = "{{range .Spec.TaskTemplate.ContainerSpec.Secrets}}{{.SecretName}} {{end}}"
     try:
-        ok(swarm, "service", "update", "-d", "--network-add", "side", "--secret-add", "later", "changing")
-        network = ok(swarm, "network", "inspect", "-f", "{{.Id}}", "side").strip()
-        assert ok(swarm, "service", "inspect", "-f", attached + secrets, "changing") == f"{network} later \n"
-        ok(swarm, "service", "update", "-d", "--network-rm", "side", "--secret-rm", "later", "changing")
-        assert ok(swarm, "service", "inspect", "-f", attached + secrets, "changing") == "\n"
+        run_ok(swarm, "service", "update", "-d", "--network-add", "side", "--secret-add", "later", "changing")
+        network = run_ok(swarm, "network", "inspect", "-f", "{{.Id}}", "side").strip()
+        assert run_ok(swarm, "service", "inspect", "-f", attached + secrets, "changing") == f"{network} later \n"
+        run_ok(swarm, "service", "update", "-d", "--network-rm", "side", "--secret-rm", "later", "changing")
+        assert run_ok(swarm, "service", "inspect", "-f", attached + secrets, "changing") == "\n"
     finally:
         swarm.shoal("service", "rm", "changing")
         for kind, name in (("network", "side"), ("secret", "later")):

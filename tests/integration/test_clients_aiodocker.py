@@ -72,7 +72,7 @@ async def test_aiodocker_attaches(aio: aiodocker.Docker, tty: bool) -> None:
     await container.delete(force=True)
 
 
-async def test_aiodocker_attaches_by_a_web_socket(aio: aiodocker.Docker) -> None:
+async def test_aiodocker_attaches_over_websocket(aio: aiodocker.Docker) -> None:
     container = await aio.containers.create({"Image": "busybox", "Cmd": ["cat"], "OpenStdin": True, "Tty": True})
     await container.start()
     socket = await container.websocket(stdin=True, stdout=True, stderr=True, stream=True)
@@ -85,7 +85,7 @@ async def test_aiodocker_attaches_by_a_web_socket(aio: aiodocker.Docker) -> None
     await container.delete(force=True)
 
 
-async def test_clients_of_old_versions_read_text_from_a_web_socket(shoald: Daemon) -> None:
+async def test_websocket_attach_sends_text_frames_to_old_api_versions(shoald: Daemon) -> None:
     async with aiodocker.Docker(url=shoald.url, api_version="v1.27") as old, asyncio.timeout(60):
         container = await old.containers.run({"Image": "busybox", "Cmd": ["cat"], "OpenStdin": True, "Tty": True})
         socket = await container.websocket(stream=True)

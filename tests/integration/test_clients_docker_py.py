@@ -88,7 +88,7 @@ def test_docker_py_runs_containers(py: docker.DockerClient) -> None:
         container.reload()
 
 
-def test_docker_py_below_its_objects(py: docker.DockerClient) -> None:
+def test_docker_py_low_level_api(py: docker.DockerClient) -> None:
     options = py.api.create_host_config(init=True, volume_driver="nfs")  # which nothing here needs
     made = py.api.create_container("busybox", SLEEP, runtime="runc", host_config=options)
     assert made["Warnings"] == []
@@ -169,13 +169,13 @@ def test_docker_py_volumes_and_networks(py: docker.DockerClient) -> None:
     assert not py.volumes.prune()["VolumesDeleted"]
 
 
-def test_docker_py_reads_of_an_unknown_log_driver_as_from_docker(py: docker.DockerClient) -> None:
+def test_docker_py_gets_docker_error_for_unknown_log_driver(py: docker.DockerClient) -> None:
     with pytest.raises(docker.errors.APIError) as failure:
         py.containers.create("busybox", log_config={"Type": "nope"})
     assert failure.value.explanation == "logger: no log driver named 'nope' is registered"
 
 
-def test_docker_py_gets_ipv6_by_an_ipv6_subnet(py: docker.DockerClient) -> None:
+def test_docker_py_ipv6_subnet_enables_ipv6(py: docker.DockerClient) -> None:
     network = py.networks.create("six", ipam=IPAMConfig(pool_configs=[IPAMPool(subnet="fd01:389::/64")]))
     endpoint = py.api.create_endpoint_config(ipv6_address="fd01:389::f00d")
     container = py.containers.run(
@@ -188,7 +188,7 @@ def test_docker_py_gets_ipv6_by_an_ipv6_subnet(py: docker.DockerClient) -> None:
     network.remove()
 
 
-def test_docker_py_finds_a_services_networks_where_it_named_them(py: docker.DockerClient) -> None:
+def test_docker_py_sees_service_networks_in_spec_and_task_template(py: docker.DockerClient) -> None:
     network = py.networks.create("py-top", driver="overlay")
     work = docker.types.TaskTemplate(docker.types.ContainerSpec("busybox", SLEEP, stop_signal="KILL"))
     id = py.api.create_service(work, name="py-top", networks=["py-top"])["ID"]

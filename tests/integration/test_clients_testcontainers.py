@@ -5,12 +5,12 @@ import sys
 from pathlib import Path
 
 from tests.harness.daemon import REPO, Daemon
-from tests.harness.plugins import Client, needs
-from tests.harness.reaper import NAME, reaper_archive
+from tests.harness.plugins import DockerCli, requires_plugin
+from tests.harness.reaper import REAPER_IMAGE, reaper_archive
 from tests.harness.wait import until
 
 
-@needs("compose")
+@requires_plugin("compose")
 def test_testcontainers(shoald: Daemon, tmp_path: Path) -> None:
     """In the daemon's network namespace, where its published ports are."""
     (tmp_path / "reaper.tar").write_bytes(reaper_archive())
@@ -18,7 +18,7 @@ def test_testcontainers(shoald: Daemon, tmp_path: Path) -> None:
     done = subprocess.run(
         shoald.inside(sys.executable, "-m", "tests.harness.testcontainers_tour"),
         cwd=REPO,
-        env={**Client(shoald, tmp_path).environment, "RYUK_CONTAINER_IMAGE": NAME},
+        env={**DockerCli(shoald, tmp_path).environment, "RYUK_CONTAINER_IMAGE": REAPER_IMAGE},
         capture_output=True,
         text=True,
         timeout=300,

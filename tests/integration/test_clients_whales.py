@@ -12,7 +12,7 @@ from tests.harness.wait import until
 pytestmark = pytest.mark.usefixtures("no_leftovers")
 TICKING = ["sh", "-c", "i=0; while :; do i=$((i+1)); echo tick $i; sleep 0.05; done"]
 SLEEP = ["sleep", "100000"]
-POLITE = ["sh", "-c", "trap exit TERM; sleep 100000 & wait"]  # ends when it is asked to
+SLEEP_UNTIL_SIGTERM = ["sh", "-c", "trap exit TERM; sleep 100000 & wait"]  # ends when it is asked to
 
 
 @pytest.fixture(scope="module")
@@ -81,7 +81,9 @@ def test_python_on_whales_services_and_system(whales: python_on_whales.DockerCli
     (tmp_path / "secret").write_text("s3cret")
     secret = whales.secret.create("ws", tmp_path / "secret")
     config = whales.config.create("wc", tmp_path / "secret")
-    service = whales.service.create("busybox", POLITE, labels={"a": "b"}, detach=True, restart_condition="any")
+    service = whales.service.create(
+        "busybox", SLEEP_UNTIL_SIGTERM, labels={"a": "b"}, detach=True, restart_condition="any"
+    )
     until(lambda: [task.status.state for task in service.ps()] == ["running"], "one task")
     service.scale(2, detach=True)
     until(lambda: [task.status.state for task in service.ps()] == ["running"] * 2, "two tasks")

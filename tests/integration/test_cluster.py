@@ -4,21 +4,21 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.harness.cluster import Team, is_worker, manages, team
+from tests.harness.cluster import DaemonCluster, daemon_cluster, is_manager, is_worker
 from tests.harness.images import busybox_archive
 from tests.harness.services import SLEEP, Services
 from tests.harness.wait import until
 
 
 @pytest.fixture(scope="module")
-def cluster() -> Iterator[Team]:
+def cluster() -> Iterator[DaemonCluster]:
     """Three managers and a worker."""
-    with team(3, 1) as made:
+    with daemon_cluster(3, 1) as made:
         made.load()
         yield made
 
 
-def test_every_manager_knows_all_nodes(cluster: Team) -> None:
+def test_every_manager_lists_all_nodes(cluster: DaemonCluster) -> None:
     first = cluster.nodes(cluster[0])
     assert len(first) == 4
     for other in cluster.daemons[1:3]:
@@ -27,7 +27,7 @@ def test_every_manager_knows_all_nodes(cluster: Team) -> None:
     assert (roles.count("manager"), roles.count("worker")) == (3, 1)
 
 
-def test_a_worker_refuses_what_is_a_managers(cluster: Team) -> None:
+def test_worker_rejects_manager_commands(cluster: DaemonCluster) -> None:
     worker = cluster[3]
     assert "This node is not a swarm manager" in worker.docker_result("node", "ls").stderr
     info = worker.docker("info", "-f", "{{.Swarm.LocalNodeState}} {{.Swarm.ControlAvailable}}")
@@ -35,7 +35,7 @@ def test_a_worker_refuses_what_is_a_managers(cluster: Team) -> None:
     assert "already part of a swarm" in worker.docker_result("swarm", "init").stderr
 
 
-def test_services_are_spread_and_any_manager_changes_them(cluster: Team) -> None:
+def test_services_spread_and_can_be_scaled_through_any_manager(cluster: DaemonCluster) -> None:
     through_one, through_other = Services(cluster[1]), Services(cluster[2])
     try:
         through_one.create("web", "--replicas", "4")
@@ -53,17 +53,17 @@ def test_services_are_spread_and_any_manager_changes_them(cluster: Team) -> None
         through_other.close()
 
 
-def test_a_worker_is_promoted_and_demoted_again(cluster: Team) -> None:
+def test_a_worker_is_promoted_and_demoted_again(cluster: DaemonCluster) -> None:
     id = cluster.node_id(cluster[3])
     cluster[0].docker("node", "promote", id)
     cluster.until_nodes(cluster[0], 4, managers=4)
-    until(lambda: manages(cluster[3]), "the new manager answers", every=0.1)
+    until(lambda: is_manager(cluster[3]), "the new manager answers", every=0.1)
     cluster[1].docker("node", "demote", id)
     cluster.until_nodes(cluster[0], 4, managers=3)
     until(lambda: is_worker(cluster[3]), "it is a worker again", every=0.1)
 
 
-def test_the_leaders_death_stops_nobody(cluster: Team) -> None:
+def test_tasks_keep_running_when_leader_crashes(cluster: DaemonCluster) -> None:
     leader = cluster.leader(cluster[0])
     others = [one for one in cluster.daemons[:3] if one is not leader]
     before = Services(others[0])
@@ -82,8 +82,8 @@ def test_the_leaders_death_stops_nobody(cluster: Team) -> None:
         before.close()
 
 
-def test_a_worker_leaves_and_begins_a_new_life() -> None:
-    with team(1, 1) as two:
+def test_worker_that_leaves_gets_a_new_id_and_can_rejoin() -> None:
+    with daemon_cluster(1, 1) as two:
         old = two.node_id(two[1])
         two[1].docker("swarm", "leave")
         assert two.node_id(two[1]) != old
@@ -98,8 +98,8 @@ def test_a_worker_leaves_and_begins_a_new_life() -> None:
         two.until_nodes(two[0], 1, managers=1)
 
 
-def test_where_nobody_can_listen_no_cluster_is_founded() -> None:
-    with team(1, 1, form=False) as two:
+def test_swarm_init_with_unusable_address_fails() -> None:
+    with daemon_cluster(1, 1, form=False) as two:
         two.init()
         for place, sentence in (
             (("--listen-addr", "192.0.2.9"), "--listen-addr: this machine does not have the address 192.0.2.9"),
@@ -115,8 +115,8 @@ def test_where_nobody_can_listen_no_cluster_is_founded() -> None:
         two.until_nodes(two[0], 2)
 
 
-def test_joining_is_refused_with_a_sentence() -> None:
-    with team(1, 1, form=False) as two:
+def test_rejected_join_explains_why() -> None:
+    with daemon_cluster(1, 1, form=False) as two:
         two.init()
         token = two[0].docker("swarm", "join-token", "-q", "worker").strip()
         address = two.address(two[0])

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.cluster import PATIENT, Team, team
+from tests.harness.cluster import LONG_HEARTBEAT_FLAGS, DaemonCluster, daemon_cluster
 from tests.harness.daemon import Daemon
 from tests.harness.wait import until
 
@@ -15,17 +15,17 @@ BACKUP_TIMEOUT = 120  # seconds; a scheduled backup runs restic several times, a
 
 
 @pytest.fixture
-def made() -> Iterator[Team]:
+def made() -> Iterator[DaemonCluster]:
     """Return a new cluster whose long heartbeat keeps a slow or restarting node from being marked as down."""
-    with team(1, 1, *PATIENT) as formed:
+    with daemon_cluster(1, 1, *LONG_HEARTBEAT_FLAGS) as formed:
         formed.load()
         yield formed
 
 
 @pytest.fixture
-def failover_cluster() -> Iterator[Team]:
+def failover_cluster() -> Iterator[DaemonCluster]:
     """Return a new cluster with the default heartbeat."""
-    with team(1, 1) as formed:
+    with daemon_cluster(1, 1) as formed:
         formed.load()
         yield formed
 
@@ -35,7 +35,7 @@ def add_target(manager: Daemon) -> None:
     assert added.returncode == 0, added.stderr
 
 
-def write(one: Daemon, service: str, volume: str, node: str) -> None:
+def create_writer_service(one: Daemon, service: str, volume: str, node: str) -> None:
     """A service whose task has written to the volume on the node."""
     mount = f"type=volume,source={volume},target=/data"
     command = "echo here >/data/file; exec sleep 100000"
@@ -45,14 +45,14 @@ def write(one: Daemon, service: str, volume: str, node: str) -> None:
     )
 
 
-def volumes(one: Daemon) -> dict[str, Path]:
+def volume_paths(one: Daemon) -> dict[str, Path]:
     return {volume["Name"]: Path(volume["Mountpoint"]) for volume in one.ask("/volumes")["Volumes"] or []}
 
 
 def read_lines(node: Daemon, volume: str) -> list[str]:
     """Return the lines that tasks have written to the volume on this node so far."""
     with suppress(KeyError, FileNotFoundError):
-        return (volumes(node)[volume] / "file").read_text().splitlines()
+        return (volume_paths(node)[volume] / "file").read_text().splitlines()
     return []
 
 
@@ -69,9 +69,9 @@ def contains(file: Path, text: str) -> bool:
     return False
 
 
-def test_any_volume_is_saved_to_a_target_that_only_managers_keep(made: Team) -> None:
+def test_backup_to_cluster_target_stores_no_plaintext_credentials(made: DaemonCluster) -> None:
     manager, worker = made.daemons
-    write(manager, "db", "data", made.node_id(worker))
+    create_writer_service(manager, "db", "data", made.node_id(worker))
     until(lambda: read_lines(worker, "data"), "the task has written")
     wait_for_cluster_volume(manager, "data")
     repository = manager.folder / "repository"
@@ -94,16 +94,16 @@ def test_any_volume_is_saved_to_a_target_that_only_managers_keep(made: Team) -> 
         "volume", "restore", "data", "--from", "offsite", "--to", "before", "--on", made.node_id(manager)
     )
     assert restored.returncode == 0, restored.stderr
-    assert (volumes(manager)["before"] / "file").read_text() == "here\n"
+    assert (volume_paths(manager)["before"] / "file").read_text() == "here\n"
     assert manager.shoal("volume", "restore", "data", "--from", "offsite", "--to", "beside").returncode == 0
-    assert "beside" in volumes(worker)
+    assert "beside" in volume_paths(worker)
     assert "no errors were found" in manager.shoal("volume", "check", "offsite", "--on", made.node_id(worker)).stdout
 
 
-def test_what_cannot_be_is_said(made: Team) -> None:
+def test_invalid_backup_requests_explain_why(made: DaemonCluster) -> None:
     manager, worker = made.daemons
     add_target(manager)
-    write(manager, "db", "data", made.node_id(worker))
+    create_writer_service(manager, "db", "data", made.node_id(worker))
     worker.ask("/volumes/create", "POST", body={"Name": "private"})
     for name in ("data", "private"):
         wait_for_cluster_volume(manager, name)
@@ -124,7 +124,7 @@ def test_what_cannot_be_is_said(made: Team) -> None:
     assert "already" in refusal(manager, "target", "add", "offsite", "/x")
 
 
-FILE = """
+COMPOSE_FILE = """
 services:
   db:
     image: busybox
@@ -138,10 +138,10 @@ volumes:
 """
 
 
-def test_a_plan_saves_a_volume_at_its_home(made: Team, tmp_path: Path) -> None:
+def test_backup_plan_backs_up_volume_on_its_primary(made: DaemonCluster, tmp_path: Path) -> None:
     manager, worker = made.daemons
     add_target(manager)
-    (tmp_path / "compose.yaml").write_text(FILE.replace("NODE", made.node_id(worker)))
+    (tmp_path / "compose.yaml").write_text(COMPOSE_FILE.replace("NODE", made.node_id(worker)))
     up = manager.shoal("up", "-d", "-f", str(tmp_path / "compose.yaml"), "-p", "shop")
     assert up.returncode == 0, up.stderr
 
@@ -161,13 +161,13 @@ def test_a_plan_saves_a_volume_at_its_home(made: Team, tmp_path: Path) -> None:
     assert "a plan (shop_data)" in manager.shoal("volume", "target", "rm", "offsite").stderr
 
 
-def test_a_lost_homes_volume_goes_on_from_its_backup_elsewhere(failover_cluster: Team, tmp_path: Path) -> None:
+def test_volume_of_lost_primary_is_restored_on_another_node(failover_cluster: DaemonCluster, tmp_path: Path) -> None:
     """What the lost node had is set aside when it comes back."""
     manager, worker = failover_cluster.daemons
     ids = failover_cluster.node_id(manager), failover_cluster.node_id(worker)
     add_target(manager)
     manager.docker("node", "update", "--availability", "drain", ids[0])
-    file = FILE.replace("echo here >/data/file", "echo on $$(hostname) >>/data/file").replace(
+    file = COMPOSE_FILE.replace("echo here >/data/file", "echo on $$(hostname) >>/data/file").replace(
         "node.id == NODE", "node.id != none"
     )
     name = "bank_data"
@@ -185,7 +185,7 @@ def test_a_lost_homes_volume_goes_on_from_its_backup_elsewhere(failover_cluster:
         lambda: manager.shoal("volume", "snapshots", "offsite", name, "-q").stdout, worker.tail, timeout=BACKUP_TIMEOUT
     )
     manager.docker("node", "update", "--availability", "active", ids[0])
-    lost_file = volumes(worker)[name] / "file"
+    lost_file = volume_paths(worker)[name] / "file"
     worker.kill()
     until(lambda: manager.ask(f"/nodes/{ids[1]}")["Status"]["State"] == "down", "the worker is down", timeout=60)
     assert "choose another one by --on" in manager.shoal("volume", "restore", name).stderr
@@ -195,5 +195,5 @@ def test_a_lost_homes_volume_goes_on_from_its_backup_elsewhere(failover_cluster:
     until(lambda: {*read_lines(manager, name)} - {*lost_file.read_text().splitlines()}, "a new task has written")
     assert read_lines(manager, name)[0] == original
     worker.start()
-    until(lambda: any(one.startswith(f"{name}.before-") for one in volumes(worker)), lambda: worker.tail())
-    assert name not in volumes(worker)
+    until(lambda: any(one.startswith(f"{name}.before-") for one in volume_paths(worker)), lambda: worker.tail())
+    assert name not in volume_paths(worker)

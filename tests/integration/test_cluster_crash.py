@@ -12,7 +12,7 @@ from random import Random
 
 import pytest
 
-from tests.harness.cluster import Team, manages, team
+from tests.harness.cluster import DaemonCluster, daemon_cluster, is_manager
 from tests.harness.daemon import Daemon
 from tests.harness.images import busybox_archive
 from tests.harness.services import Services
@@ -22,21 +22,21 @@ ROUNDS = range(int(os.environ.get("CRASH_ROUNDS", "1")))
 
 
 @pytest.fixture(scope="module")
-def cluster() -> Iterator[Team]:
+def cluster() -> Iterator[DaemonCluster]:
     """Two managers, and a third daemon to which all this happens."""
-    with team(3, form=False) as made:
+    with daemon_cluster(3, form=False) as made:
         made.init()
         made.join(made[1], "manager")
         made.until_nodes(made[0], 2, managers=2)
         yield made
 
 
-def _alone(one: Daemon) -> bool:
+def _is_standalone(one: Daemon) -> bool:
     """Whether the node is a cluster of its own; as such it has no address for others."""
     return not one.ask("/info")["Swarm"]["NodeAddr"]
 
 
-def _crash(victim: Daemon, command: Callable[[], subprocess.Popen[bytes]], delay: float) -> None:
+def _crash_during(victim: Daemon, command: Callable[[], subprocess.Popen[bytes]], delay: float) -> None:
     """Begin the command, kill the victim's shoald after a while, start it again."""
     client = command()
     time.sleep(delay)  # the moment is the test
@@ -45,12 +45,12 @@ def _crash(victim: Daemon, command: Callable[[], subprocess.Popen[bytes]], delay
     victim.start()
 
 
-def _client(one: Daemon, *words: str) -> Callable[[], subprocess.Popen[bytes]]:
+def _docker_launcher(one: Daemon, *words: str) -> Callable[[], subprocess.Popen[bytes]]:
     command = ["docker", "-H", one.url, *words]
     return lambda: subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
 
 
-def _join_words(cluster: Team, role: str) -> list[str]:
+def _join_args(cluster: DaemonCluster, role: str) -> list[str]:
     victim = cluster[2]
     token = cluster[0].docker("swarm", "join-token", "-q", role).strip()
     listen = f"0.0.0.0:{cluster.address(victim).rpartition(':')[2]}"
@@ -58,54 +58,54 @@ def _join_words(cluster: Team, role: str) -> list[str]:
     return ["swarm", "join", *options, cluster.address(cluster[0])]
 
 
-def _join(cluster: Team, role: str, random: Random) -> None:
-    victim, words = cluster[2], _join_words(cluster, role)
-    _crash(victim, _client(victim, *words), random.uniform(0, 1.2))
-    if _alone(victim):
+def _join_with_crash(cluster: DaemonCluster, role: str, random: Random) -> None:
+    victim, words = cluster[2], _join_args(cluster, role)
+    _crash_during(victim, _docker_launcher(victim, *words), random.uniform(0, 1.2))
+    if _is_standalone(victim):
         assert "active" in victim.docker("info", "-f", "{{.Swarm.LocalNodeState}}")
         victim.docker(*words)
     _until_role(cluster, role)
 
 
-def _change(cluster: Team, verb: str, role: str, random: Random) -> None:
+def _change_role_with_crash(cluster: DaemonCluster, verb: str, role: str, random: Random) -> None:
     victim, id = cluster[2], cluster.node_id(cluster[2])
-    command = _client(cluster[0], "node", verb, id)
-    _crash(victim, command, random.uniform(0, 1.5))
+    command = _docker_launcher(cluster[0], "node", verb, id)
+    _crash_during(victim, command, random.uniform(0, 1.5))
     until(lambda: cluster[0].docker_result("node", verb, id).returncode == 0, f"{verb} is repeated")
     _until_role(cluster, role)
     assert cluster.node_id(victim) == id
 
 
-def _leave(cluster: Team, random: Random) -> None:
+def _leave_with_crash(cluster: DaemonCluster, random: Random) -> None:
     victim, old = cluster[2], cluster.node_id(cluster[2])
-    _crash(victim, _client(victim, "swarm", "leave", "--force"), random.uniform(0, 2.0))
-    if not _alone(victim):
+    _crash_during(victim, _docker_launcher(victim, "swarm", "leave", "--force"), random.uniform(0, 2.0))
+    if not _is_standalone(victim):
         assert cluster.node_id(victim) == old
         victim.docker("swarm", "leave", "--force")
-    assert _alone(victim)
+    assert _is_standalone(victim)
     assert cluster.node_id(victim) != old
-    until(lambda: manages(victim), "its own manager answers", every=0.1)
-    _clean(cluster)
+    until(lambda: is_manager(victim), "its own manager answers", every=0.1)
+    _remove_stale_nodes(cluster)
 
 
-def _until_role(cluster: Team, role: str) -> None:
+def _until_role(cluster: DaemonCluster, role: str) -> None:
     """The victim is ready in its role, and says so itself."""
     victim, managers = cluster[2], 3 if role == "manager" else 2
 
-    def settled() -> bool:
+    def has_converged() -> bool:
         nodes = {node["ID"]: node for node in cluster.nodes(cluster[0])}
         node = nodes.get(cluster.node_id(victim))
         reachable = [n for n in nodes.values() if (n.get("ManagerStatus") or {}).get("Reachability") == "reachable"]
         return (
             node is not None
             and (node["Spec"]["Role"], node["Status"]["State"], len(reachable)) == (role, "ready", managers)
-            and manages(victim) == (role == "manager")
+            and is_manager(victim) == (role == "manager")
         )
 
-    until(settled, lambda: f"the node is a {role}\n{victim.tail()}", timeout=45, every=0.2)
+    until(has_converged, lambda: f"the node is a {role}\n{victim.tail()}", timeout=45, every=0.2)
 
 
-def _clean(cluster: Team) -> None:
+def _remove_stale_nodes(cluster: DaemonCluster) -> None:
     """The nodes that the victim was, and those that it never became, can be removed."""
     kept = {cluster.node_id(one) for one in cluster.daemons[:2]}
     for id in cluster[0].docker("node", "ls", "-q").split():
@@ -116,29 +116,29 @@ def _clean(cluster: Team) -> None:
 
 
 @pytest.mark.parametrize("seed", ROUNDS)
-def test_steps_survive_a_crash(cluster: Team, seed: int) -> None:
+def test_membership_changes_survive_a_crash(cluster: DaemonCluster, seed: int) -> None:
     random = Random(seed)
-    _join(cluster, "worker", random)
-    _change(cluster, "promote", "manager", random)
-    _change(cluster, "demote", "worker", random)
-    _leave(cluster, random)
-    _join(cluster, "manager", random)
-    _leave(cluster, random)
+    _join_with_crash(cluster, "worker", random)
+    _change_role_with_crash(cluster, "promote", "manager", random)
+    _change_role_with_crash(cluster, "demote", "worker", random)
+    _leave_with_crash(cluster, random)
+    _join_with_crash(cluster, "manager", random)
+    _leave_with_crash(cluster, random)
 
 
 @pytest.mark.parametrize("seed", ROUNDS)
-def test_founding_survives_a_crash(seed: int) -> None:
+def test_swarm_init_survives_a_crash(seed: int) -> None:
     """Services and containers of the node's own go on, whatever became of the founding."""
     random = Random(seed)
-    with team(1, form=False) as one:
+    with daemon_cluster(1, form=False) as one:
         founder, services = one[0], Services(one[0])
         founder.docker("load", "-i", str(busybox_archive()))
         services.create("kept", "--replicas", "2")
         tasks = {task["ID"] for task in services.until_running("kept", 2)}
         containers = founder.docker("ps", "-q").split()
         words = ["swarm", "init", "--listen-addr", "0.0.0.0:2377", "--advertise-addr", one.address(founder)]
-        _crash(founder, _client(founder, *words), random.uniform(0, 1.0))
-        if _alone(founder):
+        _crash_during(founder, _docker_launcher(founder, *words), random.uniform(0, 1.0))
+        if _is_standalone(founder):
             founder.docker(*words)
         one.until_nodes(founder, 1, managers=1)
         assert "SWMTKN-1-" in founder.docker("swarm", "join-token", "-q", "worker")

@@ -11,10 +11,10 @@ import msgspec
 import pytest
 
 from common.identity import Identity, Keys
-from tests.harness.cluster import Team, manages, team
+from tests.harness.cluster import DaemonCluster, daemon_cluster, is_manager
 from tests.harness.daemon import Daemon
 from tests.harness.services import Services
-from tests.harness.traces import holding
+from tests.harness.traces import files_containing
 from tests.harness.wait import until
 from worker.membership.stand_in import StandInFile
 
@@ -25,9 +25,9 @@ EARLY = "written-before-there-was-a-key"
 
 
 @pytest.fixture(scope="module")
-def shared_cluster() -> Iterator[Team]:
+def shared_cluster() -> Iterator[DaemonCluster]:
     """Three managers and a worker, on each of which a task runs."""
-    with team(3, 1) as made:
+    with daemon_cluster(3, 1) as made:
         made.load()
         services = Services(made[0])
         services.create("kept", "--mode", "global")
@@ -38,19 +38,19 @@ def shared_cluster() -> Iterator[Team]:
 
 
 @pytest.fixture
-def cluster(shared_cluster: Team) -> Team:
+def cluster(shared_cluster: DaemonCluster) -> DaemonCluster:
     """Return the shared cluster with autolock enabled and all managers running."""
     _set_autolock(shared_cluster, enabled=True)
     return shared_cluster
 
 
 @pytest.fixture
-def cluster_without_autolock(shared_cluster: Team) -> Team:
+def cluster_without_autolock(shared_cluster: DaemonCluster) -> DaemonCluster:
     _set_autolock(shared_cluster, enabled=False)
     return shared_cluster
 
 
-def _set_autolock(cluster: Team, *, enabled: bool) -> None:
+def _set_autolock(cluster: DaemonCluster, *, enabled: bool) -> None:
     """Change the setting if necessary, then wait until every manager has applied it and every node runs its task."""
 
     def has_applied(manager: Daemon) -> bool:
@@ -82,7 +82,7 @@ def _unlock_key(one: Daemon) -> str:
 
 
 def _until_manages(one: Daemon) -> None:
-    until(lambda: manages(one), "the manager answers again", every=0.1)
+    until(lambda: is_manager(one), "the manager answers again", every=0.1)
 
 
 def _restart(one: Daemon) -> None:
@@ -92,10 +92,10 @@ def _restart(one: Daemon) -> None:
 
 def _files_with(one: Daemon, *needles: bytes) -> list[Path]:
     """Files below the daemon's folders that contain one of these."""
-    return holding(one.folder, *needles, without=("layers", "netns"))
+    return files_containing(one.folder, *needles, without=("layers", "netns"))
 
 
-def test_without_a_lock_there_is_no_key(cluster_without_autolock: Team) -> None:
+def test_no_unlock_key_without_autolock(cluster_without_autolock: DaemonCluster) -> None:
     manager = cluster_without_autolock[0]
     for run in (manager.docker_result, manager.shoal):
         asked, opened = run("swarm", "unlock-key"), run("swarm", "unlock")
@@ -103,7 +103,7 @@ def test_without_a_lock_there_is_no_key(cluster_without_autolock: Team) -> None:
         assert (opened.returncode, opened.stderr) == (1, "Error: swarm is not locked\n")
 
 
-def test_a_manager_that_restarts_is_locked_until_it_has_the_key(cluster_without_autolock: Team) -> None:
+def test_restarted_manager_stays_locked_until_key_is_provided(cluster_without_autolock: DaemonCluster) -> None:
     cluster = cluster_without_autolock
     _, locked, _, worker = cluster.daemons
     keys = _keys(locked)
@@ -125,7 +125,7 @@ def test_a_manager_that_restarts_is_locked_until_it_has_the_key(cluster_without_
         assert (refused.returncode, refused.stderr) == (1, f"Error response from daemon: {LOCKED}\n")
     assert locked.docker("ps", "-q") == task
     cluster.until_unreachable(cluster[0])
-    _check_that_it_works_on(cluster, locked)
+    _check_still_runs_tasks(cluster, locked)
     needles = [base64.b64encode(value) for value in (keys.cluster, keys.log)] + [keys.cluster, keys.log, key.encode()]
     assert _files_with(locked, keys.tls.splitlines()[1].encode(), *needles) == []
 
@@ -145,7 +145,7 @@ def _list_container_ids(one: Daemon) -> set[str]:
     return {container["Id"] for container in one.ask("/containers/json", all="1")}
 
 
-def _check_that_it_works_on(cluster: Team, locked: Daemon) -> None:
+def _check_still_runs_tasks(cluster: DaemonCluster, locked: Daemon) -> None:
     """As a worker: new tasks start there, and those of before are nowhere else."""
     with closing(Services(cluster[0])) as services:
         kept = {task["ID"] for task in services.tasks("kept")}
@@ -157,14 +157,14 @@ def _check_that_it_works_on(cluster: Team, locked: Daemon) -> None:
         assert {task["ID"] for task in services.tasks("kept")} == kept
 
 
-def test_a_worker_is_never_locked(cluster: Team) -> None:
+def test_a_worker_is_never_locked(cluster: DaemonCluster) -> None:
     worker = cluster[3]
     _restart(worker)
     assert _state(worker) == "active"
     cluster.until_nodes(cluster[0], 4, managers=3)
 
 
-def test_a_new_key_replaces_the_old_one_everywhere(cluster: Team) -> None:
+def test_rotated_unlock_key_replaces_old_one_on_all_managers(cluster: DaemonCluster) -> None:
     old, before = _unlock_key(cluster[0]), [_identity(one).sealed for one in cluster.daemons[:3]]
     cluster[0].docker("swarm", "unlock-key", "--rotate")
     new = _unlock_key(cluster[2])
@@ -179,7 +179,7 @@ def test_a_new_key_replaces_the_old_one_everywhere(cluster: Team) -> None:
     cluster.until_nodes(cluster[0], 4, managers=3)
 
 
-def test_another_key_of_the_cluster_needs_open_managers(cluster: Team) -> None:
+def test_cluster_key_rotation_requires_unlocked_managers(cluster: DaemonCluster) -> None:
     locked, key = cluster[1], _unlock_key(cluster[0])
     place = f"/nodes/{cluster.node_id(locked)}"
     locked.flags = ("--labels", "came=back")
@@ -204,7 +204,7 @@ def test_another_key_of_the_cluster_needs_open_managers(cluster: Team) -> None:
     assert _unlock_key(locked) == key
 
 
-def test_a_node_that_leaves_takes_no_lock_along(cluster: Team) -> None:
+def test_node_that_leaves_is_no_longer_autolocked(cluster: DaemonCluster) -> None:
     leaver = cluster[2]
     old = cluster.node_id(leaver)
     leaver.docker("swarm", "leave", "--force")
@@ -218,7 +218,7 @@ def test_a_node_that_leaves_takes_no_lock_along(cluster: Team) -> None:
     until(lambda: _keys(leaver) is None, "the manager that joined has sealed its keys")
 
 
-def test_a_locked_node_may_be_given_up(cluster: Team) -> None:
+def test_locked_node_can_leave_with_force(cluster: DaemonCluster) -> None:
     leaver = cluster[2]
     old = cluster.node_id(leaver)
     _restart(leaver)
@@ -232,7 +232,7 @@ def test_a_locked_node_may_be_given_up(cluster: Team) -> None:
     cluster.until_nodes(cluster[0], 4, managers=3)
 
 
-def test_without_autolock_a_restart_asks_for_nothing(cluster: Team) -> None:
+def test_restart_needs_no_key_after_autolock_is_disabled(cluster: DaemonCluster) -> None:
     cluster[0].docker("swarm", "update", "--autolock=false")
     for one in cluster.daemons[:3]:
         until(lambda one=one: _keys(one) is not None, "a manager's keys are open again", every=0.1)  # type: ignore[misc]
@@ -241,7 +241,7 @@ def test_without_autolock_a_restart_asks_for_nothing(cluster: Team) -> None:
     cluster.until_nodes(cluster[0], 4, managers=3)
 
 
-def _seen_of(one: Daemon, over: threading.Event) -> list[Identity]:
+def _record_identities(one: Daemon, over: threading.Event) -> list[Identity]:
     """Every state of the node's identity file until then."""
     seen = [_identity(one)]
     while not over.wait(0.001):
@@ -250,8 +250,8 @@ def _seen_of(one: Daemon, over: threading.Event) -> list[Identity]:
     return seen
 
 
-def test_a_cluster_is_founded_locked() -> None:
-    with team(2, 0, form=False) as one:
+def test_init_with_autolock_encrypts_existing_state_and_joiner_keys() -> None:
+    with daemon_cluster(2, 0, form=False) as one:
         address = one.address(one[0])
         services = Services(one[0])
         services.create("early", "--replicas", "0", "--env", f"EARLY={EARLY}")
@@ -270,7 +270,7 @@ def test_a_cluster_is_founded_locked() -> None:
         _until_manages(one[0])
         over = threading.Event()
         with ThreadPoolExecutor(1) as pool:
-            looking = pool.submit(_seen_of, one[1], over)
+            looking = pool.submit(_record_identities, one[1], over)
             one.join(one[1], "manager", one[0])
             one.until_nodes(one[0], 2, managers=2)
             over.set()

@@ -6,22 +6,22 @@ from typing import Any
 
 import pytest
 
-from tests.harness.cluster import Team, is_worker, manages, team, trouble
+from tests.harness.cluster import DaemonCluster, daemon_cluster, is_manager, is_worker, swarm_error
 from tests.harness.daemon import Daemon
 from tests.harness.services import Services
 from tests.harness.wait import until
 
 
 @pytest.fixture(scope="module")
-def cluster() -> Iterator[Team]:
+def cluster() -> Iterator[DaemonCluster]:
     """Three managers and two workers."""
-    with team(3, 2) as made:
+    with daemon_cluster(3, 2) as made:
         made.load()
         yield made
 
 
 @pytest.fixture
-def services(cluster: Team) -> Iterator[Services]:
+def services(cluster: DaemonCluster) -> Iterator[Services]:
     cluster.until_nodes(cluster[0], 5, managers=3)
     made = Services(cluster[0])
     yield made
@@ -33,7 +33,7 @@ def _node_id(task: dict[str, object]) -> object:
     return task["NodeID"]
 
 
-def test_the_leader_is_demoted_and_promoted_again(cluster: Team, services: Services) -> None:
+def test_the_leader_is_demoted_and_promoted_again(cluster: DaemonCluster, services: Services) -> None:
     leader = cluster.leader(cluster[0])
     id, other = cluster.node_id(leader), next(one for one in cluster.daemons[:3] if one is not leader)
     services.create("kept", "--replicas", "5")
@@ -46,11 +46,11 @@ def test_the_leader_is_demoted_and_promoted_again(cluster: Team, services: Servi
     other.docker("node", "demote", id)
     other.shoal("node", "promote", id)
     cluster.until_nodes(other, 5, managers=3)
-    until(lambda: manages(leader), "the new manager answers", every=0.1)
+    until(lambda: is_manager(leader), "the new manager answers", every=0.1)
     assert {task["ID"] for task in services.until_running("kept", 5)} == before
 
 
-def test_another_key_of_the_cluster_reaches_all_managers(cluster: Team, services: Services) -> None:
+def test_rotated_cluster_key_reaches_all_managers(cluster: DaemonCluster, services: Services) -> None:
     """Also one that was away meanwhile: until it has asked another one for a certificate it opens nothing that is new."""
     one, away = cluster.leader(cluster[0]), cluster[2] if cluster.leader(cluster[0]) is not cluster[2] else cluster[1]
     one.docker("secret", "create", "kept", "-", stdin="hush")
@@ -67,9 +67,7 @@ def test_another_key_of_the_cluster_reaches_all_managers(cluster: Team, services
         assert holder.docker("exec", container, "cat", "/run/secrets/kept") == "hush"
 
 
-def test_another_key_takes_over_although_the_leader_dies_and_a_worker_is_promoted(
-    cluster: Team, services: Services
-) -> None:
+def test_key_rotation_completes_despite_leader_crash_and_promotion(cluster: DaemonCluster, services: Services) -> None:
     leader = cluster.leader(cluster[0])
     asked = next(one for one in cluster.daemons[:3] if one is not leader)
     token = asked.docker("swarm", "join-token", "-q", "worker")
@@ -94,7 +92,7 @@ def _check_token(token: str, *managers: Daemon) -> None:
         assert manager.docker("swarm", "join-token", "-q", "worker") == token
 
 
-def test_a_manager_is_not_removed_before_it_is_demoted(cluster: Team) -> None:
+def test_a_manager_is_not_removed_before_it_is_demoted(cluster: DaemonCluster) -> None:
     id = cluster.node_id(cluster[1])
     for command in (cluster[0].docker_result, cluster[0].shoal):
         for options in ((), ("--force",)):
@@ -103,7 +101,7 @@ def test_a_manager_is_not_removed_before_it_is_demoted(cluster: Team) -> None:
             assert "It must be demoted to worker before removal" in refused.stderr
 
 
-def test_the_quorum_is_kept(cluster: Team) -> None:
+def test_demotion_that_would_lose_quorum_is_rejected(cluster: DaemonCluster) -> None:
     """Of three managers one dies: none of the others can go, but the dead one can, by and for good."""
     leader = cluster.leader(cluster[0])
     other, dead = (one for one in cluster.daemons[:3] if one is not leader)
@@ -120,25 +118,25 @@ def test_the_quorum_is_kept(cluster: Team) -> None:
     until(lambda: not leader.refusal(f"/nodes/{lost}", "DELETE"), "the dead manager is removed", every=0.1)
     cluster.until_nodes(leader, 4, managers=2)
     dead.start(wait=True)
-    until(lambda: "removed" in trouble(dead), f"the dead manager hears of it: {trouble(dead)}")
+    until(lambda: "removed" in swarm_error(dead), f"the dead manager hears of it: {swarm_error(dead)}")
     dead.docker("swarm", "leave", "--force")
-    assert trouble(dead) == ""
+    assert swarm_error(dead) == ""
     assert cluster.node_id(dead) != lost
     cluster.join(dead, "manager", leader)
     cluster.until_nodes(leader, 5, managers=3)
 
 
-def test_a_worker_that_runs_is_thrown_out_at_once(cluster: Team, services: Services) -> None:
+def test_running_worker_can_be_force_removed_and_rejoin(cluster: DaemonCluster, services: Services) -> None:
     worker, old = cluster[4], cluster.node_id(cluster[4])
     services.create("spread", "--mode", "global")
     services.until_running("spread", 5)
     assert "is not down and can't be removed" in cluster[0].docker_result("node", "rm", old).stderr
     cluster[0].docker("node", "rm", "--force", old)
-    until(lambda: "it was removed" in trouble(worker), "it says what has happened", every=0.1)
+    until(lambda: "it was removed" in swarm_error(worker), "it says what has happened", every=0.1)
     assert "docker swarm leave" in worker.shoal("info").stdout
     services.until_running("spread", 4)
     worker.docker("swarm", "leave")
-    assert trouble(worker) == ""
+    assert swarm_error(worker) == ""
     until(lambda: not worker.ask("/containers/json"), "its tasks have ended")
     cluster.join(worker, "worker")
     cluster.until_nodes(cluster[0], 5, managers=3)
@@ -146,7 +144,7 @@ def test_a_worker_that_runs_is_thrown_out_at_once(cluster: Team, services: Servi
     services.until_running("spread", 5)
 
 
-def test_a_token_is_good_until_it_is_rotated(cluster: Team) -> None:
+def test_all_managers_reject_a_rotated_join_token(cluster: DaemonCluster) -> None:
     worker = cluster[4]
     old = cluster[0].docker("swarm", "join-token", "-q", "worker").strip()
     worker.docker("swarm", "leave")
@@ -163,14 +161,14 @@ def test_a_token_is_good_until_it_is_rotated(cluster: Team) -> None:
     cluster.until_nodes(cluster[0], 5, managers=3)
 
 
-def _fits_nowhere(services: Services, name: str) -> bool:
+def _is_unschedulable(services: Services, name: str) -> bool:
     return any("no suitable node" in task["Status"].get("Err", "") for task in services.tasks(name))
 
 
-def test_labels_and_availability_steer_at_once(cluster: Team, services: Services) -> None:
+def test_node_label_and_availability_changes_affect_scheduling(cluster: DaemonCluster, services: Services) -> None:
     one, other = (cluster.node_id(worker) for worker in cluster.daemons[3:])
     services.create("here", "--replicas", "2", "--constraint", "node.labels.zone==a")
-    until(lambda: _fits_nowhere(services, "here"), "nowhere it fits")
+    until(lambda: _is_unschedulable(services, "here"), "nowhere it fits")
     cluster[0].docker("node", "update", "--label-add", "zone=a", one)
     services.until_running("here", 2, lambda task: task["NodeID"] == one)
     cluster[1].shoal("node", "update", "--label-add", "zone=a", other)
@@ -178,7 +176,7 @@ def test_labels_and_availability_steer_at_once(cluster: Team, services: Services
     services.until_running("here", 2, lambda task: task["NodeID"] == other)
     cluster[0].docker("node", "update", "--availability", "pause", other)
     cluster[0].docker("service", "scale", "--detach", "here=3")
-    until(lambda: _fits_nowhere(services, "here"), "no node takes more")
+    until(lambda: _is_unschedulable(services, "here"), "no node takes more")
     assert len(services.running("here")) == 2
     assert {task["NodeID"] for task in services.running("here")} == {other}
     cluster[0].docker("node", "update", "--availability", "active", one)
@@ -187,10 +185,10 @@ def test_labels_and_availability_steer_at_once(cluster: Team, services: Services
     cluster[0].docker("node", "update", "--availability", "active", "--label-rm", "zone", other)
 
 
-def test_engine_labels_steer_too(cluster: Team, services: Services) -> None:
+def test_engine_labels_affect_scheduling(cluster: DaemonCluster, services: Services) -> None:
     worker, id = cluster[3], cluster.node_id(cluster[3])
     services.create("fast", "--replicas", "1", "--constraint", "engine.labels.disk==ssd")
-    until(lambda: _fits_nowhere(services, "fast"), "nowhere it fits")
+    until(lambda: _is_unschedulable(services, "fast"), "nowhere it fits")
     worker.stop()
     worker.flags = ("--labels", "disk=ssd")
     worker.start()
@@ -199,7 +197,7 @@ def test_engine_labels_steer_too(cluster: Team, services: Services) -> None:
     assert shown == "map[disk:ssd]\n"
 
 
-def joins(cluster: Team, worker: Daemon, by: Daemon) -> bool:
+def try_join(cluster: DaemonCluster, worker: Daemon, by: Daemon) -> bool:
     """Tokens name the root, so one that was read just before a change of root is refused."""
     try:
         cluster.join(worker, "worker", by)
@@ -210,7 +208,7 @@ def joins(cluster: Team, worker: Daemon, by: Daemon) -> bool:
     return True
 
 
-def test_the_root_is_rotated_under_way(cluster: Team, services: Services) -> None:
+def test_root_ca_rotation_does_not_disrupt_running_cluster(cluster: DaemonCluster, services: Services) -> None:
     """With a service under way, and a node that joins in between: no session is lost for long, no task begins anew."""
     old = cluster[0].docker("swarm", "ca").strip()
     worker, away = cluster[4], cluster.node_id(cluster[4])
@@ -221,7 +219,7 @@ def test_the_root_is_rotated_under_way(cluster: Team, services: Services) -> Non
     with services.client("events", "--filter", "type=node") as seen:
         worker.docker("swarm", "leave")
         cluster[0].docker("node", "rm", "--force", away)  # or the rotation waits for it
-        until(lambda: joins(cluster, worker, cluster[2]), "it joins by a token that is not out of date meanwhile")
+        until(lambda: try_join(cluster, worker, cluster[2]), "it joins by a token that is not out of date meanwhile")
         again = ("swarm", "ca", "--rotate", "--quiet")
         until(
             lambda: cluster[2].docker_result(*again).returncode == 0, "the first rotation is over, and another one too"
@@ -239,12 +237,12 @@ def test_the_root_is_rotated_under_way(cluster: Team, services: Services) -> Non
         assert not [line for line in new if "does not have the certificate" in line]
 
 
-def _is_no_manager(node: dict[str, Any]) -> bool:
+def _is_demoted(node: dict[str, Any]) -> bool:
     return node["Spec"]["Role"] == "worker" and not node.get("ManagerStatus")
 
 
-def test_a_dead_manager_makes_way_for_one_that_came_after_it() -> None:
-    with team(4, form=False, flags=("--replace-managers-after", "2")) as made:
+def test_dead_manager_is_demoted_when_a_replacement_joins() -> None:
+    with daemon_cluster(4, form=False, flags=("--replace-managers-after", "2")) as made:
         made.init()
         for one in made.daemons[1:3]:
             made.join(one, "manager")
@@ -253,15 +251,15 @@ def test_a_dead_manager_makes_way_for_one_that_came_after_it() -> None:
         made[2].kill()
         made.until_unreachable(made[0])
         made.join(made[3], "manager")
-        until(lambda: _is_no_manager(made[0].ask(f"/nodes/{dead}")), "it is a manager no more", every=0.1)
+        until(lambda: _is_demoted(made[0].ask(f"/nodes/{dead}")), "it is a manager no more", every=0.1)
         made.until_nodes(made[0], 3, managers=3)
         made[1].docker("node", "rm", dead)
         made[2].start()
-        until(lambda: "it was removed" in trouble(made[2]), "it hears of it when it comes back", every=0.1)
+        until(lambda: "it was removed" in swarm_error(made[2]), "it hears of it when it comes back", every=0.1)
 
 
-def test_roles_change_while_a_node_is_down_and_force_ends_what_was_lost() -> None:
-    with team(3, 1) as made:
+def test_offline_role_changes_apply_and_force_new_cluster_drops_lost_managers() -> None:
+    with daemon_cluster(3, 1) as made:
         first, second, third, worker = made.daemons
         ids = [made.node_id(one) for one in made.daemons]
         worker.kill()
@@ -278,7 +276,7 @@ def test_roles_change_while_a_node_is_down_and_force_ends_what_was_lost() -> Non
 
         third.kill()
         worker.kill()
-        until(lambda: "does not have a leader" in trouble(first), "the quorum is lost", every=0.1)
+        until(lambda: "does not have a leader" in swarm_error(first), "the quorum is lost", every=0.1)
         first.docker("swarm", "init", "--force-new-cluster")
         until(
             lambda: {node["ID"] for node in made.nodes(first)} == {*ids[:2]},
@@ -287,13 +285,15 @@ def test_roles_change_while_a_node_is_down_and_force_ends_what_was_lost() -> Non
         )
         for lost in (third, worker):
             lost.start()
-            until(lambda lost=lost: "it was removed" in trouble(lost), "it hears of it when it comes back", every=0.1)  # type: ignore[misc]
+            until(
+                lambda lost=lost: "it was removed" in swarm_error(lost), "it hears of it when it comes back", every=0.1
+            )  # type: ignore[misc]
             lost.stop()  # two of them would be a majority of the old group, and go on by themselves
         made.until_nodes(first, 2, managers=1)
 
 
-def test_the_last_manager_stays() -> None:
-    with team(1) as one:
+def test_last_manager_cannot_be_demoted_and_leaves_only_with_force() -> None:
+    with daemon_cluster(1) as one:
         id = one.node_id(one[0])
         for command in (one[0].docker_result, one[0].shoal):
             refused = command("node", "demote", id)

@@ -8,7 +8,7 @@ import pytest
 
 from examples.lab.hosts import Host
 from tests.harness.images import busybox_archive
-from tests.harness.lab import Formed, ask, containers, lab
+from tests.harness.lab import ClusterLab, call_host_api, lab, service_containers
 from tests.harness.services import SLEEP
 
 PORT = 2377
@@ -16,7 +16,7 @@ DISK = "/var/lib/shoal"
 
 
 @pytest.fixture(scope="module")
-def made() -> Iterator[Formed]:
+def made() -> Iterator[ClusterLab]:
     """Three managers and two workers that chose their addresses by themselves, with a task on each."""
     with lab(managers=3, workers=2, form=False) as formed:
         first, *others = formed.hosts
@@ -47,21 +47,21 @@ def _join(host: Host, by: Host, *options: str) -> None:
 
 
 def _info(host: Host, field: str) -> str:
-    found: str = ask(host, "/info")["Swarm"].get(field, "")
+    found: str = call_host_api(host, "/info")["Swarm"].get(field, "")
     return found
 
 
 def _container(host: Host) -> str:
-    return " ".join(containers(host, "kept"))
+    return " ".join(service_containers(host, "kept"))
 
 
-def _removed(made: Formed, node: str) -> bool:
+def _remove_node(made: ClusterLab, node: str) -> bool:
     """Raises LabError while it may not be removed."""
-    ask(made.managers[0], f"/nodes/{node}", method="DELETE")
+    call_host_api(made.managers[0], f"/nodes/{node}", method="DELETE")
     return True
 
 
-def _readdress(host: Host, old: str, new: str) -> None:
+def _change_address(host: Host, old: str, new: str) -> None:
     device = host.run("sh", "-c", f"ip -o addr show to {old} | cut -d' ' -f2").strip()
     host.run("ip", "addr", "del", f"{old}/24", "dev", device)
     host.run("ip", "addr", "add", f"{new}/24", "dev", device)
@@ -73,7 +73,7 @@ def _other_ip(host: Host, distance: int = 110) -> str:
 
 
 @pytest.fixture
-def guests(made: Formed) -> Iterator[dict[str, str]]:
+def guests(made: ClusterLab) -> Iterator[dict[str, str]]:
     """Host → address of a container on it, on a network of both."""
     hosts = (made.workers[0], made.managers[1])
     made.cluster.ask("network", "create", "-d", "overlay", "--attachable", "mesh")
@@ -86,7 +86,7 @@ def guests(made: Formed) -> Iterator[dict[str, str]]:
     made.cluster.until(lambda: made.cluster.ask("network", "rm", "mesh"), "the network is used no more")
 
 
-def _meet(made: Formed, guests: dict[str, str]) -> None:
+def _check_connectivity(made: ClusterLab, guests: dict[str, str]) -> None:
     for name in guests:
         for address in guests.values():
             ping = partial(made.host(name).docker, "exec", "guest", "ping", "-c1", "-W1", address)
@@ -94,11 +94,11 @@ def _meet(made: Formed, guests: dict[str, str]) -> None:
     made.cluster.until(lambda: made.managers[0].shoal("network", "doctor"), "the doctor finds nothing")
 
 
-def test_a_worker_has_another_address(made: Formed, guests: dict[str, str]) -> None:
+def test_worker_adapts_to_address_change(made: ClusterLab, guests: dict[str, str]) -> None:
     worker, before = made.workers[0], _container(made.workers[0])
     other = _other_ip(worker)
-    _meet(made, guests)
-    _readdress(worker, worker.ip, other)
+    _check_connectivity(made, guests)
+    _change_address(worker, worker.ip, other)
     try:
         made.cluster.until(lambda: _info(worker, "NodeAddr") == other, "the worker knows its address")
         shown = "node", "inspect", "--format", "{{.Status.State}} {{.Status.Addr}}", _info(worker, "NodeID")
@@ -106,34 +106,34 @@ def test_a_worker_has_another_address(made: Formed, guests: dict[str, str]) -> N
         assert _container(worker) == before
         inside = partial(made.managers[0].docker, "exec", before, "echo", "inside")
         made.cluster.until(inside, "managers reach its containers there")
-        _meet(made, guests)
+        _check_connectivity(made, guests)
     finally:
-        _readdress(worker, other, worker.ip)
+        _change_address(worker, other, worker.ip)
     made.cluster.until(lambda: _info(worker, "NodeAddr") == worker.ip, "the worker is back")
     made.cluster.until_ready()
-    _meet(made, guests)
+    _check_connectivity(made, guests)
 
 
-def test_a_manager_has_another_address(made: Formed) -> None:
+def test_manager_adapts_to_address_change(made: ClusterLab) -> None:
     manager, peer = made.managers[2], made.managers[0]
     before, other, id = _container(manager), _other_ip(manager), _info(manager, "NodeID")
     shown = "node", "inspect", "--format", "{{.ManagerStatus.Reachability}} {{.ManagerStatus.Addr}}", id
     manager.stop()
-    _readdress(manager, manager.ip, other)
+    _change_address(manager, manager.ip, other)
     try:
         manager.start()
         made.cluster.until(lambda: peer.docker(*shown).strip() == f"reachable {other}:{PORT}", "it is reached there")
         assert _container(manager) == before
         manager.docker("node", "ls")
     finally:
-        _readdress(manager, other, manager.ip)
+        _change_address(manager, other, manager.ip)
     where = f"reachable {manager.ip}:{PORT}"
     made.cluster.until(lambda: peer.docker(*shown).strip() == where, "it is back, without a restart")
     made.cluster.until_ready()
     made.cluster.until_running("kept", 5)
 
 
-def test_a_manager_with_two_addresses_does_not_guess(made: Formed) -> None:
+def test_manager_reports_error_if_new_address_is_ambiguous(made: ClusterLab) -> None:
     manager, other = made.managers[2], _other_ip(made.managers[2])
     third = _other_ip(manager, 120)
     device = manager.run("sh", "-c", f"ip -o addr show to {manager.ip} | cut -d' ' -f2").strip()
@@ -153,12 +153,12 @@ def test_a_manager_with_two_addresses_does_not_guess(made: Formed) -> None:
         assert "leave and join again with another --advertise-addr" in said
     finally:
         manager.run("ip", "addr", "del", f"{third}/24", "dev", device)
-        _readdress(manager, other, manager.ip)
+        _change_address(manager, other, manager.ip)
     made.cluster.until(lambda: _info(manager, "Error") == "", "all is well again")
     made.cluster.until_ready()
 
 
-def test_a_managers_log_was_lost(made: Formed) -> None:
+def test_manager_recovers_from_lost_raft_log(made: ClusterLab) -> None:
     manager, id = made.managers[1], _info(made.managers[1], "NodeID")
     before = _container(manager)
     manager.stop()
@@ -170,7 +170,7 @@ def test_a_managers_log_was_lost(made: Formed) -> None:
     assert _container(manager) == before
 
 
-def test_a_worker_lost_all(made: Formed) -> None:
+def test_worker_with_wiped_disk_joins_as_new_node(made: ClusterLab) -> None:
     """It joins as a new node, and the old one can be removed."""
     worker, old = made.workers[1], _info(made.workers[1], "NodeID")
     worker.kill()
@@ -180,38 +180,38 @@ def test_a_worker_lost_all(made: Formed) -> None:
     assert _info(worker, "NodeID") != old
     worker.docker("load", "--quiet", "-i", str(busybox_archive()))
     _join(worker, made.managers[0])
-    made.cluster.until(lambda: _removed(made, old), "its old node is removed")
+    made.cluster.until(lambda: _remove_node(made, old), "its old node is removed")
     made.cluster.until_ready()
     made.cluster.until_running("kept", 5)
 
 
-def test_a_copied_worker(made: Formed) -> None:
+def test_cloned_worker_is_rejected(made: ClusterLab) -> None:
     first, twin = made.workers
     id, container, old = _info(first, "NodeID"), _container(first), _info(twin, "NodeID")
-    _copy(first, twin)
+    _clone_node_state(first, twin)
     made.cluster.until(lambda: "another machine is node" in _info(twin, "Error"), "the copy is told")
     assert f"another machine is node {id} too" in _info(twin, "Error")
     assert _info(first, "Error") == ""
     assert _container(first) == container
-    _begin_anew(made, twin, old)
+    _rejoin_as_new_node(made, twin, old)
     assert _container(first) == container
 
 
-def test_a_copied_manager(made: Formed) -> None:
+def test_cloned_manager_is_rejected(made: ClusterLab) -> None:
     first, twin = made.managers[1], made.workers[1]
     id, container, old = _info(first, "NodeID"), _container(first), _info(twin, "NodeID")
-    _copy(first, twin)
+    _clone_node_state(first, twin)
     made.cluster.until(lambda: "another machine is node" in _info(twin, "Error"), "the copy is told")
     said = _info(twin, "Error")
     assert f"another machine is node {id} too, and its manager runs at {first.ip}:{PORT}" in said
     assert twin.manager is None
     first.docker("node", "ls")
     assert _container(first) == container
-    _begin_anew(made, twin, old)
+    _rejoin_as_new_node(made, twin, old)
     assert _container(first) == container, made.cluster.ask("service", "ps", "--no-trunc", "kept")
 
 
-def _copy(source: Host, target: Host) -> None:
+def _clone_node_state(source: Host, target: Host) -> None:
     """The second host's disk becomes what the first one's identity and state is."""
     target.stop()
     for name in ("swarm", "session", "raft"):
@@ -222,10 +222,10 @@ def _copy(source: Host, target: Host) -> None:
     target.start()
 
 
-def _begin_anew(made: Formed, twin: Host, old: str) -> None:
+def _rejoin_as_new_node(made: ClusterLab, twin: Host, old: str) -> None:
     twin.docker("swarm", "leave", "--force")
     assert _info(twin, "Error") == ""
     _join(twin, made.managers[0])
-    made.cluster.until(lambda: _removed(made, old), "its old node is removed")
+    made.cluster.until(lambda: _remove_node(made, old), "its old node is removed")
     made.cluster.until_ready()
     made.cluster.until_running("kept", 5)

@@ -2,27 +2,27 @@
 
 import base64
 
-from tests.harness.cluster import PATIENT, Team, team
+from tests.harness.cluster import LONG_HEARTBEAT_FLAGS, DaemonCluster, daemon_cluster
 from tests.harness.daemon import Daemon
 from tests.harness.machine import mounts_below
 from tests.harness.services import Services
-from tests.harness.traces import holding
+from tests.harness.traces import files_containing
 from tests.harness.wait import until
 
 SECRET = "a-marker-that-nobody-else-writes-4711"
 CONFIG = "another-marker-for-a-config-0815"
 
 
-def _traces(one: Daemon, marker: str, *, also_memory: bool = False) -> list[str]:
+def _files_with_marker(one: Daemon, marker: str, *, also_memory: bool = False) -> list[str]:
     """Files of the daemon, logs included, that hold the marker, plain or in base64; those on tmpfs mounts of their own where
     `also_memory`."""
     needles = [marker.encode(), *(base64.b64encode(b"x" * n + marker.encode())[8:-8] for n in range(3))]
     memory = [] if also_memory else mounts_below([one.folder])
-    return [str(path) for path in holding(one.folder, *needles, without=("netns", *memory))]
+    return [str(path) for path in files_containing(one.folder, *needles, without=("netns", *memory))]
 
 
-def test_secrets_are_where_a_task_needs_them_and_nowhere_else() -> None:
-    with team(3, 2, *PATIENT) as cluster:
+def test_secrets_reach_only_their_tasks_and_never_the_disk() -> None:
+    with daemon_cluster(3, 2, *LONG_HEARTBEAT_FLAGS) as cluster:
         cluster.load()
         services, user = Services(cluster[0]), cluster[3]
         with services.client("events") as events:
@@ -31,23 +31,23 @@ def test_secrets_are_where_a_task_needs_them_and_nowhere_else() -> None:
             where = ("--constraint", f"node.id=={cluster.node_id(user)}")
             services.create("user", "--secret", "key", "--config", "conf", "--replicas", "2", *where)
             tasks = services.until_running("user", 2)
-            _check_inside(user, tasks[0]["Status"]["ContainerStatus"]["ContainerID"])
-            _check_hidden(cluster, services)
+            _check_mounted_in_container(user, tasks[0]["Status"]["ContainerStatus"]["ContainerID"])
+            _check_not_leaked(cluster, services)
             user.kill()
             user.start()  # the secrets come again by the session, not from a disk
             cluster.until_nodes(cluster[0], 5, managers=3)
             assert {task["ID"] for task in services.until_running("user", 2)} == {task["ID"] for task in tasks}
-            _check_hidden(cluster, services)
+            _check_not_leaked(cluster, services)
             services.remove("user")
             until(lambda: not user.ask("/containers/json", all="1"), "the tasks' containers are gone")
-            assert _traces(user, SECRET, also_memory=True) == []
+            assert _files_with_marker(user, SECRET, also_memory=True) == []
             assert SECRET not in events()
         cluster[0].docker("secret", "rm", "key")
         cluster[0].docker("config", "rm", "conf")
         services.close()
 
 
-def _check_inside(user: Daemon, container: str) -> None:
+def _check_mounted_in_container(user: Daemon, container: str) -> None:
     assert user.docker("exec", container, "cat", "/run/secrets/key") == SECRET
     assert user.docker("exec", container, "cat", "/conf") == CONFIG
     mounts = user.docker("exec", container, "cat", "/proc/mounts").splitlines()
@@ -56,12 +56,12 @@ def _check_inside(user: Daemon, container: str) -> None:
     assert kinds["/conf"] == "tmpfs"
 
 
-def _check_hidden(cluster: Team, services: Services) -> None:
+def _check_not_leaked(cluster: DaemonCluster, services: Services) -> None:
     for one in cluster.daemons:
-        assert _traces(one, SECRET) == []
+        assert _files_with_marker(one, SECRET) == []
         if one is not cluster[3]:
-            assert _traces(one, SECRET, also_memory=True) == []
-            assert _traces(one, CONFIG, also_memory=True) == []
+            assert _files_with_marker(one, SECRET, also_memory=True) == []
+            assert _files_with_marker(one, CONFIG, also_memory=True) == []
     shown = [cluster[2].docker("secret", "inspect", "key"), cluster[2].docker("service", "inspect", "user")]
     shown += [cluster[3].docker("inspect", id) for id in cluster[3].docker("ps", "-q").split()]
     shown += [cluster[0].docker("inspect", task["ID"]) for task in services.tasks("user")]

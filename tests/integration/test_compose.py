@@ -10,13 +10,13 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from tests.harness.daemon import Daemon
-from tests.harness.plugins import Client, needs
+from tests.harness.plugins import DockerCli, requires_plugin
 from tests.harness.wait import until
 
-pytestmark = [needs("compose"), needs("buildx")]
+pytestmark = [requires_plugin("compose"), requires_plugin("buildx")]
 
 
-class Project(Client):
+class Project(DockerCli):
     """`docker compose` in a folder."""
 
     def __init__(self, shoald: Daemon, folder: Path) -> None:
@@ -44,7 +44,7 @@ def project(shoald: Daemon, tmp_path: Path) -> Iterator[Project]:
     made.compose("--profile", "*", "down", "-v", "-t", "0")
 
 
-def test_up_builds(project: Project) -> None:
+def test_up_builds_and_rebuilds_image(project: Project) -> None:
     project.write(
         {
             "compose.yaml": "services: {web: {build: ., command: sleep 100, init: true}}",
@@ -60,7 +60,7 @@ def test_up_builds(project: Project) -> None:
     assert project.compose("exec", "-T", "web", "cat", "/file") == "second"
 
 
-def test_all_that_a_build_can_be_given(project: Project) -> None:
+def test_compose_build_options(project: Project) -> None:
     key = Ed25519PrivateKey.generate().private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption())
     project.write(
         {
@@ -98,7 +98,7 @@ secrets: {{token: {{file: ./token}}}}
     assert labels["of"] == "compose"
 
 
-def test_a_project_of_many_parts(project: Project) -> None:
+def test_multi_service_project_lifecycle(project: Project) -> None:
     """Secrets, configs, volumes, profiles, dependencies, links; then run, scale and down."""
     project.write(
         {
@@ -141,7 +141,7 @@ configs: {inline: {content: "value ${VALUE}"}}
     assert name not in project.shoald.docker("volume", "ls") + project.shoald.docker("network", "ls")
 
 
-def test_watch_syncs_what_is_saved(project: Project) -> None:
+def test_watch_syncs_saved_file(project: Project) -> None:
     """As editors do it: a new file, renamed over the old one."""
     project.write(
         {
@@ -171,7 +171,7 @@ services:
         watching.wait(20)
 
 
-def test_bake_builds_targets_on_one_another(project: Project) -> None:
+def test_bake_builds_dependent_targets(project: Project) -> None:
     project.write(
         {
             "docker-bake.hcl": """

@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 
-from common.compose.project import translated
-from common.composefile.load import load
-from common.composefile.normalize import normalized
+from common.compose.project import translate_project
+from common.composefile.load import load_compose
+from common.composefile.normalize import normalize_project
 from tests.harness.daemon import REPO
-from tests.harness.plugins import PLUGINS, needs
+from tests.harness.plugins import PLUGINS, requires_plugin
 
-pytestmark = needs("compose")
+pytestmark = requires_plugin("compose")
 FILES = {
     "values that YAML would take for others": """
 services:
@@ -125,7 +125,7 @@ networks:
   front:
   back:
 """
-OVER = """
+OVERRIDE = """
 services:
   web:
     environment: {A: 3}
@@ -137,7 +137,7 @@ services:
 """
 
 
-class Printers:
+class ConfigCommands:
     """The three commands, in a folder, without any daemon."""
 
     def __init__(self, folder: Path) -> None:
@@ -165,7 +165,9 @@ class Printers:
 
     def stack(self, *files: str) -> Any:
         """What a deploy asks the managers for."""
-        found = translated("shop", normalized(load([str(self._folder / file) for file in files], {})))
+        found = translate_project(
+            "shop", normalize_project(load_compose([str(self._folder / file) for file in files], {}))
+        )
         assert found.faults == []
         for service in found.services.values():
             for mount in service["TaskTemplate"]["ContainerSpec"].get("Mounts", ()):
@@ -183,11 +185,11 @@ class Printers:
 
 
 @pytest.fixture
-def printers(tmp_path: Path) -> Printers:
-    return Printers(tmp_path)
+def printers(tmp_path: Path) -> ConfigCommands:
+    return ConfigCommands(tmp_path)
 
 
-def check(printers: Printers, *files: str) -> None:
+def check_same_stack(printers: ConfigCommands, *files: str) -> None:
     """All three print the same stack, also of what ours printed. (`docker stack` does not read what `docker compose` prints.)"""
     wanted, first = printers.stack(*files), printers.printed(*files)
     ours = printers.write("ours.yaml", first["shoal stack"])
@@ -197,23 +199,26 @@ def check(printers: Printers, *files: str) -> None:
 
 
 @pytest.mark.parametrize("text", FILES.values(), ids=FILES)
-def test_a_printed_file_is_the_same_stack(printers: Printers, text: str) -> None:
-    check(printers, printers.write("compose.yaml", text))
+def test_config_output_describes_the_same_stack(printers: ConfigCommands, text: str) -> None:
+    check_same_stack(printers, printers.write("compose.yaml", text))
 
 
-def test_several_files_are_merged_alike(printers: Printers) -> None:
-    check(printers, printers.write("base.yaml", BASE), printers.write("over.yaml", OVER))
+def test_multiple_files_are_merged_identically(printers: ConfigCommands) -> None:
+    check_same_stack(printers, printers.write("base.yaml", BASE), printers.write("over.yaml", OVERRIDE))
 
 
-def test_a_file_of_powershell(printers: Printers, tmp_path: Path) -> None:
+def test_utf16_file_with_crlf_is_accepted(printers: ConfigCommands, tmp_path: Path) -> None:
     (tmp_path / "compose.yaml").write_text("services:\r\n  web:\r\n    image: busybox\r\n", encoding="utf-16")
-    check(printers, "compose.yaml")
+    check_same_stack(printers, "compose.yaml")
 
 
-def test_a_project_is_what_docker_compose_makes_of_it(printers: Printers, tmp_path: Path) -> None:
+def test_project_is_interpreted_like_docker_compose(printers: ConfigCommands, tmp_path: Path) -> None:
     printers.write("printed.yaml", printers.printed_project(printers.write("compose.yaml", PROJECT)))
     ours, theirs = (
-        translated("shop", normalized(load([str(tmp_path / name)], {"COMPOSE_PROJECT_NAME": "shop"}, as_project=True)))
+        translate_project(
+            "shop",
+            normalize_project(load_compose([str(tmp_path / name)], {"COMPOSE_PROJECT_NAME": "shop"}, as_project=True)),
+        )
         for name in ("compose.yaml", "printed.yaml")
     )
     assert ours.faults == []

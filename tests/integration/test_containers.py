@@ -16,8 +16,8 @@ from urllib.parse import quote
 import pytest
 
 from common.settings import Settings
-from tests.harness.api import Connection
-from tests.harness.clients import newer_docker
+from tests.harness.api import UnixHttpConnection
+from tests.harness.clients import requires_docker_23
 from tests.harness.daemon import Daemon
 from tests.harness.machine import Snapshot
 from tests.harness.wait import until
@@ -50,7 +50,7 @@ def run(shoald: Daemon, *arguments: str) -> str:
     return shoald.docker("run", "--rm", *arguments).strip()
 
 
-def test_run_prints_output_and_passes_the_exit_code_on(shoald: Daemon) -> None:
+def test_run_forwards_output_and_exit_code(shoald: Daemon) -> None:
     done = shoald.docker_result("run", "--rm", "busybox", "sh", "-c", "echo out; echo err >&2; exit 7")
     assert (done.returncode, done.stdout, done.stderr) == (7, "out\n", "err\n")
 
@@ -73,7 +73,7 @@ def test_a_command_that_cannot_run_gives_dockers_exit_code(
     assert shoald.docker("ps", "-aq") == ""
 
 
-def test_a_failed_start_is_remembered(shoald: Daemon) -> None:
+def test_failed_start_is_recorded_in_state(shoald: Daemon) -> None:
     shoald.docker("create", "--name", "bad", "busybox", "nosuch")
     assert shoald.docker_result("start", "bad").returncode != 0
     state = inspect(shoald, "bad")["State"]
@@ -81,7 +81,7 @@ def test_a_failed_start_is_remembered(shoald: Daemon) -> None:
     assert "executable file not found" in state["Error"]
 
 
-def test_life_cycle_states_and_answers(shoald: Daemon) -> None:
+def test_lifecycle_states_and_status_codes(shoald: Daemon) -> None:
     shoald.docker("create", "--name", "web", *SLEEP)
     assert inspect(shoald, "web")["State"]["Status"] == "created"
     for action, status, again in (("start", 204, 304), ("stop?t=0", 204, 304), ("start", 204, 304)):
@@ -133,7 +133,7 @@ def test_wait_conditions(shoald: Daemon) -> None:
 @contextmanager
 def _start_wait(shoald: Daemon, condition: str) -> Iterator[HTTPResponse]:
     """Yield the pending response. The daemon sends its headers once the wait is registered."""
-    with closing(Connection(shoald.socket, timeout=120)) as connection:
+    with closing(UnixHttpConnection(shoald.socket, timeout=120)) as connection:
         connection.request("POST", f"/containers/ww/wait?condition={condition}")
         with connection.getresponse() as response:
             yield response
@@ -144,14 +144,14 @@ def _wait(shoald: Daemon, condition: str) -> int:
     return code
 
 
-def test_auto_remove_takes_anonymous_volumes_along(shoald: Daemon) -> None:
+def test_auto_remove_deletes_anonymous_volumes(shoald: Daemon) -> None:
     shoald.docker("run", "--rm", "-v", "/data", "-v", "kept:/kept", "busybox", "touch", "/data/x", "/kept/y")
     until(lambda: shoald.docker("volume", "ls", "-q").split() == ["kept"], "only the named volume is left")
     assert run(shoald, "-v", "kept:/k:ro", "busybox", "ls", "/k") == "y"
     shoald.docker("volume", "rm", "kept")
 
 
-def test_a_restart_keeps_a_container_that_goes_at_its_end(shoald: Daemon) -> None:
+def test_restart_does_not_trigger_auto_remove(shoald: Daemon) -> None:
     id = shoald.docker("run", "-d", "--rm", "--name", "again", *SLEEP).strip()
     first = inspect(shoald, "again")["State"]["StartedAt"]
     shoald.docker("restart", "-t", "0", "again")
@@ -243,14 +243,14 @@ def test_a_slow_health_check_times_out(shoald: Daemon) -> None:
     assert inspect(shoald, "hc")["State"]["Health"]["Log"][-1]["Output"] == "Health check exceeded timeout (100ms)"
 
 
-def test_the_client_writes_the_id_to_a_file(shoald: Daemon, tmp_path: Path) -> None:
+def test_cidfile_contains_container_id(shoald: Daemon, tmp_path: Path) -> None:
     file = tmp_path / "id"
     shoald.docker("run", "-d", "--cidfile", str(file), "--name", "noted", *SLEEP)
     assert inspect(shoald, "noted")["Id"] == file.read_text()
     assert inspect(shoald, "noted")["HostConfig"]["ContainerIDFile"] == str(file)
 
 
-def test_monitoring_programs_and_containers_find_the_id_where_docker_has_it(shoald: Daemon) -> None:
+def test_container_id_appears_in_docker_compatible_paths(shoald: Daemon) -> None:
     shoald.docker(
         "run", "-d", "--name", "seen", "--cgroupns", "private", "busybox", "sh", "-c", "echo written >/x; sleep 1000"
     )
@@ -266,7 +266,7 @@ def test_monitoring_programs_and_containers_find_the_id_where_docker_has_it(shoa
     assert not (root / driver / layer / "diff").is_symlink(), "cAdvisor counts what is in it"
 
 
-def test_few_open_files_are_allowed(shoald: Daemon) -> None:
+def test_very_low_nofile_ulimit_works(shoald: Daemon) -> None:
     """Fewer than the runtime itself needs."""
     count = ("sh", "-c", "ulimit -n; ulimit -Hn")
     assert shoald.docker("run", "--rm", "--ulimit", "nofile=10", "busybox", *count).split() == ["10", "10"]
@@ -276,7 +276,7 @@ def test_few_open_files_are_allowed(shoald: Daemon) -> None:
     )
 
 
-def test_limits_reach_the_container(shoald: Daemon) -> None:
+def test_resource_limits_are_applied_and_updated(shoald: Daemon) -> None:
     flags = [
         "--memory",
         "64m",
@@ -310,24 +310,24 @@ def test_limits_reach_the_container(shoald: Daemon) -> None:
     assert inspect(shoald, "lim")["HostConfig"]["PidsLimit"] == 0
 
 
-def test_limits_of_cpu_and_processes_are_taken_back(shoald: Daemon) -> None:
+def test_update_removes_cpu_and_pids_limits(shoald: Daemon) -> None:
     shoald.docker("run", "-d", "--name", "quota", "--cpu-quota", "-1", *SLEEP)
     shoald.docker("update", "--cpu-quota", "50000", "--pids-limit", "20", "quota")
     shoald.docker("update", "--cpu-quota", "-1", "--pids-limit", "-1", "quota")
     group = Cgroup(f"{Settings(root=shoald.root, state=shoald.state).cgroup_root}/{inspect(shoald, 'quota')['Id']}")
-    file, none = ("cpu.max", "max") if group.where.version == 2 else ("cpu.cfs_quota_us", "-1")
-    assert (group.folder("cpu") / file).read_text().split()[0] == none
-    assert (group.folder("pids") / "pids.max").read_text() == "max\n"
+    file, none = ("cpu.max", "max") if group.hierarchies.version == 2 else ("cpu.cfs_quota_us", "-1")
+    assert (group.controller_dir("cpu") / file).read_text().split()[0] == none
+    assert (group.controller_dir("pids") / "pids.max").read_text() == "max\n"
 
 
-def test_limits_of_devices_are_taken_back(shoald: Daemon) -> None:
+def test_update_removes_device_io_limits(shoald: Daemon) -> None:
     disk = next((place for name in os.listdir("/sys/block") if (place := Path("/dev", name)).is_block_device()), None)
     if disk is None:
         pytest.skip("this machine has no disk in /dev")
     shoald.docker("run", "-d", "--name", "slow", "--device-read-bps", f"{disk}:1mb", *SLEEP)
     group = Cgroup(f"{Settings(root=shoald.root, state=shoald.state).cgroup_root}/{inspect(shoald, 'slow')['Id']}")
-    file, part = ("io.max", "io") if group.where.version == 2 else ("blkio.throttle.read_bps_device", "blkio")
-    limits = group.folder(part) / file
+    file, part = ("io.max", "io") if group.hierarchies.version == 2 else ("blkio.throttle.read_bps_device", "blkio")
+    limits = group.controller_dir(part) / file
     assert "1048576" in limits.read_text()
 
     for path, body in [
@@ -342,7 +342,7 @@ def test_limits_of_devices_are_taken_back(shoald: Daemon) -> None:
     assert limits.read_text() == ""
 
 
-def test_a_limit_above_the_machines_is_clamped_with_a_warning(shoald: Daemon) -> None:
+def test_ulimit_above_host_maximum_is_clamped_with_a_warning(shoald: Daemon) -> None:
     created = json.loads(
         shoald.curl(
             "/containers/create", "-X", "POST", "-H", "Content-Type: application/json", "-d",
@@ -392,7 +392,7 @@ def test_file_capabilities_work_with_no_new_privileges(shoald: Daemon) -> None:
     assert found.split() == ["CapEff:", f"{net_raw:016x}"]
 
 
-def test_a_seccomp_profile_of_the_users(shoald: Daemon, tmp_path: Path) -> None:
+def test_custom_seccomp_profile_is_enforced(shoald: Daemon, tmp_path: Path) -> None:
     profile = tmp_path / "profile.json"
     rules = [{"names": ["mkdir", "mkdirat"], "action": "SCMP_ACT_ERRNO", "errnoRet": 1}]
     profile.write_text(json.dumps({"defaultAction": "SCMP_ACT_ALLOW", "syscalls": rules}))
@@ -413,7 +413,7 @@ def test_users_and_groups(shoald: Daemon) -> None:
     assert "unable to find user ghost: no matching entries in passwd file" in done.stderr
 
 
-def test_hidden_paths_are_shown(shoald: Daemon) -> None:
+def test_inspect_shows_masked_and_readonly_paths(shoald: Daemon) -> None:
     shoald.docker("create", "--name", "plain", "busybox")
     shoald.docker("create", "--name", "free", "--privileged", "busybox")
     plain, free = (inspect(shoald, name)["HostConfig"] for name in ("plain", "free"))
@@ -439,8 +439,8 @@ def test_mounts(shoald: Daemon, tmp_path: Path) -> None:
     assert "size=1024k" in run(shoald, "--shm-size", "1m", "busybox", "grep", "/dev/shm", "/proc/mounts")
 
 
-@newer_docker
-def test_volumes_are_filled_and_shared(shoald: Daemon) -> None:
+@requires_docker_23
+def test_volumes_are_populated_from_image_and_shared(shoald: Daemon) -> None:
     assert "passwd" in run(shoald, "-v", "etc:/etc", "busybox", "ls", "/etc")
     assert run(shoald, "-v", "empty:/etc:nocopy", "busybox", "sh", "-c", "ls /etc | grep passwd || true") == ""
     shoald.docker("run", "-d", "--name", "donor", "-v", "etc:/data", *SLEEP)
@@ -490,7 +490,7 @@ def test_exposed_ports_are_shown(shoald: Daemon) -> None:
     assert "8080/tcp" in shoald.docker("ps", "--format", "{{.Ports}}").strip().split(", ")
 
 
-def test_a_device_by_a_cdi_file(shoald: Daemon, tmp_path: Path) -> None:
+def test_cdi_device_is_injected(shoald: Daemon, tmp_path: Path) -> None:
     nodes = [{"path": "/dev/lens", "hostPath": "/dev/zero"}, {"path": "/dev/shutter", "type": "p"}]
     edits = {"env": ["LENS=wide"], "deviceNodes": nodes, "additionalGids": [44]}
     file = {"cdiVersion": "0.6.0", "kind": "vendor.com/camera", "devices": [{"name": "front", "containerEdits": edits}]}
@@ -512,7 +512,7 @@ def test_a_device_by_a_cdi_file(shoald: Daemon, tmp_path: Path) -> None:
         shoald.start()
 
 
-def test_another_runtime_beside_the_daemons_own(shoald: Daemon) -> None:
+def test_container_runs_with_non_default_runtime(shoald: Daemon) -> None:
     """Its containers live as others do, under this daemon and the next."""
     known = shoald.ask("/info")["Runtimes"]
     other = next((name for name in known if name != "crun"), None)
@@ -565,7 +565,7 @@ def test_list_filters(shoald: Daemon) -> None:
     shoald.docker("volume", "rm", "vol")
 
 
-def test_containers_of_an_image_and_of_those_made_from_it(shoald: Daemon) -> None:
+def test_ancestor_filter_matches_image_and_its_descendants(shoald: Daemon) -> None:
     """Images with equal layers are none of each other's."""
     for name, base in (("one", "busybox"), ("two", "busybox"), ("three", "two")):
         shoald.shoal("build", "-t", name, "-", stdin=f"FROM {base}\nENV NAME={name}\n")
@@ -589,7 +589,7 @@ def test_containers_of_an_image_and_of_those_made_from_it(shoald: Daemon) -> Non
         {"Annotations": {"": "x"}},
     ],
 )  # fmt: skip
-def test_what_is_wrong_or_not_supported_is_refused(shoald: Daemon, host: dict[str, Any]) -> None:
+def test_invalid_or_unsupported_host_config_is_rejected(shoald: Daemon, host: dict[str, Any]) -> None:
     body = {"Image": "busybox", "HostConfig": host}
     assert shoald.status("/containers/create", body=body) == 400
     assert shoald.ask("/containers/json", all="1") == []
@@ -613,7 +613,7 @@ def test_docker_py_drives_a_container(shoald: Daemon) -> None:
         client.close()
 
 
-def test_what_a_container_held_is_free_as_soon_as_its_end_is_told(shoald: Daemon) -> None:
+def test_container_resources_are_released_before_die_event(shoald: Daemon) -> None:
     """Its `die` event is the sign for clients to remove it and its network, and to take its port."""
     client = shoald.client()
     network = client.networks.create("held")
@@ -638,7 +638,7 @@ def test_a_removal_without_v_keeps_anonymous_volumes(shoald: Daemon) -> None:
     shoald.docker("volume", "rm", volume)
 
 
-def test_networks_are_connected_at_once_or_at_the_next_start(shoald: Daemon) -> None:
+def test_network_connect_applies_immediately_or_on_next_start(shoald: Daemon) -> None:
     shoald.docker("network", "create", "side")
     shoald.docker("create", "--name", "one", *SLEEP)
     shoald.docker("network", "connect", "side", "one")

@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.cluster import Team, team
+from tests.harness.cluster import DaemonCluster, daemon_cluster
 from tests.harness.daemon import Daemon
 from tests.harness.wait import until
 
 DISK = Path("/var/tmp")
-_MACHINE = [folder for folder in ("/usr", "/lib", "/lib64") if Path(folder).exists()]
-_MONEY = """
+_HOST_DIRECTORIES = [folder for folder in ("/usr", "/lib", "/lib64") if Path(folder).exists()]
+_TRANSFER_SCRIPT = """
 import random, sqlite3
 db = sqlite3.connect("/data/bank.db", isolation_level=None)
 db.execute("PRAGMA synchronous=OFF")
@@ -32,52 +32,59 @@ while True:
 """
 
 
-def project(copies: int) -> str:
-    volumes = ["data:/data", *(f"{folder}:{folder}:ro" for folder in _MACHINE)]
-    bank = {"image": "busybox", "command": ["/usr/bin/python3", "-c", _MONEY], "volumes": volumes, "init": True}
+def bank_project(copies: int) -> str:
+    volumes = ["data:/data", *(f"{folder}:{folder}:ro" for folder in _HOST_DIRECTORIES)]
+    bank = {
+        "image": "busybox",
+        "command": ["/usr/bin/python3", "-c", _TRANSFER_SCRIPT],
+        "volumes": volumes,
+        "init": True,
+    }
     data = {"x-shoal": {"copies": copies}}
     return json.dumps({"name": "shop", "services": {"bank": bank}, "volumes": {"data": data}})
 
 
 @pytest.fixture(scope="module")
-def nodes() -> Iterator[Team]:
-    with team(1, 2, disk=DISK) as made:
+def nodes() -> Iterator[DaemonCluster]:
+    with daemon_cluster(1, 2, disk=DISK) as made:
         made.load()
         yield made
 
 
-def copy_of(node: Daemon, name: str = "shop_data") -> Path | None:
+def replica_path(node: Daemon, name: str = "shop_data") -> Path | None:
     place = node.root / "volumes" / ".copies" / name
     return place / "data" if (place / "copy.json").exists() else None
 
 
-def is_whole(database: Path) -> bool:
+def is_consistent(database: Path) -> bool:
     """Money only moves from one account to another."""
     with closing(sqlite3.connect(database)) as db:
         intact = db.execute("PRAGMA integrity_check").fetchone() == ("ok",)
         return intact and db.execute("SELECT sum(money), count(*) FROM account").fetchone() == (500_000, 5000)
 
 
-def test_copies_of_a_database_that_is_written_are_whole(nodes: Team, tmp_path: Path) -> None:
+def test_replicas_of_database_under_writes_are_consistent(nodes: DaemonCluster, tmp_path: Path) -> None:
     file = tmp_path / "compose.yaml"
-    file.write_text(project(0))
+    file.write_text(bank_project(0))
     assert nodes[0].shoal("up", "-d", "-f", str(file)).returncode == 0
-    (home,) = until(lambda: [node for node in nodes.daemons if volume(node)], "the volume is on a node") or ()
-    until(lambda: is_there(volume(home)), "the database is there")
+    (home,) = until(lambda: [node for node in nodes.daemons if volume_path(node)], "the volume is on a node") or ()
+    until(lambda: is_populated(volume_path(home)), "the database is there")
 
-    file.write_text(project(2))
+    file.write_text(bank_project(2))
     assert nodes[0].shoal("up", "-d", "-f", str(file)).returncode == 0
     others = [node for node in nodes.daemons if node is not home]
     for number, node in enumerate(others):
         copy = until(
-            lambda node=node: copy_of(node), lambda: f"a copy is there; log of the home:\n{home.tail()}", timeout=60
+            lambda node=node: replica_path(node),
+            lambda: f"a copy is there; log of the home:\n{home.tail()}",
+            timeout=60,
         )
         assert copy is not None
         shutil.copytree(copy, tmp_path / str(number))
-        assert is_whole(tmp_path / str(number) / "bank.db")
+        assert is_consistent(tmp_path / str(number) / "bank.db")
 
 
-DUMPS = """
+HOOKS_PROJECT = """
 name: dumps
 services:
   db:
@@ -93,33 +100,33 @@ volumes:
 """
 
 
-def test_commands_run_in_the_container_around_a_copy(nodes: Team, tmp_path: Path) -> None:
+def test_hooks_run_in_container_before_and_after_replication(nodes: DaemonCluster, tmp_path: Path) -> None:
     file = tmp_path / "compose.yaml"
-    file.write_text(DUMPS)
+    file.write_text(HOOKS_PROJECT)
     assert nodes[0].shoal("up", "-d", "-f", str(file)).returncode == 0
 
     def dump() -> str:
         """In the copy. One that was made before the container ran has none."""
-        copies = (copy_of(node, "dumps_good") for node in nodes.daemons)
+        copies = (replica_path(node, "dumps_good") for node in nodes.daemons)
         return "".join(copy.joinpath("dump").read_text() for copy in copies if copy and (copy / "dump").exists())
 
     until(lambda: dump() == "all\n", "a copy has what the command wrote", timeout=150)
-    (home,) = (found for node in nodes.daemons if (found := volume(node, "dumps_good")))
+    (home,) = (found for node in nodes.daemons if (found := volume_path(node, "dumps_good")))
     until(lambda: not (home / "dump").exists(), "the command behind the copy has removed it")
 
-    def trouble() -> str:
+    def replication_error() -> str:
         found = {one["Name"]: one for one in nodes[0].ask("/shoal/v1/cluster/volumes")}
         return str(found["dumps_bad"]["Trouble"])
 
-    until(lambda: "(before) in container dumps" in trouble(), trouble, timeout=150)  # likewise
-    assert "no room" in trouble()
+    until(lambda: "(before) in container dumps" in replication_error(), replication_error, timeout=150)  # likewise
+    assert "no room" in replication_error()
     until((home.parents[1] / "dumps_bad" / "_data" / "behind").exists, "the command behind runs in any case")
 
 
-def volume(node: Daemon, name: str = "shop_data") -> Path | None:
+def volume_path(node: Daemon, name: str = "shop_data") -> Path | None:
     found = [one["Mountpoint"] for one in node.ask("/volumes")["Volumes"] if one["Name"] == name]
     return Path(found[0]) if found else None
 
 
-def is_there(folder: Path | None) -> bool:
+def is_populated(folder: Path | None) -> bool:
     return folder is not None and (folder / "bank.db").exists() and (folder / "bank.db").stat().st_size > 5_000_000

@@ -22,68 +22,68 @@ from common.errors import Unavailable
 from common.model import EPOCH, Target, VolumeHome, VolumeHomeSpec
 from common.settings import Settings
 from tests.harness import warm
-from tests.harness.identities import Member, Root
+from tests.harness.identities import FakeMembership, RootIssuer
 from tests.harness.image_store import image_store
-from tests.harness.serving import working
+from tests.harness.serving import background_tasks
 from tests.harness.wait import eventually
-from worker.backups.backups import Backups
-from worker.backups.elsewhere import Elsewhere
+from worker.backups.backups import BackupOperations
+from worker.backups.elsewhere import ReplicaBackups
 from worker.copies import delivery, part, shelf, steps
-from worker.copies.entries import BLOCK
-from worker.copies.part import Copies
-from worker.copies.steps import PART
-from worker.engine.container.index import Index
+from worker.copies.entries import BLOCK_SIZE
+from worker.copies.part import VolumeReplicator
+from worker.copies.steps import SEGMENT_SIZE
+from worker.engine.container.index import ContainerIndex
 from worker.membership.membership import Membership
 from worker.node.events import EventBus
 from worker.node.node import Engine
-from worker.sharing.sharing import Sharing
+from worker.sharing.sharing import BlobSharing
 from worker.volumes.local import LocalVolumes
 
-_NO_CONTAINERS = SimpleNamespace(list=list, get=Index().get)
+_NO_CONTAINERS = SimpleNamespace(list=list, get=ContainerIndex().get)
 TCP_REPAIR = 19  # of linux/tcp.h: a socket with it is closed in silence
 
 
-async def _nobody(_: object) -> Any:
+async def _raise_unavailable(_: object) -> Any:
     raise Unavailable("no containers here")
 
 
 class Node:
     """One without containers."""
 
-    def __init__(self, id: str, folder: Path, sharing: Sharing) -> None:
+    def __init__(self, id: str, folder: Path, sharing: BlobSharing) -> None:
         self.id = id
         self.folder = folder
         self.sharing = sharing
         self.volumes = LocalVolumes(Settings(root=folder), EventBus())
         parts = SimpleNamespace(volumes=self.volumes, sharing=sharing, containers=_NO_CONTAINERS)
         parts.settings, parts.events = Settings(root=folder, state=folder / "state"), EventBus()
-        self.copies = Copies(cast(Engine, parts), lambda: id)
-        self.backups = Backups(cast(Engine, parts), lambda: id, lambda: "1")
-        self.elsewhere = Elsewhere(self.backups, self.copies, sharing.peers)
+        self.copies = VolumeReplicator(cast(Engine, parts), lambda: id)
+        self.backups = BackupOperations(cast(Engine, parts), lambda: id, lambda: "1")
+        self.elsewhere = ReplicaBackups(self.backups, self.copies, sharing.peers)
 
     async def start(self, stack: AsyncExitStack) -> None:
         await self.volumes.start_up()
-        await stack.enter_async_context(working(self.copies.run()))
+        await stack.enter_async_context(background_tasks(self.copies.run()))
         await stack.enter_async_context(
-            working(self.sharing.run(_nobody, [*self.copies.routes(), self.elsewhere.route()]))
+            background_tasks(self.sharing.run(_raise_unavailable, [*self.copies.routes(), self.elsewhere.route()]))
         )
         await eventually(lambda: bool(self.sharing.address))
 
 
-class World:
+class ReplicationTestbed:
     def __init__(self, stack: AsyncExitStack, folder: Path) -> None:
         self.stack = stack
         self.folder = folder
-        self.root = Root()
+        self.root = RootIssuer()
         self.nodes: dict[str, Node] = {}
         self.homes: dict[str, VolumeHome] = {}
 
     async def node(self, id: str) -> Node:
         store = await self.stack.enter_async_context(image_store())
-        member = cast(Membership, Member(self.root, id))
+        member = cast(Membership, FakeMembership(self.root, id))
         folder = self.folder / id
         folder.mkdir()
-        self.nodes[id] = node = Node(id, folder, Sharing(Settings(peers_port=0), store.parts, member))
+        self.nodes[id] = node = Node(id, folder, BlobSharing(Settings(peers_port=0), store.components, member))
         await node.start(self.stack)
         return node
 
@@ -97,23 +97,23 @@ class World:
             id=name, spec=spec, node_id=node_id, number=number, copies=[*copies], addresses=addresses, **more
         )
         for node in self.nodes.values():
-            node.copies.want(self.homes)
+            node.copies.set_desired(self.homes)
 
 
 @pytest.fixture
-async def world(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[World]:
-    monkeypatch.setattr(part, "_AGAIN", 0.2)
+async def world(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[ReplicationTestbed]:
+    monkeypatch.setattr(part, "_RETRY_DELAY", 0.2)
     folder = Path(tempfile.mkdtemp(prefix="shoal-copies-", dir="/var/tmp"))
     try:
         async with AsyncExitStack() as stack:
-            with warm.children():
-                yield World(stack, folder)
+            with warm.use_fork_server():
+                yield ReplicationTestbed(stack, folder)
     finally:
         await asyncio.get_running_loop().shutdown_default_executor()  # threads outlive the tasks that began them
         shutil.rmtree(folder)
 
 
-async def test_a_copy_takes_the_volumes_place(world: World) -> None:
+async def test_replica_is_promoted_on_failover(world: ReplicationTestbed) -> None:
     one, two = await world.node("a"), await world.node("b")
     info = await one.volumes.create("data", labels={"com.docker.stack.namespace": "shop"})
     data = Path(info.mountpoint)
@@ -122,66 +122,66 @@ async def test_a_copy_takes_the_volumes_place(world: World) -> None:
     world.home("data", "a", "b")
     await eventually(lambda: two.copies.states()["data"].number == 1)
     with pytest.raises(Unavailable, match="at home on another node"):
-        await two.copies.ready(["data"])
+        await two.copies.ensure_ready(["data"])
 
     world.home("data", "b", "a")
-    await two.copies.ready(["data"])
+    await two.copies.ensure_ready(["data"])
     copy = two.volumes.get("data")
     labels = {"com.docker.stack.namespace": "shop", "shoal.first-created": info.created_at}
     assert (copy.labels, (Path(copy.mountpoint) / "file").read_bytes()) == (labels, content)
-    assert two.volumes.notes()["data"].number == 2
+    assert two.volumes.epoch_records()["data"].number == 2
     await eventually(lambda: one.copies.states()["data"].aside == ["data.before-2"])
     await eventually(lambda: one.copies.states()["data"].number == 2)
 
 
-async def test_what_a_volume_leaves_behind_when_it_moves_is_a_copy(world: World) -> None:
+async def test_old_primary_becomes_replica_after_move(world: ReplicationTestbed) -> None:
     one, two = await world.node("a"), await world.node("b")
     data = Path((await one.volumes.create("data")).mountpoint)
     (data / "file").write_bytes(b"content")
     number = (data / "file").stat().st_ino
     world.home("data", "a", "b")
-    await one.copies.last_copy("data", "b")
+    await one.copies.run_final_sync("data", "b")
     world.home("data", "b", "a")
     await eventually(lambda: one.copies.states()["data"].taken != EPOCH)
     assert (one.copies.states()["data"].aside, one.volumes.list()) == ([], ())
-    assert (one.volumes.copies / "data" / "data" / "file").stat().st_ino == number
-    await two.copies.ready(["data"])
+    assert (one.volumes.replicas_dir / "data" / "data" / "file").stat().st_ino == number
+    await two.copies.ensure_ready(["data"])
     (Path(two.volumes.get("data").mountpoint) / "file").write_bytes(b"changed")
     await eventually(lambda: one.copies.states()["data"].number == 2)
-    assert (one.volumes.copies / "data" / "data" / "file").read_bytes() == b"changed"
+    assert (one.volumes.replicas_dir / "data" / "data" / "file").read_bytes() == b"changed"
 
 
-async def test_a_volume_is_at_its_new_home_without_any_task(world: World) -> None:
+async def test_moved_volume_is_promoted_without_a_task(world: ReplicationTestbed) -> None:
     one, two = await world.node("a"), await world.node("b")
     (Path((await one.volumes.create("data")).mountpoint) / "file").write_bytes(b"content")
     world.home("data", "a", moving="b")
-    await one.copies.last_copy("data", "b")
+    await one.copies.run_final_sync("data", "b")
     world.home("data", "b")
-    await eventually(lambda: two.volumes.numbers() == {"data": 2})
+    await eventually(lambda: two.volumes.epochs() == {"data": 2})
     assert (Path(two.volumes.get("data").mountpoint) / "file").read_bytes() == b"content"
 
 
-async def test_who_is_the_home_again_sends_nothing_of_its_earlier_time(world: World) -> None:
+async def test_returning_primary_does_not_send_data_from_old_epoch(world: ReplicationTestbed) -> None:
     one, two = await world.node("a"), await world.node("b")
     (Path((await one.volumes.create("data")).mountpoint) / "file").write_bytes(b"old")
     world.home("data", "a", "b")
-    await one.copies.last_copy("data", "b")
+    await one.copies.run_final_sync("data", "b")
     await one.volumes.acquire("data", "somebody")  # so it cannot be put away
     world.home("data", "b", "a")
-    await two.copies.ready(["data"])
+    await two.copies.ensure_ready(["data"])
     (Path(two.volumes.get("data").mountpoint) / "file").write_bytes(b"new")
-    await two.copies.last_copy("data", "a")
+    await two.copies.run_final_sync("data", "a")
 
     world.home("data", "a", "b")
     with pytest.raises(Unavailable, match="has not taken its place"):
-        await one.copies.last_copy("data", "b")
+        await one.copies.run_final_sync("data", "b")
     await eventually(lambda: two.copies.states()["data"].taken != EPOCH)
     await one.volumes.release("data", "somebody")
     await eventually(lambda: two.copies.states()["data"].number == 3)
-    assert (two.volumes.copies / "data/data/file").read_bytes() == b"new"
+    assert (two.volumes.replicas_dir / "data/data/file").read_bytes() == b"new"
 
 
-async def test_a_move_does_not_wait_until_containers_may_stand_still_again(world: World) -> None:
+async def test_move_ignores_quiesce_cooldown(world: ReplicationTestbed) -> None:
     one, two = await world.node("a"), await world.node("b")
     await one.volumes.create("data")
     world.home("data", "a")
@@ -189,53 +189,55 @@ async def test_a_move_does_not_wait_until_containers_may_stand_still_again(world
     await eventually(lambda: two.copies.states()["data"].number == 1)
     three = await world.node("c")
     async with one.copies._locks["data"]:
-        one.copies._pauses["data"] = time.monotonic() + 3600
+        one.copies._cooldown_until["data"] = time.monotonic() + 3600
     world.home("data", "a", "b", moving="c")
     await eventually(lambda: three.copies.states()["data"].number == 1)
 
 
-async def test_the_rest_of_a_move_does_not_wait_for_other_volumes(world: World) -> None:
+async def test_final_sync_of_move_bypasses_concurrency_limit(world: ReplicationTestbed) -> None:
     one, two = await world.node("a"), await world.node("b")
     await one.volumes.create("data")
-    one.copies._turns = asyncio.Semaphore(0)  # all are taken
+    one.copies._sync_slots = asyncio.Semaphore(0)  # all are taken
     world.home("data", "a", moving="b", closed=True)
     async with asyncio.timeout(120):
-        await one.copies.last_copy("data", "b")
+        await one.copies.run_final_sync("data", "b")
     assert two.copies.states()["data"].number == 1
 
 
-async def test_the_kernel_watches_a_node_whose_answer_is_awaited(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_replication_connections_use_tcp_keepalive(
+    world: ReplicationTestbed, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Else one that lost its power keeps all volumes of this node from being copied, for an hour."""
     one, _ = await world.node("a"), await world.node("b")
     await one.volumes.create("data")
     options, start = [], aiohttp.ClientResponse.start
 
-    async def noted(answer: aiohttp.ClientResponse, connection: Any) -> Any:
+    async def record_keepalive(answer: aiohttp.ClientResponse, connection: Any) -> Any:
         options.append(connection.transport.get_extra_info("socket").getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE))
         return await start(answer, connection)
 
-    monkeypatch.setattr(aiohttp.ClientResponse, "start", noted)
+    monkeypatch.setattr(aiohttp.ClientResponse, "start", record_keepalive)
     world.home("data", "a", moving="b", closed=True)
-    await one.copies.last_copy("data", "b")
+    await one.copies.run_final_sync("data", "b")
     assert {*options} == {1}
 
 
-async def test_a_home_that_lost_its_power_while_it_sent_locks_no_copy(
-    world: World, monkeypatch: pytest.MonkeyPatch
+async def test_primary_power_loss_during_transfer_does_not_lock_replica(
+    world: ReplicationTestbed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Its connection is gone without a packet that says so, and it is back for the next run."""
     one, two = await world.node("a"), await world.node("b")
     (Path((await one.volumes.create("data")).mountpoint) / "file").write_bytes(b"content")
     transports, start = [], aiohttp.ClientResponse.start
 
-    async def noted(answer: aiohttp.ClientResponse, connection: Any) -> Any:
+    async def record_transport(answer: aiohttp.ClientResponse, connection: Any) -> Any:
         transports.append(connection.transport)
         return await start(answer, connection)
 
-    async def broken_off(part: Path, _: object) -> AsyncIterator[bytes]:
+    async def send_one_byte_then_vanish(part: Path, _: object) -> AsyncIterator[bytes]:
         yield part.read_bytes()[:1]
         connection = transports[-1].get_extra_info("socket")
-        await eventually(lambda: any(file.stat().st_size for file in two.volumes.copies.glob("data/run-*/1.new")))
+        await eventually(lambda: any(file.stat().st_size for file in two.volumes.replicas_dir.glob("data/run-*/1.new")))
         # An acknowledgement that comes later would be answered by a reset.
         await eventually(lambda: fcntl.ioctl(connection.fileno(), termios.TIOCOUTQ, bytes(4)) == bytes(4))
         connection.setsockopt(socket.IPPROTO_TCP, TCP_REPAIR, 1)
@@ -244,67 +246,69 @@ async def test_a_home_that_lost_its_power_while_it_sent_locks_no_copy(
 
     world.home("data", "a", moving="b", closed=True)
     with monkeypatch.context() as patch:
-        patch.setattr(aiohttp.ClientResponse, "start", noted)
-        patch.setattr(delivery, "_chunks", broken_off)
+        patch.setattr(aiohttp.ClientResponse, "start", record_transport)
+        patch.setattr(delivery, "_stream_segment", send_one_byte_then_vanish)
         with pytest.raises(Unavailable):
-            await one.copies.last_copy("data", "b")
-    await one.copies.last_copy("data", "b")
-    assert (two.volumes.copies / "data" / "data" / "file").read_bytes() == b"content"
+            await one.copies.run_final_sync("data", "b")
+    await one.copies.run_final_sync("data", "b")
+    assert (two.volumes.replicas_dir / "data" / "data" / "file").read_bytes() == b"content"
 
 
-async def test_what_was_used_again_after_it_was_given_is_set_aside(world: World) -> None:
+async def test_volume_reused_after_final_sync_is_set_aside(world: ReplicationTestbed) -> None:
     one, _ = await world.node("a"), await world.node("b")
     await one.volumes.create("data")
     world.home("data", "a", "b")
-    await one.copies.last_copy("data", "b")
-    await one.copies.ready(["data"])  # the move was given up, and a task has written since
+    await one.copies.run_final_sync("data", "b")
+    await one.copies.ensure_ready(["data"])  # the move was given up, and a task has written since
     world.home("data", "b", "a")
     await eventually(lambda: one.copies.states()["data"].aside == ["data.before-2"])
 
 
-async def test_only_differences_travel_whatever_was_forgotten(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_only_changed_blocks_are_sent_after_index_loss_or_failover(
+    world: ReplicationTestbed, monkeypatch: pytest.MonkeyPatch
+) -> None:
     one, two = await world.node("a"), await world.node("b")
     data = Path((await one.volumes.create("data")).mountpoint)
-    (data / "file").write_bytes(os.urandom(3 * PART // 2))
+    (data / "file").write_bytes(os.urandom(3 * SEGMENT_SIZE // 2))
     world.home("data", "a", "b")
     await eventually(lambda: two.copies.states()["data"].number == 1)
     sent: list[int] = []
-    send = delivery.Node.send
+    send = delivery.ReplicaClient.send_segment
 
-    async def count(node: delivery.Node, run: str, number: int, part: Path) -> None:
+    async def count(node: delivery.ReplicaClient, run: str, number: int, part: Path) -> None:
         sent.append(part.stat().st_size)
         await send(node, run, number, part)
 
-    monkeypatch.setattr(delivery.Node, "send", count)
+    monkeypatch.setattr(delivery.ReplicaClient, "send_segment", count)
     async with one.copies._locks["data"]:  # the run goes on for a moment after the copy is there
         shutil.rmtree(data.parent / "lists")
     with (data / "file").open("r+b") as file:
-        file.seek(PART)
+        file.seek(SEGMENT_SIZE)
         file.write(b"changed")
-    await one.copies._send(world.homes["data"], ["b"])
+    await one.copies._sync_replicas(world.homes["data"], ["b"])
     assert len(sent) == 1
-    assert sent[0] < 2 * BLOCK
+    assert sent[0] < 2 * BLOCK_SIZE
 
     world.home("data", "b", "a")
-    await two.copies.ready(["data"])
+    await two.copies.ensure_ready(["data"])
     sent.clear()
     await eventually(lambda: one.copies.states()["data"].number == 2)  # from what it had itself
-    assert (one.copies.states()["data"].aside, sum(sent) < 2 * BLOCK) == (["data.before-2"], True)
-    copy = one.volumes.copies / "data" / "data" / "file"
+    assert (one.copies.states()["data"].aside, sum(sent) < 2 * BLOCK_SIZE) == (["data.before-2"], True)
+    copy = one.volumes.replicas_dir / "data" / "data" / "file"
     assert copy.read_bytes() == (Path(two.volumes.get("data").mountpoint) / "file").read_bytes()
 
 
-async def test_a_node_that_is_told_later_than_the_home_gets_its_copy(world: World) -> None:
+async def test_replication_succeeds_if_replica_learns_placement_late(world: ReplicationTestbed) -> None:
     one, two = await world.node("a"), await world.node("b")
     await one.volumes.create("data")
     world.home("data", "a", moving="b", closed=True)
-    two.copies.want({})
-    asyncio.get_running_loop().call_later(0.3, two.copies.want, world.homes)
-    await one.copies.last_copy("data", "b")
+    two.copies.set_desired({})
+    asyncio.get_running_loop().call_later(0.3, two.copies.set_desired, world.homes)
+    await one.copies.run_final_sync("data", "b")
     assert two.copies.states()["data"].number == 1
 
 
-async def test_a_node_that_is_not_the_home_sends_nothing(world: World) -> None:
+async def test_replica_rejects_data_from_non_primary(world: ReplicationTestbed) -> None:
     one, two, other = [await world.node(id) for id in ("a", "b", "c")]
     data = Path((await one.volumes.create("data")).mountpoint)
     (data / "file").write_bytes(b"right")
@@ -312,61 +316,65 @@ async def test_a_node_that_is_not_the_home_sends_nothing(world: World) -> None:
     await eventually(lambda: two.copies.states()["data"].number == 1)
     await other.volumes.create("data")
     wrong = replace(world.homes["data"], node_id="c", number=9)
-    other.copies.want({"data": wrong})
+    other.copies.set_desired({"data": wrong})
     await eventually(lambda: "managers have not named it" in other.copies.states()["data"].trouble)
-    assert (two.volumes.copies / "data" / "data" / "file").read_bytes() == b"right"
+    assert (two.volumes.replicas_dir / "data" / "data" / "file").read_bytes() == b"right"
 
 
-async def test_a_full_disk_is_told_and_the_copy_stays(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_full_disk_is_reported_and_replica_is_preserved(
+    world: ReplicationTestbed, monkeypatch: pytest.MonkeyPatch
+) -> None:
     one, two = await world.node("a"), await world.node("b")
     data = Path((await one.volumes.create("data")).mountpoint)
     (data / "file").write_bytes(b"old")
     world.home("data", "a", "b")
     await eventually(lambda: two.copies.states()["data"].number == 1)
-    monkeypatch.setattr(shelf, "check_space", lambda place, size=0: steps.check_space(place, size + (1 << 60)))
+    monkeypatch.setattr(
+        shelf, "require_free_space", lambda place, size=0: steps.require_free_space(place, size + (1 << 60))
+    )
     (data / "file").write_bytes(b"new")
     with pytest.raises(Unavailable, match="too few for a copy of the volume"):
-        await one.copies.last_copy("data", "b")
-    assert (two.volumes.copies / "data" / "data" / "file").read_bytes() == b"old"
+        await one.copies.run_final_sync("data", "b")
+    assert (two.volumes.replicas_dir / "data" / "data" / "file").read_bytes() == b"old"
     monkeypatch.undo()
-    await one.copies.last_copy("data", "b")
-    assert (two.volumes.copies / "data" / "data" / "file").read_bytes() == b"new"
+    await one.copies.run_final_sync("data", "b")
+    assert (two.volumes.replicas_dir / "data" / "data" / "file").read_bytes() == b"new"
 
 
-async def test_a_backup_by_a_plan_is_made_where_a_copy_is(world: World) -> None:
+async def test_scheduled_backup_runs_on_replica_node(world: ReplicationTestbed) -> None:
     one, two = await world.node("a"), await world.node("b")
     data = Path((await one.volumes.create("data")).mountpoint)
     (data / "file").write_bytes(b"old")
     target = Target(name="disk", repository=str(world.folder / "repository"), key="k")
-    one.backups.copies = one.elsewhere.save
-    one.backups.targets.given = {"disk": target}
+    one.backups.back_up_from_replica = one.elsewhere.back_up
+    one.backups.targets.assigned = {"disk": target}
     running: list[list[str]] = []
-    one.backups.changed = lambda: running.append([*one.backups.running])
+    one.backups.on_change = lambda: running.append([*one.backups.in_progress])
 
-    async def saved_here() -> bool:
+    async def backs_up_on_primary() -> bool:
         said = [message async for message in one.backups.back_up("data", target, tag="cluster-1")]
         assert "ID" in said[-1]["aux"]
         return any(message.get("status") == "Copying" for message in said)
 
-    assert await saved_here()
+    assert await backs_up_on_primary()
     assert (running[0], running[-1]) == (["data"], [])
     world.home("data", "a", "b")
     await eventually(lambda: two.copies.states()["data"].number == 1)
-    assert await saved_here(), "the managers have not told the other node of the target"
-    two.backups.targets.given = {"disk": target}
-    assert not await saved_here()
+    assert await backs_up_on_primary(), "the managers have not told the other node of the target"
+    two.backups.targets.assigned = {"disk": target}
+    assert not await backs_up_on_primary()
     (data / "file").write_bytes(b"new")
-    await one.copies.last_copy("data", "b")
-    assert not await saved_here()
-    assert [snapshot.node for snapshot in await one.backups.snapshots(target)] == ["a"] * 4
+    await one.copies.run_final_sync("data", "b")
+    assert not await backs_up_on_primary()
+    assert [snapshot.node for snapshot in await one.backups.list_snapshots(target)] == ["a"] * 4
     assert [message async for message in two.backups.restore("data", target, to="restored")]
     assert (Path(two.volumes.get("restored").mountpoint) / "file").read_bytes() == b"new"
 
     async def read() -> None:
-        async with two.copies.readings.open("data", EPOCH):
+        async with two.copies.replica_readers.open("data", EPOCH):
             world.home("data", "b", "a")
             await asyncio.Event().wait()
 
     with pytest.raises(Unavailable, match="is needed for a task"):
         await read()
-    await two.copies.ready(["data"])
+    await two.copies.ensure_ready(["data"])

@@ -22,9 +22,9 @@ from tests.harness.wait import until
 
 CRASHES = int(os.environ.get("SHOAL_TEST_CRASHES", "24"))
 SEED = int(os.environ.get("SHOAL_TEST_SEED", "0")) or random.SystemRandom().randrange(1, 10**9)
-LONGEST = 0.12  # seconds between an operation's begin and the crash: the slowest operation takes about as long
+MAX_CRASH_DELAY = 0.12  # seconds between an operation's begin and the crash: the slowest operation takes about as long
 ID = re.compile(r"[0-9a-f]{64}")
-BODY = {
+CREATE_BODY = {
     "Image": "busybox",
     "Cmd": ["sleep", "1000"],
     "StopSignal": "KILL",
@@ -42,26 +42,26 @@ def fragile() -> Iterator[Daemon]:
         yield made
 
 
-def test_nothing_leaks_and_the_api_is_true(fragile: Daemon) -> None:
+def test_random_crashes_leak_nothing_and_api_matches_host(fragile: Daemon) -> None:
     rng = random.Random(SEED)
     before = fragile.snapshot()
     for number in range(CRASHES):
         operation = rng.choice(list(OPERATIONS))
-        delay = rng.random() * LONGEST
-        with _note(f"seed {SEED}, crash {number}: {operation} after {delay * 1000:.1f} ms"):
+        delay = rng.random() * MAX_CRASH_DELAY
+        with _annotate_failure(f"seed {SEED}, crash {number}: {operation} after {delay * 1000:.1f} ms"):
             _crash_during(fragile, operation, delay)
             if rng.random() < 0.3:
                 _crash_during_recovery(fragile, rng.random())
             fragile.start()
-            _check(fragile)
+            _check_consistency(fragile)
     fragile.discard(*(container["Id"] for container in fragile.ask("/containers/json", all="1")))
-    _check(fragile)
+    _check_consistency(fragile)
     left = [line for line in before.differences(fragile.snapshot()) if not line.startswith(("nft:", "links: new br-"))]
     assert left == []
     assert fragile.docker("volume", "ls", "-q") == ""
 
 
-def test_a_container_lives_on_and_its_end_is_not_missed(fragile: Daemon) -> None:
+def test_containers_survive_daemon_crash_and_exits_are_recovered(fragile: Daemon) -> None:
     """What ran keeps running; what ended while no daemon was there has its exit code, its log and its policy's answer."""
     fragile.launch("stays", "sleep", "1000")
     ending = "until [ -e /go ]; do sleep 0.05; done; echo bye; exit 5"
@@ -87,7 +87,7 @@ def test_a_container_lives_on_and_its_end_is_not_missed(fragile: Daemon) -> None
         fragile.discard(name)
 
 
-def test_manual_stops_are_remembered(fragile: Daemon) -> None:
+def test_manual_stop_persists_across_crash_only_for_unless_stopped(fragile: Daemon) -> None:
     for name in ("always", "unless-stopped"):
         fragile.docker(
             "run", "-d", "--name", name, "--restart", name, "--stop-signal", "KILL", "busybox", "sleep", "1000"
@@ -100,7 +100,7 @@ def test_manual_stops_are_remembered(fragile: Daemon) -> None:
     fragile.discard("always", "unless-stopped")
 
 
-def test_a_clean_stop_touches_no_container(fragile: Daemon) -> None:
+def test_graceful_shutdown_leaves_containers_running(fragile: Daemon) -> None:
     fragile.launch("stays", "sleep", "1000")
     pid = _inspect(fragile, "stays")["State"]["Pid"]
     assert fragile.stop() == 0
@@ -112,7 +112,7 @@ def test_a_clean_stop_touches_no_container(fragile: Daemon) -> None:
 
 def _crash_during(fragile: Daemon, operation: str, delay: float) -> None:
     id, (method, path) = _prepare(fragile, operation), OPERATIONS[operation][1]
-    body = json.dumps(BODY) if operation == "create" else ""
+    body = json.dumps(CREATE_BODY) if operation == "create" else ""
     head = f"{method} {path.format(id=id)} HTTP/1.1\r\nHost: d\r\nContent-Type: application/json\r\nContent-Length: {len(body)}"
     with socket.socket(socket.AF_UNIX) as client:
         client.connect(str(fragile.socket))
@@ -143,7 +143,7 @@ def _prepare(fragile: Daemon, operation: str) -> str:
     state = OPERATIONS[operation][0]
     if state == "none":
         return ""
-    id: str = fragile.ask("/containers/create", "POST", body=BODY)["Id"]
+    id: str = fragile.ask("/containers/create", "POST", body=CREATE_BODY)["Id"]
     if state == "running":
         fragile.ask(f"/containers/{id}/start", "POST")
     return id
@@ -154,10 +154,10 @@ def _inspect(fragile: Daemon, name: str) -> dict[str, Any]:
     return found
 
 
-def _check(fragile: Daemon) -> None:
+def _check_consistency(fragile: Daemon) -> None:
     """Every trace on the machine belongs to a container that the API shows in a state that leaves such traces."""
     try:
-        until(lambda: _traces(fragile) == _claims(fragile), "machine and API agree")
+        until(lambda: _actual_resources(fragile) == _expected_resources(fragile), "machine and API agree")
     except AssertionError:
         raise AssertionError(_differences(fragile)) from None
     for container in fragile.ask("/containers/json"):
@@ -165,7 +165,7 @@ def _check(fragile: Daemon) -> None:
         assert Path(f"/proc/{state['Pid']}").exists(), state
 
 
-def _claims(fragile: Daemon) -> dict[str, set[str]]:
+def _expected_resources(fragile: Daemon) -> dict[str, set[str]]:
     """What the API says there is."""
     containers = fragile.ask("/containers/json", all="1")
     running = {c["Id"] for c in containers if c["State"] in ("running", "paused")}
@@ -178,7 +178,7 @@ def _claims(fragile: Daemon) -> dict[str, set[str]]:
     }  # fmt: skip
 
 
-def _traces(fragile: Daemon) -> dict[str, set[str]]:
+def _actual_resources(fragile: Daemon) -> dict[str, set[str]]:
     """What the machine says there is."""
     seen = fragile.snapshot()
     published = re.findall(r"tcp \. (\d+) : ", seen.nft)
@@ -199,7 +199,7 @@ def _ids(texts: Iterable[str]) -> set[str]:
 
 
 def _differences(fragile: Daemon) -> str:
-    traces, claims = _traces(fragile), _claims(fragile)
+    traces, claims = _actual_resources(fragile), _expected_resources(fragile)
     lines = [
         f"{kind}: {traces[kind]} on the machine, {claims[kind]} by the API"
         for kind in claims
@@ -209,7 +209,7 @@ def _differences(fragile: Daemon) -> str:
 
 
 @contextmanager
-def _note(what: str) -> Iterator[None]:
+def _annotate_failure(what: str) -> Iterator[None]:
     """Name the try in its failure."""
     try:
         yield

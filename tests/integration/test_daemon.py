@@ -59,25 +59,25 @@ def start(node: Daemon, name: str, *options: str, command: tuple[str, ...] = SLE
     return int(state(node, name)["Pid"])
 
 
-def alive(pid: int) -> bool:
+def is_alive(pid: int) -> bool:
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] not in "ZX"
     except OSError:
         return False
 
 
-def children(pid: int) -> list[int]:
+def child_pids(pid: int) -> list[int]:
     return [int(word) for word in run("ps", "-o", "pid=", "--ppid", str(pid), check=False).split()]
 
 
-def manager_of(node: Daemon) -> int:
+def manager_pid(node: Daemon) -> int:
     """Return the PID of the manager process once it serves requests."""
     node.ask("/nodes")
     return until(node.manager, "the manager runs") or 0
 
 
 @contextmanager
-def following(node: Daemon, *arguments: str) -> Iterator[subprocess.Popen[str]]:
+def background_docker(node: Daemon, *arguments: str) -> Iterator[subprocess.Popen[str]]:
     """A docker command that goes on, ended afterwards."""
     with subprocess.Popen(
         ["docker", "-H", node.url, *arguments], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
@@ -88,51 +88,51 @@ def following(node: Daemon, *arguments: str) -> Iterator[subprocess.Popen[str]]:
             process.kill()
 
 
-def test_sigterm_stops_the_daemon_and_nothing_else(node: Daemon) -> None:
+def test_sigterm_stops_daemon_but_not_containers(node: Daemon) -> None:
     pid = start(node, "web")
     assert node.process is not None
-    manager, started = manager_of(node), children(node.process.pid)
+    manager, started = manager_pid(node), child_pids(node.process.pid)
     assert manager in started
     assert (node.state / "manager.sock").exists()
     assert node.stop() == 0
     assert not node.socket.exists()
     assert not (node.state / "manager.sock").exists()
-    assert not any(alive(child) for child in started)
-    assert alive(pid)
+    assert not any(is_alive(child) for child in started)
+    assert is_alive(pid)
     assert "Traceback" not in node.tail(1000)
     node.start()
     assert (state(node, "web")["Pid"], state(node, "web")["Running"]) == (pid, True)
 
 
-def test_a_killed_manager_comes_back(node: Daemon) -> None:
+def test_killed_manager_is_restarted(node: Daemon) -> None:
     pid = start(node, "web")
     assert node.process is not None
-    daemon_pid, manager = node.process.pid, manager_of(node)
+    daemon_pid, manager = node.process.pid, manager_pid(node)
     node.docker("secret", "create", "kept", "-", stdin="x")
     os.kill(manager, signal.SIGKILL)
-    until(lambda: not alive(manager), "it ended")
+    until(lambda: not is_alive(manager), "it ended")
     assert node.docker("secret", "ls", "--format", "{{.Name}}") == "kept\n"
-    assert manager_of(node) != manager
+    assert manager_pid(node) != manager
     assert (node.process.pid, state(node, "web")["Pid"]) == (daemon_pid, pid)
     assert node.process.poll() is None
     node.docker("secret", "rm", "kept")
 
-    def told() -> bool:
+    def receives_cluster_events() -> bool:
         node.docker("secret", "create", "new", "-", stdin="x")
         node.docker("secret", "rm", "new")
         return "secret create" in node.docker("events", "--since", "1m", "--until", "0s", "--filter", "secret=new")
 
-    until(told, "the cluster's events are heard again")
+    until(receives_cluster_events, "the cluster's events are heard again")
 
 
-def test_an_answer_that_breaks_off_does_not_look_complete(node: Daemon) -> None:
+def test_truncated_stream_makes_the_client_fail(node: Daemon) -> None:
     with closing(Services(node)) as services:
         services.create("talker", command=("sh", "-c", "while :; do echo x; sleep 0.05; done"))
         services.until_running("talker", 1)
-        with following(node, "service", "logs", "-f", "talker") as logs:
+        with background_docker(node, "service", "logs", "-f", "talker") as logs:
             assert logs.stdout is not None
             assert logs.stdout.readline()
-            os.kill(manager_of(node), signal.SIGKILL)
+            os.kill(manager_pid(node), signal.SIGKILL)
             until(lambda: logs.poll() is not None, "the client notices")
             assert logs.returncode != 0
         services.remove("talker")
@@ -141,9 +141,9 @@ def test_an_answer_that_breaks_off_does_not_look_complete(node: Daemon) -> None:
 def test_sigterm_in_the_middle_of_requests_is_clean(node: Daemon) -> None:
     start(node, "web", command=("sh", "-c", "while :; do echo x; sleep 0.05; done"))
     with (
-        following(node, "logs", "-f", "web") as logs,
-        following(node, "events") as events,
-        following(node, "stats", "web"),  # Docker's client goes on asking after the stream's end
+        background_docker(node, "logs", "-f", "web") as logs,
+        background_docker(node, "events") as events,
+        background_docker(node, "stats", "web"),  # Docker's client goes on asking after the stream's end
     ):
         assert logs.stdout is not None
         assert logs.stdout.readline() == "x\n"
@@ -153,27 +153,27 @@ def test_sigterm_in_the_middle_of_requests_is_clean(node: Daemon) -> None:
     assert "Traceback" not in node.tail(1000)
 
 
-def test_a_killed_daemons_containers_are_taken_over(node_with_former_cgroup: Daemon) -> None:
+def test_restarted_daemon_adopts_running_containers(node_with_former_cgroup: Daemon) -> None:
     node = node_with_former_cgroup
     pid = start(node, "ticker", command=("sh", "-c", "i=0; while :; do i=$((i+1)); echo tick $i; sleep 0.05; done"))
     echo = start(node, "echo", "-i", command=("sh", "-c", ECHO))
     start(node, "paused")
     node.docker("pause", "paused")
-    manager = manager_of(node)
+    manager = manager_pid(node)
     node.kill()
-    until(lambda: not alive(manager), "the manager ends with its daemon")
-    assert alive(pid)
+    until(lambda: not is_alive(manager), "the manager ends with its daemon")
+    assert is_alive(pid)
     node.new = False  # how the next daemon starts does not matter
     node.flags = ()
     node.start()
     assert [state(node, name)["Pid"] for name in ("ticker", "echo")] == [pid, echo]
     assert state(node, "paused")["Status"] == "paused"
-    with following(node, "logs", "-f", "ticker") as logs:
+    with background_docker(node, "logs", "-f", "ticker") as logs:
         assert logs.stdout is not None
         lines = [logs.stdout.readline() for _ in range(60)]
     assert lines == [f"tick {number}\n" for number in range(1, 61)]
     assert node.docker("exec", "ticker", "echo", "here") == "here\n"
-    with following(node, "attach", "echo") as attached:
+    with background_docker(node, "attach", "echo") as attached:
         assert attached.stdin is not None
         assert attached.stdout is not None
         attached.stdin.write("you\n")
@@ -185,7 +185,7 @@ def test_a_killed_daemons_containers_are_taken_over(node_with_former_cgroup: Dae
     assert state(node, "echo")["ExitCode"] == 0
 
 
-def test_what_ended_without_a_daemon_is_told_by_the_next(node: Daemon) -> None:
+def test_exits_during_daemon_downtime_are_handled_after_restart(node: Daemon) -> None:
     waiting = {"plain": (), "again": ("--restart", "always"), "gone": ("--rm",)}
     pids = {name: start(node, name, *options, command=("sh", "-c", UNTIL_GO)) for name, options in waiting.items()}
     victim = start(node, "victim")
@@ -193,7 +193,7 @@ def test_what_ended_without_a_daemon_is_told_by_the_next(node: Daemon) -> None:
     for pid in pids.values():
         Path(f"/proc/{pid}/root/go").touch()
     os.kill(victim, signal.SIGKILL)
-    until(lambda: not any(alive(pid) for pid in (*pids.values(), victim)), "they have ended")
+    until(lambda: not any(is_alive(pid) for pid in (*pids.values(), victim)), "they have ended")
     node.start()
     assert node.docker("wait", "plain", "victim") == "7\n137\n", "their monitors may tell a moment after the end"
     ended = state(node, "plain")
@@ -203,7 +203,7 @@ def test_what_ended_without_a_daemon_is_told_by_the_next(node: Daemon) -> None:
     until(lambda: node.docker("logs", "again").count("after") > 1, "the restart policy goes on")
 
 
-def test_a_second_daemon_on_the_same_folders_is_refused(node: Daemon) -> None:
+def test_second_daemon_on_the_same_directories_is_refused(node: Daemon) -> None:
     for name in ("root", "state"):
         other = node.folder / "other"
         folders = {"root": other / "root", "state": other / "state", name: node.folder / name}
@@ -218,7 +218,7 @@ def test_a_second_daemon_on_the_same_folders_is_refused(node: Daemon) -> None:
     assert node.curl("/_ping") == "OK"
 
 
-def test_other_local_users_reach_no_containers_files(node: Daemon) -> None:
+def test_unprivileged_users_cannot_read_container_files(node: Daemon) -> None:
     """Also below a root folder that was made when every user could pass it."""
     start(node, "web", "-v", "data:/data", command=("sh", "-c", "echo x | tee /data/file /tmp/file; exec sleep 100000"))
     rootfs = node.root / "rootfs" / node.docker("ps", "-q", "--no-trunc").strip()

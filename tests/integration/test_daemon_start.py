@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness import warm
-from tests.harness.certificates import Authority
+from tests.harness.certificates import CertificateAuthority
 from tests.harness.daemon import REPO, Daemon, daemon
 from tests.harness.images import busybox_archive
 from tests.harness.machine import run
@@ -36,7 +36,7 @@ def launch(host: Daemon, *flags: str) -> subprocess.CompletedProcess[str]:
     return subprocess.CompletedProcess(command, process.returncode, output, errors)
 
 
-def refused(host: Daemon, *flags: str) -> str:
+def startup_error(host: Daemon, *flags: str) -> str:
     """The sentence with which a daemon with these flags ends."""
     done = launch(host, *flags)
     said = [line for line in done.stderr.splitlines() if not line.startswith("{")]
@@ -66,18 +66,18 @@ def refused(host: Daemon, *flags: str) -> str:
         (["--hosts", "tcp://127.0.0.1:2375"], "needs mutual TLS: give --tls-ca, --tls-cert, --tls-key too"),
     ],
 )
-def test_a_daemon_that_cannot_start_says_why(host: Daemon, flags: list[str], words: str) -> None:
-    assert words in refused(host, *flags)
+def test_startup_failure_explains_why(host: Daemon, flags: list[str], words: str) -> None:
+    assert words in startup_error(host, *flags)
 
 
-def test_a_root_on_a_file_system_without_overlays_is_refused(host: Daemon) -> None:
+def test_root_on_overlayfs_is_refused(host: Daemon) -> None:
     point, *layers = (host.folder / name for name in ("overlay", "lower", "upper", "work"))
     for folder in (point, *layers):
         folder.mkdir()
     options = ",".join(f"{layer.name}dir={layer}" for layer in layers)
     run("mount", "-t", "overlay", "overlay", "-o", options, str(point))
     try:
-        assert "a --root on ext4, xfs, btrfs or tmpfs, not on an overlayfs" in refused(host, "--root", str(point))
+        assert "a --root on ext4, xfs, btrfs or tmpfs, not on an overlayfs" in startup_error(host, "--root", str(point))
     finally:
         run("umount", str(point))
 
@@ -87,7 +87,9 @@ def test_a_root_that_cannot_be_written_is_refused(host: Daemon) -> None:
     point.mkdir()
     run("mount", "-t", "tmpfs", "-o", "ro", "x", str(point))
     try:
-        assert f"the root folder {point} cannot be used (Read-only file system)" in refused(host, "--root", str(point))
+        assert f"the root folder {point} cannot be used (Read-only file system)" in startup_error(
+            host, "--root", str(point)
+        )
     finally:
         run("umount", str(point))
 
@@ -103,36 +105,36 @@ def test_check_prints_the_settings_and_starts_nothing(host: Daemon) -> None:
 
 
 @pytest.fixture(scope="module")
-def authority(host: Daemon) -> Authority:
-    made = Authority(host.folder / "pki")
+def authority(host: Daemon) -> CertificateAuthority:
+    made = CertificateAuthority(host.folder / "pki")
     made.issue("server", use="server")
     made.issue("client", use="client")
     return made
 
 
-def tls_flags(authority: Authority, key: str = "server") -> list[str]:
+def tls_flags(authority: CertificateAuthority, key: str = "server") -> list[str]:
     folder = authority.folder
     return [f"--tls-ca={authority.file}", f"--tls-cert={folder}/server.pem", f"--tls-key={folder}/{key}-key.pem"]
 
 
-def test_a_taken_port_is_said(host: Daemon, authority: Authority) -> None:
+def test_port_in_use_is_reported(host: Daemon, authority: CertificateAuthority) -> None:
     with socket_in(Path("/run/netns") / host.netns, "127.0.0.1:2377"):
-        said = refused(host, "--hosts", "tcp://127.0.0.1:2377", *tls_flags(authority))
+        said = startup_error(host, "--hosts", "tcp://127.0.0.1:2377", *tls_flags(authority))
     assert said == "shoald: cannot listen on tcp://127.0.0.1:2377: Address already in use"
 
 
-def test_a_key_of_another_certificate_is_said(host: Daemon, authority: Authority) -> None:
-    said = refused(host, "--hosts", "tcp://127.0.0.1:2377", *tls_flags(authority, "client"))
+def test_mismatched_tls_key_is_reported(host: Daemon, authority: CertificateAuthority) -> None:
+    said = startup_error(host, "--hosts", "tcp://127.0.0.1:2377", *tls_flags(authority, "client"))
     assert "cannot be used" in said
     assert "the key is the certificate's" in said
 
 
-def test_a_socket_of_another_daemon_is_not_taken_away(host: Daemon) -> None:
+def test_socket_in_use_is_not_replaced(host: Daemon) -> None:
     path = host.folder / "other.sock"
     with socket.socket(socket.AF_UNIX) as other:
         other.bind(str(path))
         other.listen()
-        assert f"another daemon already listens on unix://{path}" in refused(host, "--hosts", f"unix://{path}")
+        assert f"another daemon already listens on unix://{path}" in startup_error(host, "--hosts", f"unix://{path}")
     assert path.exists()
 
 
@@ -146,8 +148,8 @@ def serving(host: Daemon, *flags: str) -> Iterator[None]:
         assert host.stop() == 0
 
 
-def test_tcp_is_for_clients_with_a_certificate_of_the_ca(host: Daemon, authority: Authority) -> None:
-    stranger = Authority(host.folder / "stranger")
+def test_tcp_requires_client_certificate_from_the_ca(host: Daemon, authority: CertificateAuthority) -> None:
+    stranger = CertificateAuthority(host.folder / "stranger")
     stranger.issue("client", use="client")
 
     def docker(ca: Path, pki: Path | None) -> subprocess.CompletedProcess[str]:
@@ -174,7 +176,7 @@ def test_tcp_is_for_clients_with_a_certificate_of_the_ca(host: Daemon, authority
     assert "Traceback" not in host.tail(1000)
 
 
-def test_a_strict_umask_and_few_files_reach_no_container() -> None:
+def test_containers_do_not_inherit_daemon_umask_or_nofile_limit() -> None:
     with daemon(start=False, new=True) as made:
         before, (soft, hard) = os.umask(0o077), resource.getrlimit(resource.RLIMIT_NOFILE)
         resource.setrlimit(resource.RLIMIT_NOFILE, (200, hard))
@@ -193,7 +195,7 @@ def test_a_strict_umask_and_few_files_reach_no_container() -> None:
         assert made.docker("run", "--rm", "busybox", "sh", "-c", "ulimit -Sn").strip() == "1024"
 
 
-def test_a_node_alone_has_no_library_for_certificates_and_keys_in_its_memory() -> None:
+def test_standalone_node_does_not_load_cryptography_library() -> None:
     with daemon(new=True) as alone:
         assert alone.process is not None
         until(lambda: "session begins" in alone.tail(), "its session")

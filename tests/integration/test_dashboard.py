@@ -20,8 +20,10 @@ from tests.harness.wait import until
 from worker.tunnel import usage
 
 # The page's files are built by Node.js, which a machine with these tests need not have.
-RUN = "import sys; from pathlib import Path; from common import dashboard; dashboard.FOLDER = Path(sys.argv.pop(1))\n"
-RUN += "from shoal.__main__ import main; main()"
+LAUNCH_SCRIPT = (
+    "import sys; from pathlib import Path; from common import dashboard; dashboard.FOLDER = Path(sys.argv.pop(1))\n"
+)
+LAUNCH_SCRIPT += "from shoal.__main__ import main; main()"
 
 
 @pytest.fixture(scope="module")
@@ -33,12 +35,12 @@ def built(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 async def start(daemon: Daemon, folder: Path, *options: str) -> asyncio.subprocess.Process:
     return await asyncio.create_subprocess_exec(
-        sys.executable, "-c", RUN, str(folder), "-H", daemon.url, "dashboard", "--no-browser", *options,
+        sys.executable, "-c", LAUNCH_SCRIPT, str(folder), "-H", daemon.url, "dashboard", "--no-browser", *options,
         cwd=REPO, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.PIPE,
     )  # fmt: skip
 
 
-class Page:
+class DashboardClient:
     def __init__(self, address: URL, session: ClientSession) -> None:
         self.address, self.session = address, session
 
@@ -56,7 +58,7 @@ class Page:
 
 
 @asynccontextmanager
-async def opened(daemon: Daemon, folder: Path) -> AsyncIterator[Page]:
+async def open_dashboard(daemon: Daemon, folder: Path) -> AsyncIterator[DashboardClient]:
     """Ctrl-C ends it without a word, whatever is open."""
     process = await start(daemon, folder)
     assert process.stdout is not None
@@ -69,7 +71,7 @@ async def opened(daemon: Daemon, folder: Path) -> AsyncIterator[Page]:
         async with ClientSession() as session:
             async with session.get(address) as answer:
                 assert (answer.status, await answer.text()) == (200, "<title>Shoal</title>")
-            page = Page(URL(address), session)
+            page = DashboardClient(URL(address), session)
             ticket = URL(page.address.fragment).query["ticket"]
             token = (await page.json("POST", "/dashboard/session", {"ticket": ticket}))["token"]
             session.headers["Authorization"] = f"Bearer {token}"
@@ -83,8 +85,8 @@ async def opened(daemon: Daemon, folder: Path) -> AsyncIterator[Page]:
             await process.wait()
 
 
-async def test_the_cluster_live(shoald: Daemon, services: Services, built: Path) -> None:
-    async with opened(shoald, built) as page, page.ask("GET", "/shoal/v1/cluster/watch") as lines:
+async def test_watch_streams_cluster_changes(shoald: Daemon, services: Services, built: Path) -> None:
+    async with open_dashboard(shoald, built) as page, page.ask("GET", "/shoal/v1/cluster/watch") as lines:
         first = json.loads(await lines.content.readline())
         [node] = first["nodes"]
         told = await page.json("GET", "/dashboard/session")
@@ -109,13 +111,13 @@ def unsampled_daemon() -> Iterator[Daemon]:
         yield made
 
 
-async def test_streams_by_web_sockets(unsampled_daemon: Daemon, built: Path) -> None:
+async def test_streams_are_available_over_websockets(unsampled_daemon: Daemon, built: Path) -> None:
     """A browser opens six connections of the other kind, for all tabs together."""
     shoald = unsampled_daemon
     container = shoald.docker("run", "-d", "--tty", "busybox", "echo", "hello").strip()
     shoald.docker("wait", container)
-    async with opened(shoald, built) as page:
-        async with page.socket("/shoal/v1/cluster/watch") as lines, page.socket(usage.CLUSTER) as used:
+    async with open_dashboard(shoald, built) as page:
+        async with page.socket("/shoal/v1/cluster/watch") as lines, page.socket(usage.CLUSTER_USAGE_PATH) as used:
             line = b""
             while not line.endswith(b"\n"):
                 line += await lines.receive_bytes()
@@ -130,16 +132,16 @@ async def test_streams_by_web_sockets(unsampled_daemon: Daemon, built: Path) -> 
     shoald.docker("rm", container)
 
 
-async def test_what_tasks_use(shoald: Daemon, services: Services, built: Path) -> None:
+async def test_usage_stream_reports_task_cpu_and_memory(shoald: Daemon, services: Services, built: Path) -> None:
     """Two pages see the same figures: the nodes are asked once for both."""
     create = ("service", "create", "-d", "--stop-signal", "KILL", "--name", "busy", "busybox")
     shoald.docker(*create, "sh", "-c", "while sleep 0.05; do seq 10000 >/dev/null; done")
     until(lambda: "Running" in shoald.docker("service", "ps", "busy"), "the task runs")
     [task] = services.tasks("busy")
     async with (
-        opened(shoald, built) as page,
-        page.ask("GET", usage.CLUSTER) as one,
-        page.ask("GET", usage.CLUSTER) as other,
+        open_dashboard(shoald, built) as page,
+        page.ask("GET", usage.CLUSTER_USAGE_PATH) as one,
+        page.ask("GET", usage.CLUSTER_USAGE_PATH) as other,
     ):
         told: dict[str, Any] = {"tasks": {}}
         while task["ID"] not in told["tasks"]:
@@ -150,9 +152,9 @@ async def test_what_tasks_use(shoald: Daemon, services: Services, built: Path) -
     assert 0 < memory < told["nodes"][task["NodeID"]][1]
 
 
-async def test_a_terminal(shoald: Daemon, built: Path) -> None:
+async def test_exec_terminal_over_websocket(shoald: Daemon, built: Path) -> None:
     container = shoald.docker("run", "-d", "busybox", "sleep", "1000").strip()
-    async with opened(shoald, built) as page:
+    async with open_dashboard(shoald, built) as page:
         wish = {"Cmd": ["sh"], "Tty": True, "AttachStdin": True, "AttachStdout": True, "AttachStderr": True}
         id = (await page.json("POST", f"/containers/{container}/exec", wish))["Id"]
         async with page.socket(f"/dashboard/exec/{id}") as socket:
@@ -169,13 +171,13 @@ async def test_a_terminal(shoald: Daemon, built: Path) -> None:
     shoald.docker("rm", "-f", container)
 
 
-async def test_a_file_is_planned_and_deployed(shoald: Daemon, services: Services, built: Path) -> None:
+async def test_compose_file_is_planned_and_deployed(shoald: Daemon, services: Services, built: Path) -> None:
     text = (
         "services:\n  web:\n    image: busybox\n    command: sleep 1000\n    stop_signal: KILL\n    configs: [site]\n"
         "    environment: [A=$MISSING]\n"
     )
     text += "configs:\n  site:\n    content: <b>hello</b>\n"
-    async with opened(shoald, built) as page:
+    async with open_dashboard(shoald, built) as page:
         made = await page.json("POST", "/dashboard/project", {"name": "shop", "text": text})
         plan = await page.json("POST", "/shoal/v1/cluster/stacks/shop?dry-run=1", made["deployment"])
         assert {step["Name"]: step["Action"] for step in plan["Steps"]}["shop_web"] == "create"
@@ -186,9 +188,9 @@ async def test_a_file_is_planned_and_deployed(shoald: Daemon, services: Services
     assert shoald.shoal("stack", "rm", "shop").returncode == 0
 
 
-async def test_all_faults_of_a_file_come_with_their_lines(shoald: Daemon, built: Path) -> None:
+async def test_all_compose_errors_are_reported_with_line_numbers(shoald: Daemon, built: Path) -> None:
     text = "services:\n  web:\n    image: busybox\n    ports: ['99999']\n  db:\n    image: busybox\n    tty: maybe\n"
-    async with opened(shoald, built) as page:
+    async with open_dashboard(shoald, built) as page:
         async with page.ask("POST", "/dashboard/project", json={"name": "shop", "text": text}) as answer:
             assert answer.status == 400
             ports, tty = (await answer.json())["message"].splitlines()
@@ -199,7 +201,7 @@ async def test_all_faults_of_a_file_come_with_their_lines(shoald: Daemon, built:
             assert "cannot read /etc/passwd" in (await answer.json())["message"]
 
 
-async def test_without_its_files_it_says_how_to_get_them(shoald: Daemon, tmp_path: Path) -> None:
+async def test_missing_assets_error_explains_how_to_build_them(shoald: Daemon, tmp_path: Path) -> None:
     process = await start(shoald, tmp_path)
     _, errors = await process.communicate()
     assert process.returncode == 1

@@ -11,41 +11,41 @@ from aiohttp import web
 from yarl import URL
 
 from common import caller, dashboard, http, tickets, users
-from common.dashboard import TICKET
+from common.dashboard import TICKET_PATH
 from manager.api.users import PATH
 from manager.state import credentials
-from tests.harness.users import Door, door
-from worker.api.dashboard import session
+from tests.harness.users import UserApi, serve_user_api
+from worker.api.dashboard import get_session
 
-ELSEWHERE = {"Sec-Fetch-Site": "cross-site", "Sec-Fetch-Mode": "navigate"}
+CROSS_SITE_HEADERS = {"Sec-Fetch-Site": "cross-site", "Sec-Fetch-Mode": "navigate"}
 
 
-async def _who(_: web.Request) -> web.Response:
-    return http.answer(caller.present())
+async def _echo_caller(_: web.Request) -> web.Response:
+    return http.json_response(caller.current())
 
 
 @pytest.fixture
 async def at(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(dashboard, "FOLDER", tmp_path / "dist")
+    monkeypatch.setattr(dashboard, "DIST_DIR", tmp_path / "dist")
     (tmp_path / "dist").mkdir()
     (tmp_path / "dist/index.html").write_text("<title>Shoal</title>")
-    routes = [web.route("*", "/info", _who), web.get("/dashboard/session", session)]
-    async with door(tmp_path, lambda _: routes, page=True) as made:
+    routes = [web.route("*", "/info", _echo_caller), web.get("/dashboard/session", get_session)]
+    async with serve_user_api(tmp_path, lambda _: routes, page=True) as made:
         yield made
 
 
-async def said(asked: Any) -> tuple[int, str]:
+async def status_and_message(asked: Any) -> tuple[int, str]:
     async with asked as answer:
         return answer.status, (await answer.json())["message"]
 
 
-async def test_everybody_gets_the_page_and_nothing_else(at: Door) -> None:
-    async with at.session(**ELSEWHERE) as browser:  # by a link on another site
+async def test_anonymous_client_gets_only_the_dashboard_page(at: UserApi) -> None:
+    async with at.session(**CROSS_SITE_HEADERS) as browser:  # by a link on another site
         async with browser.get("/dashboard") as answer:
             assert (str(answer.url.path), await answer.text()) == ("/dashboard/", "<title>Shoal</title>")
             assert answer.headers["X-Frame-Options"] == "DENY"
             assert answer.headers["Connection"] == "close"
-        assert (await said(browser.get("/info")))[0] == 403
+        assert (await status_and_message(browser.get("/info")))[0] == 403
     async with at.session() as browser:
         for path in (
             "/dashboard/session",
@@ -54,10 +54,10 @@ async def test_everybody_gets_the_page_and_nothing_else(at: Door) -> None:
             "/dashboard/..%2findex.html",
             "/v1.51/dashboard/",
         ):
-            assert (await said(browser.get(path)))[0] == 401
+            assert (await status_and_message(browser.get(path)))[0] == 401
 
 
-async def test_what_a_browser_sends_by_itself_opens_nothing(at: Door) -> None:
+async def test_cookies_do_not_authenticate_and_are_cleared(at: UserApi) -> None:
     """Its cookies go to all ports of the host, and those of earlier releases have tokens."""
     token = await at.token("alice", "admin")
     async with at.session(Cookie=f"shoal_token={token}; other=1") as browser:
@@ -70,43 +70,43 @@ async def test_what_a_browser_sends_by_itself_opens_nothing(at: Door) -> None:
             assert (await answer.json())["name"] == "alice"
 
 
-async def test_the_page_has_a_token_of_its_own_which_ends_with_the_one_it_was_had_for(at: Door) -> None:
+async def test_session_token_is_revoked_with_its_parent_token(at: UserApi) -> None:
     token = await at.token("ann", "view")
     async with at.session() as browser:
 
-        async def ask(method: str, shown: str, **headers: str) -> Any:
+        async def request_session(method: str, shown: str, **headers: str) -> Any:
             headers["Authorization"] = f"Bearer {shown}"
             async with browser.request(method, "/dashboard/session", headers=headers) as answer:
                 return answer.status, await answer.json() if answer.status != 204 else None
 
         async def status(method: str, shown: str, **headers: str) -> int:
-            return int((await ask(method, shown, **headers))[0])
+            return int((await request_session(method, shown, **headers))[0])
 
-        async def enter() -> str:
-            answer, made = await ask("POST", token)
+        async def log_in() -> str:
+            answer, made = await request_session("POST", token)
             assert answer == 200
             return str(made["token"])
 
         assert await status("POST", "shoal_wrong") == 401
         assert await status("POST", token, Origin="https://a.example") == 403
-        page, other, third = [await enter() for _ in range(3)]
+        page, other, third = [await log_in() for _ in range(3)]
         assert len({token, page, other, third}) == 4
-        assert (await ask("GET", page))[1]["user"]["name"] == "ann"
-        assert await ask("POST", page) == (200, {"token": page}), "it cannot make itself last longer"
+        assert (await request_session("GET", page))[1]["user"]["name"] == "ann"
+        assert await request_session("POST", page) == (200, {"token": page}), "it cannot make itself last longer"
         assert [await status("DELETE", page), await status("GET", token)] == [204, 200]
-        await becomes(lambda: status("GET", page), 401)
+        await wait_for_value(lambda: status("GET", page), 401)
         assert await status("DELETE", token) == 204, "what somebody made for a longer time stays"
-        (page_shown,) = [one for one in await at.call("GET", f"{PATH}/ann/tokens") if one["ID"] == _id(third)]
+        (page_shown,) = [one for one in await at.call("GET", f"{PATH}/ann/tokens") if one["ID"] == _token_id(third)]
         assert page_shown["Kind"] == "dashboard"
-        await at.call("DELETE", f"{PATH}/ann/tokens/{_id(third)}")
-        await becomes(lambda: status("GET", third), 401)
+        await at.call("DELETE", f"{PATH}/ann/tokens/{_token_id(third)}")
+        await wait_for_value(lambda: status("GET", third), 401)
         assert await status("GET", other) == 200
         await at.call("POST", f"{PATH}/ann/renew", {})
-        await becomes(lambda: status("GET", other), 401)
+        await wait_for_value(lambda: status("GET", other), 401)
 
 
-async def test_a_use_is_noted_and_lets_a_page_go_on(at: Door, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(credentials, "LIFE", timedelta(seconds=1000))
+async def test_token_use_is_recorded_and_extends_the_session(at: UserApi, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(credentials, "SESSION_LIFETIME", timedelta(seconds=1000))
     token = await at.token("ann", "view")
     async with at.session() as browser:
         async with browser.post("/dashboard/session", headers={"Authorization": f"Bearer {token}"}) as answer:
@@ -115,23 +115,23 @@ async def test_a_use_is_noted_and_lets_a_page_go_on(at: Door, monkeypatch: pytes
         async def tokens() -> dict[str, Any]:
             return {one["Kind"]: one for one in await at.call("GET", f"{PATH}/ann/tokens")}
 
-        async def used() -> bool:
+        async def use_extends_expiry() -> bool:
             async with browser.get("/info", headers={"Authorization": f"Bearer {page}"}) as answer:
                 assert answer.status == 200
             return (await tokens())["dashboard"]["Until"] > before["dashboard"]["Until"]
 
         before = await tokens()
-        monkeypatch.setattr(users, "NOTED", 0.0)
-        monkeypatch.setattr(credentials, "NOTED", timedelta(0))
-        await becomes(used, True)
+        monkeypatch.setattr(users, "USE_REPORT_INTERVAL", 0.0)
+        monkeypatch.setattr(credentials, "USE_RECORD_INTERVAL", timedelta(0))
+        await wait_for_value(use_extends_expiry, True)
         assert "UsedAt" in (await tokens())["token"]
 
 
-def _id(token: str) -> str:
-    return users.digest(token.encode()).hex()[:12]
+def _token_id(token: str) -> str:
+    return users.credential_digest(token.encode()).hex()[:12]
 
 
-async def becomes(ask: Callable[[], Awaitable[Any]], wanted: Any) -> None:
+async def wait_for_value(ask: Callable[[], Awaitable[Any]], wanted: Any) -> None:
     async with asyncio.timeout(60):
         while True:
             if await ask() == wanted:
@@ -139,33 +139,40 @@ async def becomes(ask: Callable[[], Awaitable[Any]], wanted: Any) -> None:
             await asyncio.sleep(0.05)
 
 
-async def test_a_ticket_is_good_once_soon_and_for_its_address(at: Door, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_ticket_is_single_use_short_lived_and_bound_to_its_url(
+    at: UserApi, monkeypatch: pytest.MonkeyPatch
+) -> None:
     token = await at.token("alice", "admin")
     async with at.session() as browser:
 
         async def ticket(**headers: str) -> str:
-            async with browser.post(TICKET, params={"for": "/info?a=b%2Fc"}, headers=headers) as answer:
+            async with browser.post(TICKET_PATH, params={"for": "/info?a=b%2Fc"}, headers=headers) as answer:
                 return str((await answer.json()).get("ticket", answer.status))
 
-        async def asked(address: str, method: str = "GET") -> int:
+        async def request_status(address: str, method: str = "GET") -> int:
             async with browser.request(method, URL(address, encoded=True)) as answer:
                 return answer.status
 
         ours = {"Authorization": f"Bearer {token}"}
         assert [await ticket(), await ticket(Origin="https://a.example", **ours)] == ["401", "403"]
         good = await ticket(**ours)
-        assert await asked(f"/info?a=b&ticket={good}") == 401
-        assert await asked(f"/info?a=b%2Fc&ticket={good}", "POST") == 401
-        assert [await asked(f"/info?a=b%2Fc&ticket={good}") for _ in range(2)] == [200, 401]
+        assert await request_status(f"/info?a=b&ticket={good}") == 401
+        assert await request_status(f"/info?a=b%2Fc&ticket={good}", "POST") == 401
+        assert [await request_status(f"/info?a=b%2Fc&ticket={good}") for _ in range(2)] == [200, 401]
         of_nobody = await ticket(**ours)
-        monkeypatch.setattr(tickets, "LIFE", 0.0)
-        assert await asked(f"/info?a=b%2Fc&ticket={await ticket(**ours)}") == 401
+        monkeypatch.setattr(tickets, "TICKET_LIFETIME", 0.0)
+        assert await request_status(f"/info?a=b%2Fc&ticket={await ticket(**ours)}") == 401
         await at.call("DELETE", f"{PATH}/alice")
-        assert await asked(f"/info?a=b%2Fc&ticket={of_nobody}") == 401
+        assert await request_status(f"/info?a=b%2Fc&ticket={of_nobody}") == 401
 
 
-async def test_a_daemon_without_the_page_says_how_to_get_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(dashboard, "FOLDER", tmp_path / "none")
-    async with door(tmp_path, lambda _: [web.route("*", "/info", _who)], page=True) as at, at.session() as browser:
-        status, sentence = await said(browser.get("/dashboard/"))
+async def test_missing_dashboard_build_returns_503_with_instructions(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(dashboard, "DIST_DIR", tmp_path / "none")
+    async with (
+        serve_user_api(tmp_path, lambda _: [web.route("*", "/info", _echo_caller)], page=True) as at,
+        at.session() as browser,
+    ):
+        status, sentence = await status_and_message(browser.get("/dashboard/"))
         assert (status, "make dashboard" in sentence) == (503, True)

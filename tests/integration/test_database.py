@@ -14,14 +14,14 @@ import pytest
 
 from examples.lab.host import REPO, Host
 from tests.harness.images import archive, busybox_layer, layer
-from tests.harness.lab import Formed, ask, containers, lab
+from tests.harness.lab import ClusterLab, call_host_api, lab, service_containers
 
 PORT = 2379
-PATIENCE = 300  # seconds, on a machine with too much work
-PUBLISHED = f"services: {{db: {{ports: ['{PORT}:{PORT}']}}}}\n"
-SOON = "volumes: {data: {x-shoal: {after: 15s}}}\n"
+TIMEOUT = 300  # seconds, on a machine with too much work
+PUBLISH_PORT_YAML = f"services: {{db: {{ports: ['{PORT}:{PORT}']}}}}\n"
+FAST_FAILOVER_YAML = "volumes: {data: {x-shoal: {after: 15s}}}\n"
 # Writes one number after the other, by another host after each failure, and notes those that were acknowledged.
-WRITER = """
+WRITER_SCRIPT = """
 import base64, http.client, json, sys, time, urllib.request
 port, noted, *hosts = sys.argv[1:]
 number = 0
@@ -41,12 +41,12 @@ with open(noted, "a", buffering=1) as file:
 
 
 @pytest.fixture(scope="module")
-def made() -> Iterator[Formed]:
+def made() -> Iterator[ClusterLab]:
     with lab(managers=3, workers=1) as formed:
         yield formed
 
 
-def debian() -> bytes:
+def debian_archive() -> bytes:
     """As much of Debian as the members need, with etcd: an archive of the image that the example builds on."""
     files: dict[str, bytes | str | None] = dict.fromkeys(("lib", "lib64", "usr", "usr/bin"))
     for program in map(shutil.which, ("etcd", "etcdctl", "getent")):
@@ -57,36 +57,36 @@ def debian() -> bytes:
     return archive([busybox_layer(), layer(files)], ["debian:13-slim"])
 
 
-def members(made: Formed) -> dict[str, Host]:
+def healthy_members(made: ClusterLab) -> dict[str, Host]:
     """Hosts by the names of the members that run on them and are healthy."""
     wish = {"label": ["com.docker.swarm.service.name=shop_db"], "health": ["healthy"]}
     found = {}
     for host in made.hosts:
-        for container in ask(host, "/containers/json", filters=wish) if host.state() == "running" else ():
+        for container in call_host_api(host, "/containers/json", filters=wish) if host.state() == "running" else ():
             found[container["Names"][0].split(".")[1]] = host
     return found
 
 
-def all_members(made: Formed) -> dict[str, Host]:
+def wait_for_all_members(made: ClusterLab) -> dict[str, Host]:
     """The same, once all three are healthy at a time."""
     found: dict[str, Host] = {}
 
-    def there() -> bool:
+    def are_all_healthy() -> bool:
         found.clear()
-        found.update(members(made))
+        found.update(healthy_members(made))
         return len(found) == 3
 
-    made.cluster.until(there, "all members are healthy", timeout=PATIENCE)
+    made.cluster.until(are_all_healthy, "all members are healthy", timeout=TIMEOUT)
     return found
 
 
 @contextmanager
-def writing(made: Formed, noted: Path) -> Iterator[Callable[[], set[int]]]:
+def background_writer(made: ClusterLab, noted: Path) -> Iterator[Callable[[], set[int]]]:
     """Gives the numbers that were acknowledged so far."""
-    enter = ["nsenter", f"--target={made.rack.alive().pid}", "--net", "--"]
+    enter = ["nsenter", f"--target={made.rack.require_init().pid}", "--net", "--"]
     hosts = [host.ip for host in made.hosts]
     noted.touch()
-    writer = subprocess.Popen([*enter, sys.executable, "-c", WRITER, str(PORT), str(noted), *hosts])
+    writer = subprocess.Popen([*enter, sys.executable, "-c", WRITER_SCRIPT, str(PORT), str(noted), *hosts])
     try:
         yield lambda: {int(line) for line in noted.read_text().splitlines(keepends=True) if line.endswith("\n")}
     finally:
@@ -94,62 +94,62 @@ def writing(made: Formed, noted: Path) -> Iterator[Callable[[], set[int]]]:
         writer.wait()
 
 
-def stored(made: Formed, host: Host) -> set[int]:
+def stored_numbers(made: ClusterLab, host: Host) -> set[int]:
     everything = json.dumps({"key": "AA==", "range_end": "AA==", "keys_only": True})
     answer = made.outside("curl", "-sf", f"http://{host.ip}:{PORT}/v3/kv/range", "-d", everything)
     return {int(base64.b64decode(found["key"])) for found in json.loads(answer)["kvs"]}
 
 
-def update(host: Host) -> dict[str, str]:
-    status: dict[str, str] = ask(host, "/services/shop_db")["UpdateStatus"]
+def update_status(host: Host) -> dict[str, str]:
+    status: dict[str, str] = call_host_api(host, "/services/shop_db")["UpdateStatus"]
     return status
 
 
-def test_a_database_survives_the_loss_of_each_node(made: Formed, tmp_path: Path) -> None:
-    (tmp_path / "debian.tar").write_bytes(debian())
-    (tmp_path / "more.yaml").write_text(PUBLISHED)
+def test_a_database_survives_the_loss_of_each_node(made: ClusterLab, tmp_path: Path) -> None:
+    (tmp_path / "debian.tar").write_bytes(debian_archive())
+    (tmp_path / "more.yaml").write_text(PUBLISH_PORT_YAML)
     first = made.managers[0]
     first.docker("load", "--quiet", "-i", str(tmp_path / "debian.tar"))
     files = ("-f", str(REPO / "examples/database/compose.yaml"), "-f", str(tmp_path / "more.yaml"))
-    first.shoal("up", "-d", "-p", "shop", *files, timeout=PATIENCE)
+    first.shoal("up", "-d", "-p", "shop", *files, timeout=TIMEOUT)
     until = made.cluster.until
-    homes = all_members(made)
+    homes = wait_for_all_members(made)
 
-    with writing(made, tmp_path / "noted") as acknowledged:
+    with background_writer(made, tmp_path / "noted") as acknowledged:
 
         def until_written() -> None:
             before = len(acknowledged())
-            until(lambda: len(acknowledged()) > before + 20, "writes are acknowledged", timeout=PATIENCE)
+            until(lambda: len(acknowledged()) > before + 20, "writes are acknowledged", timeout=TIMEOUT)
 
         for host in homes.values():
             until_written()
             host.kill()
             until_written()
             host.start()
-            until(lambda: members(made) == homes, "each member is back where its data is", timeout=PATIENCE)
+            until(lambda: healthy_members(made) == homes, "each member is back where its data is", timeout=TIMEOUT)
 
         away = next(number for number, host in homes.items() if host is not first)
         homes[away].kill()
-        until(lambda: away not in members(made), "a member is away")
+        until(lambda: away not in healthy_members(made), "a member is away")
         first.docker("service", "update", "--detach", "--env-add", "NEW=1", "shop_db")
-        until(lambda: f"waits for shop_db.{away} to be healthy" in update(first)["Message"], "the update waits")
+        until(lambda: f"waits for shop_db.{away} to be healthy" in update_status(first)["Message"], "the update waits")
         until_written()
         homes[away].start()
-        until(lambda: update(first)["State"] == "completed", "the update is over", timeout=PATIENCE)
-        assert members(made) == homes
+        until(lambda: update_status(first)["State"] == "completed", "the update is over", timeout=TIMEOUT)
+        assert healthy_members(made) == homes
 
-        (tmp_path / "more.yaml").write_text(PUBLISHED + SOON)
-        first.shoal("up", "-d", "-p", "shop", *files, timeout=PATIENCE)
+        (tmp_path / "more.yaml").write_text(PUBLISH_PORT_YAML + FAST_FAILOVER_YAML)
+        first.shoal("up", "-d", "-p", "shop", *files, timeout=TIMEOUT)
         lost = next(number for number, host in homes.items() if host is not first)
         homes[lost].kill()
-        now = all_members(made)
+        now = wait_for_all_members(made)
         assert {*now.values()} == {*made.hosts} - {homes[lost]}, "another node has a new member"
         until_written()
         homes[lost].start()
-        made.cluster.until_ready(timeout=PATIENCE)
-        until(lambda: members(made) == now, "the old member has no place any more", timeout=PATIENCE)
-        assert containers(homes[lost], "shop_db") == []
+        made.cluster.until_ready(timeout=TIMEOUT)
+        until(lambda: healthy_members(made) == now, "the old member has no place any more", timeout=TIMEOUT)
+        assert service_containers(homes[lost], "shop_db") == []
         until_written()
         written = acknowledged()
     for host in now.values():  # one that has lost its leader a moment ago may refuse to answer
-        until(lambda host=host: written <= stored(made, host), f"{host.name} has all of it", timeout=PATIENCE)  # type: ignore[misc]
+        until(lambda host=host: written <= stored_numbers(made, host), f"{host.name} has all of it", timeout=TIMEOUT)  # type: ignore[misc]

@@ -10,7 +10,7 @@ import pytest
 
 from tests.harness.daemon import Daemon, daemon
 from tests.harness.images import busybox_archive
-from worker.runtime.cgroups import hierarchies
+from worker.runtime.cgroups import cgroup_hierarchies
 
 
 @pytest.fixture(scope="module")
@@ -22,7 +22,7 @@ def node() -> Iterator[Daemon]:
         yield made
 
 
-def test_containers_get_the_settings_where_they_ask_for_nothing_else(node: Daemon) -> None:
+def test_daemon_defaults_apply_unless_container_overrides_them(node: Daemon) -> None:
     shown = ("inspect", "--format", "{{.HostConfig.IpcMode}} {{.HostConfig.CgroupnsMode}}")
     command = ("busybox", "sh", "-c", "readlink /proc/self/ns/cgroup; grep docker /etc/hosts")
     node.docker("run", "--name", "plain", "--add-host", "docker:host-gateway", *command)
@@ -34,8 +34,10 @@ def test_containers_get_the_settings_where_they_ask_for_nothing_else(node: Daemo
     assert node.docker(*shown, "asking") == "private host\n"
 
 
-@pytest.mark.skipif(hierarchies().version == 2, reason="with version 2 every container has a namespace of its own")
-def test_who_cannot_use_a_control_group_namespace_gets_none(node: Daemon) -> None:
+@pytest.mark.skipif(
+    cgroup_hierarchies().version == 2, reason="with version 2 every container has a namespace of its own"
+)
+def test_privileged_and_old_api_containers_use_host_cgroup_namespace(node: Daemon) -> None:
     shown = ("inspect", "--format", "{{.HostConfig.CgroupnsMode}}")
     node.docker("create", "--name", "privileged", "--privileged", "busybox")
     assert node.docker(*shown, "privileged") == "host\n"
@@ -44,7 +46,7 @@ def test_who_cannot_use_a_control_group_namespace_gets_none(node: Daemon) -> Non
     assert node.docker(*shown, old) == "host\n"
 
 
-def test_an_experimental_engine_is_offered_what_others_are_not(node: Daemon, tmp_path: Path) -> None:
+def test_experimental_daemon_supports_squashed_builds(node: Daemon, tmp_path: Path) -> None:
     (tmp_path / "Dockerfile").write_text("FROM busybox\nRUN readlink /proc/self/ns/cgroup > /a\nRUN touch /b\n")
     command = ["docker", "-H", node.url, "build", "-q", "--squash", "-t", "flat", str(tmp_path)]
     subprocess.run(command, env={**os.environ, "DOCKER_BUILDKIT": "0"}, check=True, timeout=120, capture_output=True)

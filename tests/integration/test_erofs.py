@@ -15,59 +15,59 @@ from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
 from common.errors import ShoalError
-from tests.harness.image_store import needs_images
-from worker.images.erofs.image import write_image
-from worker.images.layerwork import apply_stream
-from worker.images.tar.applier import Options
+from tests.harness.image_store import requires_erofs
+from worker.images.erofs.image import write_erofs_image
+from worker.images.layerwork import extract_tar
+from worker.images.tar.applier import ExtractOptions
 from worker.images.tar.tarformat import (
-    CHAR,
+    CHAR_DEVICE,
+    DIRECTORY,
     FIFO,
     FILE,
-    FOLDER,
     HARD_LINK,
     SYMLINK,
-    Entry,
+    TarEntry,
+    encode_header,
+    end_of_archive,
     padding,
-    trailer,
-    write_header,
 )
 from worker.runtime.syscalls import MS_RDONLY, mount, unmount
 
-pytestmark = needs_images
+pytestmark = requires_erofs
 NAMES = st.lists(st.sampled_from(["a", "b", "link", ".wh.a", ".wh..wh..opq", "n" * 200]), min_size=1, max_size=3)
-WAYS = st.sampled_from(["a", "/a", "../../b", "a/b", "link", "nowhere", "./b/../a", "t" * 600])
-KINDS = st.sampled_from([FILE, FILE, FOLDER, FOLDER, SYMLINK, HARD_LINK, FIFO, CHAR])
+LINK_TARGETS = st.sampled_from(["a", "/a", "../../b", "a/b", "link", "nowhere", "./b/../a", "t" * 600])
+ENTRY_TYPES = st.sampled_from([FILE, FILE, DIRECTORY, DIRECTORY, SYMLINK, HARD_LINK, FIFO, CHAR_DEVICE])
 XATTRS = st.dictionaries(st.sampled_from(["user.x", "trusted.y", "security.z"]), st.binary(max_size=40), max_size=2)
 
 
 @st.composite
-def entries(draw: st.DrawFn) -> tuple[Entry, bytes]:
-    kind = draw(KINDS)
+def entries(draw: st.DrawFn) -> tuple[TarEntry, bytes]:
+    kind = draw(ENTRY_TYPES)
     data = (
         draw(st.sampled_from([b"", b"text", b"d" * 5000, bytes(20_000), b"x" + bytes(9000)])) if kind == FILE else b""
     )
     return (
-        Entry(
+        TarEntry(
             name="/".join(draw(NAMES)),
             type=kind,
             mode=draw(st.sampled_from([0o644, 0o4755, 0o1777, 0])),
             uid=draw(st.sampled_from([0, 1000, 4_000_000])),
             mtime=draw(st.sampled_from([0.0, 1_700_000_000.0])),
             size=len(data),
-            link=draw(WAYS) if kind in (SYMLINK, HARD_LINK) else "",
-            major=draw(st.sampled_from([0, 1, 300])) if kind == CHAR else 0,
-            minor=draw(st.sampled_from([3, 70_000])) if kind == CHAR else 0,
-            xattrs=draw(XATTRS) if kind in (FILE, FOLDER) else {},
+            link=draw(LINK_TARGETS) if kind in (SYMLINK, HARD_LINK) else "",
+            major=draw(st.sampled_from([0, 1, 300])) if kind == CHAR_DEVICE else 0,
+            minor=draw(st.sampled_from([3, 70_000])) if kind == CHAR_DEVICE else 0,
+            xattrs=draw(XATTRS) if kind in (FILE, DIRECTORY) else {},
         ),
         data,
     )
 
 
-def packed(members: list[tuple[Entry, bytes]]) -> bytes:
-    return b"".join(write_header(entry) + data + padding(len(data)) for entry, data in members) + trailer()
+def build_tar(members: list[tuple[TarEntry, bytes]]) -> bytes:
+    return b"".join(encode_header(entry) + data + padding(len(data)) for entry, data in members) + end_of_archive()
 
 
-def shown(root: Path) -> dict[str, Any]:
+def describe_tree(root: Path) -> dict[str, Any]:
     """Everything below `root` that a container could tell; times aside of what the archive itself may not name: folders, whiteouts."""
     found = {}
     below = (Path(folder, name) for folder, *names in os.walk(root) for name in chain(*names))
@@ -95,7 +95,7 @@ def place() -> Iterator[Path]:
 
 
 @contextmanager
-def both(place: Path, archive: bytes) -> Iterator[tuple[Path | None, Path | None]]:
+def extract_and_mount(place: Path, archive: bytes) -> Iterator[tuple[Path | None, Path | None]]:
     """The archive extracted, and its image mounted; None for what refuses it."""
     work = Path(tempfile.mkdtemp(dir=place))
     extracted, image, point = work / "files", work / "image", work / "mounted"
@@ -103,8 +103,8 @@ def both(place: Path, archive: bytes) -> Iterator[tuple[Path | None, Path | None
     chunks = [archive[start : start + 5000] for start in range(0, len(archive), 5000)]
     results: list[Path | None] = []
     for make, result in (
-        (lambda: apply_stream(iter(chunks), extracted, Options()), extracted),
-        (lambda: write_image(iter(chunks), image, Options()), point),
+        (lambda: extract_tar(iter(chunks), extracted, ExtractOptions()), extracted),
+        (lambda: write_erofs_image(iter(chunks), image, ExtractOptions()), point),
     ):
         try:
             make()
@@ -123,21 +123,23 @@ def both(place: Path, archive: bytes) -> Iterator[tuple[Path | None, Path | None
 
 @settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(members=st.lists(entries(), max_size=8))
-@example(members=[(Entry("a", SYMLINK, link="b"), b""), (Entry("b/", FOLDER), b""), (Entry("a/x", FILE), b"")])
-@example(members=[(Entry("l", SYMLINK, link="/b"), b""), (Entry("b/", FOLDER), b""), (Entry("l/x", FILE), b""),
-                  (Entry("l", FOLDER), b""), (Entry("l/y", FILE), b"")])  # fmt: skip
-def test_an_image_is_what_extraction_makes(place: Path, members: list[tuple[Entry, bytes]]) -> None:
-    with both(place, packed(members)) as (extracted, image):
+@example(
+    members=[(TarEntry("a", SYMLINK, link="b"), b""), (TarEntry("b/", DIRECTORY), b""), (TarEntry("a/x", FILE), b"")]
+)
+@example(members=[(TarEntry("l", SYMLINK, link="/b"), b""), (TarEntry("b/", DIRECTORY), b""), (TarEntry("l/x", FILE), b""),
+                  (TarEntry("l", DIRECTORY), b""), (TarEntry("l/y", FILE), b"")])  # fmt: skip
+def test_an_image_is_what_extraction_makes(place: Path, members: list[tuple[TarEntry, bytes]]) -> None:
+    with extract_and_mount(place, build_tar(members)) as (extracted, image):
         assert (extracted is None) == (image is None)
         if extracted and image:
-            assert shown(image) == shown(extracted)
+            assert describe_tree(image) == describe_tree(extracted)
 
 
-def test_large_folders_and_many_links(place: Path) -> None:
-    members = [(Entry(f"d/{number:05}-{'é' * (number % 40)}", size=1), b"x") for number in range(3000)]
-    members += [(Entry(f"hard-{number}", HARD_LINK, link="d/00000-"), b"") for number in range(300)]
-    with both(place, packed(members)) as (extracted, image):
+def test_large_directories_and_many_hard_links(place: Path) -> None:
+    members = [(TarEntry(f"d/{number:05}-{'é' * (number % 40)}", size=1), b"x") for number in range(3000)]
+    members += [(TarEntry(f"hard-{number}", HARD_LINK, link="d/00000-"), b"") for number in range(300)]
+    with extract_and_mount(place, build_tar(members)) as (extracted, image):
         assert extracted
         assert image
-        assert shown(image) == shown(extracted)
+        assert describe_tree(image) == describe_tree(extracted)
         assert (image / "hard-7").stat().st_nlink == 301

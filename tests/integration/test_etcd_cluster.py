@@ -4,44 +4,46 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.harness.cluster import PATIENT, Team, team
+from tests.harness.cluster import LONG_HEARTBEAT_FLAGS, DaemonCluster, daemon_cluster
 from tests.harness.daemon import Daemon
-from tests.harness.etcd import Etcd, etcd
+from tests.harness.etcd import EtcdCluster, etcd
 from tests.harness.services import Services
 from tests.harness.wait import until
 
-STORE = "/shoal/v1/cluster/store"
+STORE_PATH = "/shoal/v1/cluster/store"
 
 
 @pytest.fixture
-def cluster() -> Iterator[Team]:
-    with team(3, 1, *PATIENT) as made:
+def cluster() -> Iterator[DaemonCluster]:
+    with daemon_cluster(3, 1, *LONG_HEARTBEAT_FLAGS) as made:
         made.load()
         yield made
 
 
-def place(one: Daemon) -> str:
+def current_store(one: Daemon) -> str:
     """Which store the daemon's manager serves from."""
     try:
-        return str(one.ask(STORE).get("store", ""))
+        return str(one.ask(STORE_PATH).get("store", ""))
     except (OSError, AssertionError):  # it is away, or starts
         return ""
 
 
-def move(cluster: Team, by: Daemon, store: str, *options: str) -> None:
+def migrate_store(cluster: DaemonCluster, by: Daemon, store: str, *options: str) -> None:
     told = by.shoal("cluster", "migrate", "--to", store, *options)
     assert told.returncode == 0, told.stderr
     until(
-        lambda: all(place(one) == store for one in cluster.daemons[:3]), f"all managers serve from {store}", every=0.1
+        lambda: all(current_store(one) == store for one in cluster.daemons[:3]),
+        f"all managers serve from {store}",
+        every=0.1,
     )
     cluster.until_nodes(by, 4, managers=3)
 
 
-def containers(cluster: Team) -> set[str]:
+def container_ids(cluster: DaemonCluster) -> set[str]:
     return {container["Id"] for one in cluster.daemons for container in one.ask("/containers/json")}
 
 
-def bad_days(cluster: Team, services: Services, server: Etcd) -> None:
+def kill_leaders(cluster: DaemonCluster, services: Services, server: EtcdCluster) -> None:
     """etcd's leader dies, then ours, then a manager starts again with nothing but its identity."""
     server.leader.kill()
     cluster[2].docker("service", "scale", "--detach", "web=5")
@@ -57,36 +59,36 @@ def bad_days(cluster: Team, services: Services, server: Etcd) -> None:
     services.until_running("web", 6)
 
 
-def come_and_go(cluster: Team) -> None:
+def promote_and_demote(cluster: DaemonCluster) -> None:
     """The worker becomes a manager, which has to find the state where its settings do not say, and a worker again."""
-    id, store = cluster.node_id(cluster[3]), place(cluster[0])
+    id, store = cluster.node_id(cluster[3]), current_store(cluster[0])
     cluster[0].docker("node", "promote", id)
     cluster.until_nodes(cluster[0], 4, managers=4)
-    until(lambda: place(cluster[3]) == store, "the new manager serves from where the others do", every=0.1)
+    until(lambda: current_store(cluster[3]) == store, "the new manager serves from where the others do", every=0.1)
     cluster[0].docker("node", "demote", id)
     cluster.until_nodes(cluster[0], 4, managers=3)
 
 
-def test_a_cluster_moves_to_etcd_and_back(cluster: Team) -> None:
+def test_cluster_migrates_to_etcd_and_back(cluster: DaemonCluster) -> None:
     first, services = cluster[0], Services(cluster[1])
     with etcd(3, inside=first.inside()) as server:
         try:
             services.create("web", "--replicas", "4")
             services.until_running("web", 4)
-            before = containers(cluster)
-            move(cluster, first, server.store, "--prefix", "/shoal/team")
+            before = container_ids(cluster)
+            migrate_store(cluster, first, server.store, "--prefix", "/shoal/team")
             assert not any((one.root / "raft").exists() for one in cluster.daemons)
-            assert containers(cluster) == before
-            bad_days(cluster, services, server)
+            assert container_ids(cluster) == before
+            kill_leaders(cluster, services, server)
             token = first.docker("swarm", "join-token", "-q", "worker")
             assert first.shoal("swarm", "rotate-key").returncode == 0
-            come_and_go(cluster)
-            assert before <= containers(cluster)
-            before = containers(cluster)
-            move(cluster, cluster[2], "raft")
-            assert containers(cluster) == before
+            promote_and_demote(cluster)
+            assert before <= container_ids(cluster)
+            before = container_ids(cluster)
+            migrate_store(cluster, cluster[2], "raft")
+            assert container_ids(cluster) == before
             assert {one.docker("swarm", "join-token", "-q", "worker") for one in cluster.daemons[:3]} == {token}
-            come_and_go(cluster)
+            promote_and_demote(cluster)
             server.kill()
             cluster[1].docker("service", "scale", "--detach", "web=2")
             services.until_running("web", 2)

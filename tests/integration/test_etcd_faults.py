@@ -13,29 +13,31 @@ import pytest
 from common.errors import Unavailable
 from manager.etcd.election import Election
 from manager.etcd.log import EtcdLog
-from manager.etcd.wire import after
-from tests.harness.etcd import Etcd, EtcdMember, etcd
+from manager.etcd.wire import prefix_end
+from tests.harness.etcd import EtcdCluster, EtcdMember, etcd
 from tests.harness.logs import Recorder, etcd_log
-from tests.harness.serving import working
+from tests.harness.serving import background_tasks
 from tests.harness.wait import eventually
 
 Replica = tuple[EtcdLog, Recorder]
 
 
 @pytest.fixture(scope="module")
-def cluster() -> Iterator[Etcd]:
+def cluster() -> Iterator[EtcdCluster]:
     with etcd(3) as running:
         yield running
 
 
 @pytest.fixture(autouse=True)
-def whole(cluster: Etcd) -> Iterator[None]:
+def whole(cluster: EtcdCluster) -> Iterator[None]:
     yield
     cluster.start()
 
 
 @asynccontextmanager
-async def replicas(cluster: Etcd, folder: Path, count: int = 3, **options: float) -> AsyncIterator[list[Replica]]:
+async def open_replicas(
+    cluster: EtcdCluster, folder: Path, count: int = 3, **options: float
+) -> AsyncIterator[list[Replica]]:
     """Each begins with another member of etcd."""
     async with AsyncExitStack() as stack:
         opened = []
@@ -47,7 +49,7 @@ async def replicas(cluster: Etcd, folder: Path, count: int = 3, **options: float
         yield opened
 
 
-class Load:
+class WriteLoad:
     """Writers on every replica that never write anything twice, and remember what was acknowledged."""
 
     def __init__(self, opened: list[Replica]) -> None:
@@ -65,7 +67,7 @@ class Load:
 
     async def during(self, fault: Callable[[], None]) -> None:
         """Let writers run before, during and after `fault`; they have to get through after it."""
-        async with working(*(self.write(log) for log, _ in self._opened for _ in range(4))):
+        async with background_tasks(*(self.write(log) for log, _ in self._opened for _ in range(4))):
             await self.goes_on()
             await asyncio.to_thread(fault)
             await self.goes_on()
@@ -83,32 +85,32 @@ class Load:
         assert self.acknowledged <= set(written)
 
 
-async def test_the_leading_member_of_etcd_is_killed_under_load(cluster: Etcd, tmp_path: Path) -> None:
-    async with replicas(cluster, tmp_path, snapshot_every=300) as opened:
-        load = Load(opened)
+async def test_no_writes_are_lost_when_etcd_leader_is_killed_under_load(cluster: EtcdCluster, tmp_path: Path) -> None:
+    async with open_replicas(cluster, tmp_path, snapshot_every=300) as opened:
+        load = WriteLoad(opened)
         for _ in range(2):
             await load.during(lambda: cluster.leader.kill())
             await load.check()
             await asyncio.to_thread(cluster.start)
 
 
-async def test_compaction_and_defragmentation_under_load(cluster: Etcd, tmp_path: Path) -> None:
+async def test_compaction_and_defragmentation_under_load(cluster: EtcdCluster, tmp_path: Path) -> None:
     def fault() -> None:
         for member in cluster.members * 3:
             member.compact()
             member.defragment()
 
-    async with replicas(cluster, tmp_path, snapshot_every=100) as opened:
-        load = Load(opened)
+    async with open_replicas(cluster, tmp_path, snapshot_every=100) as opened:
+        load = WriteLoad(opened)
         await load.during(fault)
         await load.check()
 
 
-async def test_a_member_that_hangs_is_left(cluster: Etcd, tmp_path: Path) -> None:
+async def test_client_fails_over_from_a_hung_etcd_member(cluster: EtcdCluster, tmp_path: Path) -> None:
     """The one that replica 0 watches and asks, stopped in mid-air: connections to it stay open and silent."""
     frozen = cluster.members[0]
-    async with replicas(cluster, tmp_path) as opened:
-        load = Load(opened)
+    async with open_replicas(cluster, tmp_path) as opened:
+        load = WriteLoad(opened)
         try:
             await load.during(frozen.pause)
             async with asyncio.timeout(20):
@@ -117,8 +119,8 @@ async def test_a_member_that_hangs_is_left(cluster: Etcd, tmp_path: Path) -> Non
             frozen.resume()
 
 
-async def test_a_watch_on_a_member_without_quorum_ends(cluster: Etcd, tmp_path: Path) -> None:
-    async with replicas(cluster, tmp_path, count=1, patience=2) as [(log, machine)]:
+async def test_requests_fail_without_etcd_quorum_and_recover_afterwards(cluster: EtcdCluster, tmp_path: Path) -> None:
+    async with open_replicas(cluster, tmp_path, count=1, patience=2) as [(log, machine)]:
         await log.propose(b"before")
         for member in cluster.members[1:]:
             await asyncio.to_thread(member.kill)
@@ -127,12 +129,12 @@ async def test_a_watch_on_a_member_without_quorum_ends(cluster: Etcd, tmp_path: 
         with pytest.raises(Unavailable, match=r"no member of etcd at .* answers|does not answer in time"):
             await log.barrier()
         await asyncio.to_thread(cluster.start)
-        await eventually_proposed(log, b"after")
+        await propose_with_retry(log, b"after")
         assert [data for data in machine.data if data != b"during"] == [b"before", b"after"]
 
 
-async def test_etcd_goes_away_and_comes_back(cluster: Etcd, tmp_path: Path) -> None:
-    async with replicas(cluster, tmp_path, count=2, patience=1) as opened:
+async def test_log_recovers_after_full_etcd_outage(cluster: EtcdCluster, tmp_path: Path) -> None:
+    async with open_replicas(cluster, tmp_path, count=2, patience=1) as opened:
         (log, _), _ = opened
         await log.propose(b"before", leading=True)
         await asyncio.to_thread(cluster.kill)
@@ -141,37 +143,37 @@ async def test_etcd_goes_away_and_comes_back(cluster: Etcd, tmp_path: Path) -> N
         ):
             await log.propose(b"during")
         async with asyncio.timeout(10):
-            await log.leadership(False)
+            await log.wait_for_leadership(False)
         assert not log.is_leader()
         await asyncio.to_thread(cluster.start)
-        load = Load(opened)
+        load = WriteLoad(opened)
         await load.during(lambda: None)
         await load.check()
         await eventually(lambda: any(each.is_leader() for each, _ in opened))
 
 
-def candidates(election: Election) -> tuple[bytes, bytes]:
+def candidate_key_range(election: Election) -> tuple[bytes, bytes]:
     """The range of their keys."""
-    return election._keys.election, after(election._keys.election)
+    return election._keys.election, prefix_end(election._keys.election)
 
 
-async def test_a_lost_lease_passes_leadership_on(cluster: Etcd, tmp_path: Path) -> None:
-    async with replicas(cluster, tmp_path, count=2) as ((log, _), (other, _)):
-        election = log._running().election
+async def test_revoked_lease_transfers_leadership(cluster: EtcdCluster, tmp_path: Path) -> None:
+    async with open_replicas(cluster, tmp_path, count=2) as ((log, _), (other, _)):
+        election = log._require_components().election
         assert log.is_leader()
         await election._client.revoke(election._lease)
         async with asyncio.timeout(10):
-            await other.leadership(True)
-            await log.leadership(False)
+            await other.wait_for_leadership(True)
+            await log.wait_for_leadership(False)
         assert await other.propose(b"mine", leading=True) == 1
         with pytest.raises(Unavailable, match="not the leader any more"):
             await log.propose(b"not mine", leading=True)
         async with asyncio.timeout(10):
-            while len((await election._client.range(*candidates(election))).kvs) != 2:  # noqa: ASYNC110 (etcd tells nobody)
+            while len((await election._client.range(*candidate_key_range(election))).kvs) != 2:  # noqa: ASYNC110 (etcd tells nobody)
                 await asyncio.sleep(0.05)
 
 
-LEADER = """
+LEADER_SCRIPT = """
 import asyncio, sys
 sys.path.insert(0, "")
 from common.errors import Unavailable
@@ -191,20 +193,20 @@ asyncio.run(main())
 """
 
 
-async def test_a_paused_leader_cannot_write_when_it_wakes(cluster: Etcd, tmp_path: Path) -> None:
-    command = [sys.executable, "-c", LEADER, str(tmp_path), *cluster.urls]
+async def test_paused_leader_cannot_write_after_resuming(cluster: EtcdCluster, tmp_path: Path) -> None:
+    command = [sys.executable, "-c", LEADER_SCRIPT, str(tmp_path), *cluster.urls]
     with subprocess.Popen(command, stdout=subprocess.PIPE) as process:  # noqa: ASYNC220 - it does not wait
         assert process.stdout is not None
         try:
             line = await asyncio.to_thread(process.stdout.readline)
             assert line == b"paused 0\n"
-            async with replicas(cluster, tmp_path, count=1) as [(log, machine)]:
+            async with open_replicas(cluster, tmp_path, count=1) as [(log, machine)]:
                 assert not log.is_leader()
                 process.send_signal(signal.SIGSTOP)
                 async with asyncio.timeout(15):
-                    await log.leadership(True)
+                    await log.wait_for_leadership(True)
                 process.send_signal(signal.SIGCONT)
-                told = await asyncio.to_thread(_until_refused, process)
+                told = await asyncio.to_thread(_read_until_rejected, process)
                 for n in range(50):
                     await log.propose(b"new %d" % n, leading=True)
         finally:
@@ -213,7 +215,7 @@ async def test_a_paused_leader_cannot_write_when_it_wakes(cluster: Etcd, tmp_pat
     assert set(told) <= set(machine.data)
 
 
-def _until_refused(process: subprocess.Popen[bytes]) -> list[bytes]:
+def _read_until_rejected(process: subprocess.Popen[bytes]) -> list[bytes]:
     """What the process told as written, until it told that it was refused."""
     assert process.stdout is not None
     lines = iter(process.stdout.readline, b"refused\n")
@@ -221,24 +223,24 @@ def _until_refused(process: subprocess.Popen[bytes]) -> list[bytes]:
 
 
 @pytest.mark.parametrize("victim", [0, 1])
-async def test_a_frozen_replica_catches_up(cluster: Etcd, tmp_path: Path, victim: int) -> None:
+async def test_a_frozen_replica_catches_up(cluster: EtcdCluster, tmp_path: Path, victim: int) -> None:
     """Snapshots and etcd's compaction pass it by; as leader (0) or not (1)."""
-    command = [sys.executable, "-c", READER, str(tmp_path), *cluster.urls]
+    command = [sys.executable, "-c", READER_SCRIPT, str(tmp_path), *cluster.urls]
     async with AsyncExitStack() as stack:
         process: subprocess.Popen[str] | None = None
         if victim == 0:
-            process = await asyncio.to_thread(_start, stack, command)
-        [(log, machine)] = await stack.enter_async_context(replicas(cluster, tmp_path, count=1, snapshot_every=20))
-        process = process or await asyncio.to_thread(_start, stack, command)
+            process = await asyncio.to_thread(_start_reader, stack, command)
+        [(log, machine)] = await stack.enter_async_context(open_replicas(cluster, tmp_path, count=1, snapshot_every=20))
+        process = process or await asyncio.to_thread(_start_reader, stack, command)
         process.send_signal(signal.SIGSTOP)
         for n in range(200):
             await log.propose(b"%d" % n)
         async with asyncio.timeout(15):
-            await log.leadership(True)
-        compactor = log._running().compactor
+            await log.wait_for_leadership(True)
+        compactor = log._require_components().compactor
         for n in range(200, 300):
             await log.propose(b"%d" % n)
-        await eventually(lambda: compactor.taken >= 2)
+        await eventually(lambda: compactor.snapshots_taken >= 2)
         await asyncio.to_thread(_compact, cluster.members)
         process.send_signal(signal.SIGCONT)
         assert process.stdin is not None
@@ -248,7 +250,7 @@ async def test_a_frozen_replica_catches_up(cluster: Etcd, tmp_path: Path, victim
         assert told == repr(machine.applied) + "\n"
 
 
-READER = """
+READER_SCRIPT = """
 import asyncio, sys
 sys.path.insert(0, "")
 from tests.harness.logs import Recorder, etcd_log
@@ -264,7 +266,7 @@ asyncio.run(main())
 """
 
 
-def _start(stack: AsyncExitStack, command: list[str]) -> subprocess.Popen[str]:
+def _start_reader(stack: AsyncExitStack, command: list[str]) -> subprocess.Popen[str]:
     process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
     stack.callback(process.communicate)
     stack.callback(process.kill)
@@ -279,7 +281,7 @@ def _compact(members: list[EtcdMember]) -> None:
         member.defragment()
 
 
-async def eventually_proposed(log: EtcdLog, data: bytes) -> None:
+async def propose_with_retry(log: EtcdLog, data: bytes) -> None:
     async with asyncio.timeout(20):
         while True:
             with suppress(Unavailable):

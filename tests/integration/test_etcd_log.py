@@ -13,22 +13,24 @@ from common.errors import InvalidArgument, ShoalError, Unavailable
 from common.settings import Settings
 from manager.etcd import client as client_module
 from manager.etcd import proposer
-from manager.etcd.client import Client
-from manager.etcd.keys import Keys
-from manager.etcd.log import EtcdLog, Options
-from manager.etcd.opening import etcd_log as from_settings
-from manager.etcd.wire import Op, Range, after, delete, put
-from tests.harness.certificates import Authority
-from tests.harness.etcd import Etcd, etcd
+from manager.etcd.client import EtcdClient
+from manager.etcd.keys import KeyLayout
+from manager.etcd.log import EtcdLog, EtcdLogOptions
+from manager.etcd.opening import create_etcd_log as from_settings
+from manager.etcd.wire import Op, RangeResponse, delete_op, prefix_end, put_op
+from tests.harness.certificates import CertificateAuthority
+from tests.harness.etcd import EtcdCluster, etcd
 from tests.harness.logs import Recorder, etcd_log
 from tests.harness.wait import eventually, until
 
-STEADY = 60  # seconds for which a leader leads on in silence: one on a busy machine takes its snapshots all the same
+LONG_LEASE_TTL = (
+    60  # seconds for which a leader leads on in silence: one on a busy machine takes its snapshots all the same
+)
 LARGE_ENTRY_TIMEOUT = 120  # seconds; on a busy machine, entries of several MiB take longer than the default allows
 
 
 @pytest.fixture(scope="module")
-def server() -> Iterator[Etcd]:
+def server() -> Iterator[EtcdCluster]:
     with etcd() as running:
         yield running
 
@@ -39,14 +41,14 @@ def prefix(tmp_path: Path) -> str:
 
 
 @pytest.fixture
-async def client(server: Etcd) -> AsyncIterator[Client]:
-    async with Client(server.urls) as opened:
+async def client(server: EtcdCluster) -> AsyncIterator[EtcdClient]:
+    async with EtcdClient(server.urls) as opened:
         yield opened
 
 
 @asynccontextmanager
-async def replicas(
-    server: Etcd, prefix: str, *names: str, **options: float
+async def open_replicas(
+    server: EtcdCluster, prefix: str, *names: str, **options: float
 ) -> AsyncIterator[list[tuple[EtcdLog, Recorder]]]:
     async with AsyncExitStack() as stack:
         opened = []
@@ -57,13 +59,13 @@ async def replicas(
         yield opened
 
 
-async def names(client: Client, keys: Keys) -> list[bytes]:
-    found = await client.range(keys.all, after(keys.all))
+async def stored_keys(client: EtcdClient, keys: KeyLayout) -> list[bytes]:
+    found = await client.range(keys.all, prefix_end(keys.all))
     return [kv.key for kv in found.kvs]
 
 
-async def test_replicas_apply_the_same_under_the_same_index(server: Etcd, prefix: str) -> None:
-    async with replicas(server, prefix, "a", "b", "c") as opened:
+async def test_replicas_apply_the_same_entries_at_the_same_indexes(server: EtcdCluster, prefix: str) -> None:
+    async with open_replicas(server, prefix, "a", "b", "c") as opened:
         proposals = [log.propose(b"%d.%d" % (n, at)) for n in range(100) for at, (log, _) in enumerate(opened)]
         indices = await asyncio.gather(*proposals)
         await asyncio.gather(*(log.barrier() for log, _ in opened))
@@ -72,95 +74,97 @@ async def test_replicas_apply_the_same_under_the_same_index(server: Etcd, prefix
     assert sorted(indices) == [index for index, _ in first] == list(range(1, 301))
 
 
-async def test_a_barrier_sees_what_another_replica_committed(server: Etcd, prefix: str) -> None:
-    async with replicas(server, prefix, "a", "b") as ((one, _), (other, machine)):
+async def test_a_barrier_sees_what_another_replica_committed(server: EtcdCluster, prefix: str) -> None:
+    async with open_replicas(server, prefix, "a", "b") as ((one, _), (other, machine)):
         for n in range(50):
             await one.propose(b"%d" % n)
             await other.barrier()
             assert machine.data[-1] == b"%d" % n
 
 
-async def test_one_leads_and_the_next_takes_over_at_once_when_it_stops(server: Etcd, prefix: str) -> None:
-    async with replicas(server, prefix, "b") as [(second, _)], replicas(server, prefix, "a") as [(late, _)]:
+async def test_single_leader_hands_over_immediately_on_resign(server: EtcdCluster, prefix: str) -> None:
+    async with open_replicas(server, prefix, "b") as [(second, _)], open_replicas(server, prefix, "a") as [(late, _)]:
         assert second.is_leader()
         assert not late.is_leader()
         with pytest.raises(Unavailable, match="not the leader any more"):
             await late.propose(b"x", leading=True)
         assert await late.propose(b"from a follower") == 1
         assert await second.propose(b"from the leader", leading=True) == 2
-    async with replicas(server, prefix, "a", "b") as ((first, _), (second, machine)):
+    async with open_replicas(server, prefix, "a", "b") as ((first, _), (second, machine)):
         assert first.is_leader()
         async with asyncio.timeout(30):
-            await first._running().election.resign()
-            await second.leadership(True)
+            await first._require_components().election.resign()
+            await second.wait_for_leadership(True)
             await second.propose(b"now me", leading=True)
         assert machine.data[-1] == b"now me"
 
 
-async def test_the_next_one_takes_over_from_a_leader_whose_manager_is_gone(server: Etcd, prefix: str) -> None:
+async def test_follower_takes_over_when_leader_port_is_closed(server: EtcdCluster, prefix: str) -> None:
     """Long before its lease ends, which here is kept alive for ever."""
     reached = asyncio.Event()
 
-    async def take(_: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def accept_connection(_: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         reached.set()
         writer.close()
 
-    port = await asyncio.start_server(take, "127.0.0.1", 0)
+    port = await asyncio.start_server(accept_connection, "127.0.0.1", 0)
     address = f"127.0.0.1:{port.sockets[0].getsockname()[1]}"
-    options = Options(ttl=60)
+    options = EtcdLogOptions(ttl=60)
     first, second = (EtcdLog(server.urls, prefix, name, address=address, options=options) for name in ("one", "two"))
     async with first.run(Recorder()), second.run(machine := Recorder()):
         async with port:
             assert first.is_leader()
             await reached.wait()
         async with asyncio.timeout(30):
-            await second.leadership(True)
-            await first.leadership(False)
+            await second.wait_for_leadership(True)
+            await first.wait_for_leadership(False)
         with pytest.raises(Unavailable, match="not the leader any more"):
             await first.propose(b"from the dead", leading=True)
         await second.propose(b"now me", leading=True)
         assert machine.data == [b"now me"]
 
 
-async def test_a_member_that_comes_back_after_a_crash_need_not_wait_for_its_own_lease(
-    server: Etcd, prefix: str, client: Client
+async def test_restarted_member_does_not_wait_for_its_old_lease(
+    server: EtcdCluster, prefix: str, client: EtcdClient
 ) -> None:
     lease = await client.grant(600)
-    former = Keys(prefix).election + b"%016x" % lease.id
-    await client.txn([], [put(former, b"a", lease.id)])
-    async with replicas(server, prefix, "a") as [(log, _)]:
+    former = KeyLayout(prefix).election + b"%016x" % lease.id
+    await client.txn([], [put_op(former, b"a", lease.id)])
+    async with open_replicas(server, prefix, "a") as [(log, _)]:
         assert log.is_leader()
-        assert former not in await names(client, Keys(prefix))
+        assert former not in await stored_keys(client, KeyLayout(prefix))
 
 
-async def test_writes_of_a_leader_whose_key_is_gone_do_not_count(server: Etcd, prefix: str, client: Client) -> None:
-    keys = Keys(prefix)
-    async with replicas(server, prefix, "a") as [(log, machine)]:
+async def test_leader_writes_are_rejected_after_its_election_key_is_deleted(
+    server: EtcdCluster, prefix: str, client: EtcdClient
+) -> None:
+    keys = KeyLayout(prefix)
+    async with open_replicas(server, prefix, "a") as [(log, machine)]:
         await log.propose(b"before", leading=True)
-        await client.txn([], [delete(keys.election, after(keys.election))])
+        await client.txn([], [delete_op(keys.election, prefix_end(keys.election))])
         with pytest.raises(Unavailable, match="not the leader any more"):
-            await log.confirm()
+            await log.confirm_leadership()
         with pytest.raises(Unavailable, match="not the leader any more"):
             await log.propose(b"after", leading=True)
         async with asyncio.timeout(10):
-            await log.leadership(False)
-            await log.leadership(True)  # it stood anew
+            await log.wait_for_leadership(False)
+            await log.wait_for_leadership(True)  # it stood anew
         await log.propose(b"again", leading=True)
         assert machine.data == [b"before", b"again"]
 
 
-async def test_a_leader_that_was_busy_when_its_lease_ended_leads_again(server: Etcd, prefix: str) -> None:
-    async with replicas(server, prefix, "a") as [(log, _)]:
+async def test_stalled_leader_is_reelected_after_its_lease_expires(server: EtcdCluster, prefix: str) -> None:
+    async with open_replicas(server, prefix, "a") as [(log, _)]:
         while log.is_leader():
             time.sleep(0.05)  # noqa: ASYNC251 - the event loop stands still
         async with asyncio.timeout(30):
-            await log.leadership(True)
+            await log.wait_for_leadership(True)
         assert log.is_leader()
 
 
-async def test_managers_enter_themselves_and_are_taken_out_by_the_leader(server: Etcd, prefix: str) -> None:
-    async with replicas(server, prefix, "a") as [(log, _)]:
-        async with replicas(server, prefix, "b", "c") as ((other, _), (third, _)):
+async def test_managers_register_themselves_and_only_the_leader_removes_them(server: EtcdCluster, prefix: str) -> None:
+    async with open_replicas(server, prefix, "a") as [(log, _)]:
+        async with open_replicas(server, prefix, "b", "c") as ((other, _), (third, _)):
             await eventually(lambda: [m.id for m in log.members() if m.reachable] == ["a", "b", "c"])
             assert [m.id for m in log.members() if m.leader] == ["a"]
             with pytest.raises(Unavailable, match="does not lead"):
@@ -171,7 +175,7 @@ async def test_managers_enter_themselves_and_are_taken_out_by_the_leader(server:
             with pytest.raises(Unavailable, match="not the leader any more"):
                 await log.remove("a")
             async with asyncio.timeout(30):
-                await other.leadership(True)
+                await other.wait_for_leadership(True)
             await other.remove("a")
             assert not third.is_leader()
             await other.add("a", "10.0.0.1:2377")
@@ -179,27 +183,27 @@ async def test_managers_enter_themselves_and_are_taken_out_by_the_leader(server:
                 lambda: [m.address for m in other.members() if m.id == "a" and m.reachable] == ["10.0.0.1:2377"]
             )
         async with asyncio.timeout(30):
-            await log.leadership(True)
+            await log.wait_for_leadership(True)
         await eventually(lambda: [m.reachable for m in log.members() if m.id == "b"] == [False])
 
 
-async def test_an_entry_larger_than_a_request_is_split(server: Etcd, prefix: str) -> None:
+async def test_an_entry_larger_than_a_request_is_split(server: EtcdCluster, prefix: str) -> None:
     large = bytes(range(256)) * (5 << 12) + b"end"  # 5 MiB
-    async with replicas(server, prefix, "a", "b", patience=LARGE_ENTRY_TIMEOUT) as ((one, mine), (other, theirs)):
+    async with open_replicas(server, prefix, "a", "b", patience=LARGE_ENTRY_TIMEOUT) as ((one, mine), (other, theirs)):
         assert await one.propose(b"small") == 1
         assert await one.propose(large) == 2
         await other.barrier()
         assert mine.data == theirs.data == [b"small", large]
-    async with replicas(server, prefix, "c", patience=LARGE_ENTRY_TIMEOUT) as [(_, again)]:
+    async with open_replicas(server, prefix, "c", patience=LARGE_ENTRY_TIMEOUT) as [(_, again)]:
         assert again.data == [b"small", large]
 
 
-async def test_parts_without_their_entry_count_for_nothing_and_go(
-    server: Etcd, prefix: str, client: Client, monkeypatch: pytest.MonkeyPatch
+async def test_orphaned_entry_parts_are_ignored_and_deleted(
+    server: EtcdCluster, prefix: str, client: EtcdClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    keys = Keys(prefix)
-    options = {"ttl": STEADY, "patience": LARGE_ENTRY_TIMEOUT, "snapshot_every": 5}
-    async with replicas(server, prefix, "a", **options) as [(log, machine)]:
+    keys = KeyLayout(prefix)
+    options = {"ttl": LONG_LEASE_TTL, "patience": LARGE_ENTRY_TIMEOUT, "snapshot_every": 5}
+    async with open_replicas(server, prefix, "a", **options) as [(log, machine)]:
         await log.propose(b"x")
 
         class Crash(Exception): ...
@@ -207,85 +211,94 @@ async def test_parts_without_their_entry_count_for_nothing_and_go(
         async def crash(compare: list[Op], success: list[Op], failure: object = ()) -> None:
             raise Unavailable("crash")
 
-        proposing = log._running().proposer
+        proposing = log._require_components().proposer
         real = proposing._client
-        async with Client(server.urls) as dying:
+        async with EtcdClient(server.urls) as dying:
             txn, sent = dying.txn, 0
 
-            async def some(compare: list[Op], success: list[Op], failure: list[Op] = []) -> object:  # noqa: B006
+            async def crash_after_two(compare: list[Op], success: list[Op], failure: list[Op] = []) -> object:  # noqa: B006
                 nonlocal sent
                 sent += 1
                 return await (txn if sent <= 2 else crash)(compare, success, failure)  # type: ignore[operator]
 
-            monkeypatch.setattr(dying, "txn", some)
+            monkeypatch.setattr(dying, "txn", crash_after_two)
             proposing._client = dying
             with pytest.raises(Unavailable, match="crash"):
                 await log.propose(b"y" * (3 << 20))
             proposing._client = real
-        left = await client.range(keys.parts, after(keys.parts))
+        left = await client.range(keys.parts, prefix_end(keys.parts))
         assert len(left.kvs) == 2
         assert machine.data == [b"x"]
         for n in range(30):
             await log.propose(b"%d" % n)
-        await eventually(lambda: log._running().compactor.taken >= 2)
-        assert not (await client.range(keys.parts, after(keys.parts))).kvs
+        await eventually(lambda: log._require_components().compactor.snapshots_taken >= 2)
+        assert not (await client.range(keys.parts, prefix_end(keys.parts))).kvs
         assert len(machine.data) == 31
 
 
-async def test_snapshots_delete_what_they_stand_for(server: Etcd, prefix: str, client: Client) -> None:
-    keys = Keys(prefix)
-    async with replicas(server, prefix, "a", ttl=STEADY, snapshot_every=10) as [(log, machine)]:
+async def test_snapshots_delete_the_entries_they_cover(server: EtcdCluster, prefix: str, client: EtcdClient) -> None:
+    keys = KeyLayout(prefix)
+    async with open_replicas(server, prefix, "a", ttl=LONG_LEASE_TTL, snapshot_every=10) as [(log, machine)]:
         for n in range(200):
             await log.propose(b"%d" % n)
-        await eventually(lambda: log._running().compactor.taken >= 5)
-        frames = await client.range(keys.entries, after(keys.entries))
+        await eventually(lambda: log._require_components().compactor.snapshots_taken >= 5)
+        frames = await client.range(keys.entries, prefix_end(keys.entries))
         assert len(frames.kvs) < 100
-        ids = {kv.key.split(b"/")[-2] for kv in (await client.range(keys.snapshots, after(keys.snapshots))).kvs}
+        ids = {kv.key.split(b"/")[-2] for kv in (await client.range(keys.snapshots, prefix_end(keys.snapshots))).kvs}
         assert len(ids) <= 2
-    async with replicas(server, prefix, "b") as [(_, again)]:
+    async with open_replicas(server, prefix, "b") as [(_, again)]:
         assert again.applied == machine.applied
         assert again.restored
 
 
-async def test_a_large_state_is_read_in_pages(server: Etcd, prefix: str, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_large_state_is_read_in_pages(
+    server: EtcdCluster, prefix: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Also where the gateway carries 4 MiB at most, as those of some releases do."""
     large = b"x" * (3 << 20)
-    options = {"ttl": STEADY, "patience": LARGE_ENTRY_TIMEOUT, "snapshot_every": 6}
-    async with replicas(server, prefix, "a", **options) as [(log, machine)]:
+    options = {"ttl": LONG_LEASE_TTL, "patience": LARGE_ENTRY_TIMEOUT, "snapshot_every": 6}
+    async with open_replicas(server, prefix, "a", **options) as [(log, machine)]:
         for n in range(6):  # 18 MiB: more than one page
             await log.propose(b"%d" % n + large)
-        await eventually(lambda: log._running().compactor.taken > 0)
+        await eventually(lambda: log._require_components().compactor.snapshots_taken > 0)
         await log.propose(b"last" + large)
-    real, refused = Client._once, 0
+    real, refused = EtcdClient._attempt, 0
 
-    async def narrow(self: Client, url: str, data: bytes, kind: type) -> object:
+    async def limit_response_size(self: EtcdClient, url: str, data: bytes, kind: type) -> object:
         nonlocal refused
         answer = await real(self, url, data, kind)
-        if isinstance(answer, Range) and sum(len(kv.value) for kv in answer.kvs) > 4 << 20:
+        if isinstance(answer, RangeResponse) and sum(len(kv.value) for kv in answer.kvs) > 4 << 20:
             refused += 1
-            raise client_module._failure(b'{"code": 8, "error": "grpc: received message larger than max (5 vs. 4)"}')
+            raise client_module._parse_error(
+                b'{"code": 8, "error": "grpc: received message larger than max (5 vs. 4)"}'
+            )
         return answer
 
-    monkeypatch.setattr(Client, "_once", narrow)
-    async with replicas(server, prefix, "b", patience=LARGE_ENTRY_TIMEOUT) as [(_, again)]:
+    monkeypatch.setattr(EtcdClient, "_attempt", limit_response_size)
+    async with open_replicas(server, prefix, "b", patience=LARGE_ENTRY_TIMEOUT) as [(_, again)]:
         assert again.applied == machine.applied
         assert again.restored
     assert refused
 
 
-async def test_a_txn_that_is_sent_twice_counts_once(server: Etcd, prefix: str, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_resent_transaction_is_applied_once(
+    server: EtcdCluster, prefix: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The connection breaks after etcd took the request: it is sent again, also long after."""
-    async with replicas(server, prefix, "a", "b", ttl=STEADY, snapshot_every=7) as ((log, machine), (other, _)):
-        sending = log._running().proposer._client
-        real, requests = sending._once, []
+    async with open_replicas(server, prefix, "a", "b", ttl=LONG_LEASE_TTL, snapshot_every=7) as (
+        (log, machine),
+        (other, _),
+    ):
+        sending = log._require_components().proposer._client
+        real, requests = sending._attempt, []
 
-        async def twice(url: str, data: bytes, kind: type) -> object:
+        async def send_twice(url: str, data: bytes, kind: type) -> object:
             if url.endswith("/txn"):
                 requests.append((url, data, kind))
                 await real(url, data, kind)
             return await real(url, data, kind)
 
-        monkeypatch.setattr(sending, "_once", twice)
+        monkeypatch.setattr(sending, "_attempt", send_twice)
         for n in range(40):
             assert await log.propose(b"%d" % n) == n + 1
         for request in requests:
@@ -295,12 +308,14 @@ async def test_a_txn_that_is_sent_twice_counts_once(server: Etcd, prefix: str, m
         assert machine.data == [b"%d" % n for n in range(40)]
 
 
-async def test_clusters_of_other_prefixes_do_not_meet(server: Etcd, prefix: str) -> None:
+async def test_clusters_with_different_prefixes_are_isolated(server: EtcdCluster, prefix: str) -> None:
     prefixes = [prefix, prefix + "/log", prefix + "2", prefix + "/log/entry"]
     async with AsyncExitStack() as stack:
         opened = []
         for each in prefixes:
-            opened += await stack.enter_async_context(replicas(server, each, "a", ttl=STEADY, snapshot_every=5))
+            opened += await stack.enter_async_context(
+                open_replicas(server, each, "a", ttl=LONG_LEASE_TTL, snapshot_every=5)
+            )
         for n in range(40):
             await asyncio.gather(
                 *(log.propose(f"{p} {n}".encode()) for (log, _), p in zip(opened, prefixes, strict=True))
@@ -310,17 +325,20 @@ async def test_clusters_of_other_prefixes_do_not_meet(server: Etcd, prefix: str)
             assert machine.data == [f"{each} {n}".encode() for n in range(40)]
 
 
-async def test_a_watch_that_etcd_compacted_away_goes_on_without_a_gap(
-    server: Etcd, prefix: str, client: Client, monkeypatch: pytest.MonkeyPatch
+async def test_compacted_watch_resumes_without_a_gap(
+    server: EtcdCluster, prefix: str, client: EtcdClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A replica sleeps; the others write, snapshot, and etcd forgets its history: with entries left, and with none."""
-    async with replicas(server, prefix, "a", "b", ttl=STEADY, snapshot_every=20) as ((log, machine), (sleeper, slow)):
-        following = sleeper._running().barriers._follower
+    async with open_replicas(server, prefix, "a", "b", ttl=LONG_LEASE_TTL, snapshot_every=20) as (
+        (log, machine),
+        (sleeper, slow),
+    ):
+        following = sleeper._require_components().barriers._follower
         real = following._client.watch
         for count in (5, 100):
-            monkeypatch.setattr(following._client, "watch", _nothing)
-            following.watch_again()
-            await eventually(lambda: following._patience is None)
+            monkeypatch.setattr(following._client, "watch", _failing_watch)
+            following.restart_watch()
+            await eventually(lambda: following._watch_timeout is None)
             for n in range(count):
                 await log.propose(b"%d %d" % (count, n))
             await asyncio.to_thread(server.members[0].compact)
@@ -332,41 +350,41 @@ async def test_a_watch_that_etcd_compacted_away_goes_on_without_a_gap(
         assert slow.restored
 
 
-async def _nothing(*args: object, **options: object) -> AsyncIterator[None]:
+async def _failing_watch(*args: object, **options: object) -> AsyncIterator[None]:
     raise Unavailable("asleep")
     yield
 
 
-async def test_an_etcd_that_went_back_in_time_is_refused_in_a_sentence(prefix: str) -> None:
+async def test_wiped_etcd_is_rejected_with_a_clear_error(prefix: str) -> None:
     with (
         etcd() as server,
         pytest.raises(ShoalError, match=r"was it recreated or restored|lost changes or was restored"),
     ):
-        await _live_through(server, prefix)
+        await _run_through_wipe(server, prefix)
 
 
-async def _live_through(server: Etcd, prefix: str) -> None:
-    async with replicas(server, prefix, "a") as [(log, _)]:
+async def _run_through_wipe(server: EtcdCluster, prefix: str) -> None:
+    async with open_replicas(server, prefix, "a") as [(log, _)]:
         await log.propose(b"x")
-        await asyncio.to_thread(_make_anew, server)
+        await asyncio.to_thread(_wipe_and_restart, server)
         async with asyncio.timeout(20):
             await asyncio.get_running_loop().create_future()
 
 
-def _make_anew(server: Etcd) -> None:
+def _wipe_and_restart(server: EtcdCluster) -> None:
     server.members[0].wipe()
     server.start()
 
 
-async def test_etcd_over_tls_wants_our_certificate(tmp_path: Path) -> None:
-    ca = Authority(tmp_path / "ca")
+async def test_etcd_over_tls_requires_a_client_certificate(tmp_path: Path) -> None:
+    ca = CertificateAuthority(tmp_path / "ca")
     cert, key = ca.issue("etcd", use="both")  # etcd's gateway is a client of etcd
     mine, mine_key = ca.issue("node", use="client")
     flags = ("--cert-file", str(cert), "--key-file", str(key), "--client-cert-auth", "--trusted-ca-file", str(ca.file))
     with etcd(1, *flags, scheme="https") as server:
         store = "etcd://" + server.urls[0].removeprefix("https://")
         trusted = {"store_ca": str(ca.file), "store_cert": str(mine), "store_key": str(mine_key)}
-        context = trust.context(ca.file)
+        context = trust.create_client_context(ca.file)
         context.load_cert_chain(mine, mine_key)
         until(lambda: server.members[0].healthy(context), "etcd answers")
         machine = Recorder()
@@ -374,8 +392,8 @@ async def test_etcd_over_tls_wants_our_certificate(tmp_path: Path) -> None:
         async with log.run(machine):
             await log.propose(b"x", leading=True)
         assert machine.data == [b"x"]
-        nameless = trust.context(ca.file)
-        stranger = EtcdLog(server.urls, "/shoal", "b", context=nameless, options=Options(patience=1))
+        nameless = trust.create_client_context(ca.file)
+        stranger = EtcdLog(server.urls, "/shoal", "b", context=nameless, options=EtcdLogOptions(patience=1))
         with pytest.raises(Unavailable, match="no member of etcd"):
             async with stranger.run(Recorder()):
                 pass
@@ -383,10 +401,12 @@ async def test_etcd_over_tls_wants_our_certificate(tmp_path: Path) -> None:
         from_settings(Settings(store="etcd://a:1", store_ca=str(mine_key)), "a")
 
 
-async def test_many_proposals_go_into_few_txns(server: Etcd, prefix: str, client: Client) -> None:
-    async with replicas(server, prefix, "a") as [(log, machine)]:
+async def test_proposals_are_batched_into_few_transactions(
+    server: EtcdCluster, prefix: str, client: EtcdClient
+) -> None:
+    async with open_replicas(server, prefix, "a") as [(log, machine)]:
         await asyncio.gather(*(log.propose(b"%d" % n) for n in range(3000)))
-        frames = await client.range(Keys(prefix).entries, after(Keys(prefix).entries))
+        frames = await client.range(KeyLayout(prefix).entries, prefix_end(KeyLayout(prefix).entries))
     assert len(machine.data) == 3000
     assert len(frames.kvs) < 100
-    assert proposer.FRAME_ENTRIES > 100
+    assert proposer.MAX_FRAME_ENTRIES > 100

@@ -14,92 +14,92 @@ from common.identity import requests
 from common.identity.tls import Peer, Tls
 from common.model import User, UserSpec
 from common.model.node import CAConfig, ExternalCA
-from common.users import UNIT
-from manager.api.users import NewUser, Users
-from manager.ca.authority import certify
-from manager.ca.certificates import is_for_servers
-from manager.ca.external import sign
-from manager.ca.rotation import finished, respecified
-from tests.harness.authorities import Pair, make_authority
-from tests.harness.cfssl import Cfssl, cfssl
+from common.users import USER_OU
+from manager.api.users import CreateUserRequest, UsersApi
+from manager.ca.authority import issue_certificate
+from manager.ca.certificates import allows_server_auth
+from manager.ca.external import sign_with_external_ca
+from manager.ca.rotation import apply_cluster_spec, finish_rotation
+from tests.harness.authorities import CertificatePair, make_root_ca
+from tests.harness.cfssl import FakeCfssl, cfssl
 from tests.harness.manager import manager
 from tests.harness.ports import free_port
 
 NODE = Peer("node1", "worker", "cluster0")
 SUBJECT = [{"O": "cluster0", "OU": "shoal-worker"}]
-BROKEN = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"
-ROOT = make_authority("rsa", name="company root")
+MALFORMED_CERTIFICATE = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"
+ROOT = make_root_ca("rsa", name="company root")
 
 
 @pytest.fixture
-async def server() -> AsyncIterator[Cfssl]:
+async def server() -> AsyncIterator[FakeCfssl]:
     async with cfssl(ROOT) as made:
         yield made
 
 
-async def test_an_external_ca_that_does_not_tell_its_root_has_the_clusters(server: Cfssl) -> None:
+async def test_external_ca_without_ca_cert_defaults_to_cluster_root(server: FakeCfssl) -> None:
     config = CAConfig(signing_ca_cert=ROOT.certificate, external_cas=[ExternalCA(url=server.url)])
     async with manager(config) as one:
-        assert one.cluster.spec.ca_config.external_cas == [named(server)]
+        assert one.cluster.spec.ca_config.external_cas == [external_ca_config(server)]
         assert (await one.join()).roots == ROOT.certificate
 
 
-def named(server: Cfssl, root: Pair = ROOT) -> ExternalCA:
+def external_ca_config(server: FakeCfssl, root: CertificatePair = ROOT) -> ExternalCA:
     return ExternalCA(url=server.url, ca_cert=root.certificate)
 
 
-async def test_nodes_get_certificates_by_the_users_ca(server: Cfssl) -> None:
-    async with manager(CAConfig(external_cas=[named(server)])) as one:
+async def test_external_ca_issues_node_certificates(server: FakeCfssl) -> None:
+    async with manager(CAConfig(external_cas=[external_ca_config(server)])) as one:
         assert one.cluster.root_ca is not None
         assert one.cluster.root_ca.sealed_key == b""
         assert one.cluster.tls_info.trust_root == ROOT.certificate
         worker = await one.join()
-        await requests.send("GET", one.address, places.PATH, Tls(worker).client)
+        await requests.call_manager_once("GET", one.address, places.ATTACHMENTS_PATH, Tls(worker).client)
         asked = server.requests[-1]
         assert asked["subject"] == {"CN": worker.node_id, "names": [{"O": "cluster0", "OU": "shoal-worker"}]}
         assert asked["hosts"] == ["shoal-worker", worker.node_id]
-        answer = await requests.renew(one.address, Tls(worker).client, requests.make_key()[1])
+        answer = await requests.request_renewal(one.address, Tls(worker).client, requests.generate_key_and_csr()[1])
         assert answer.certificate != worker.certificate
 
 
-async def test_a_user_gets_no_certificate_that_a_server_could_show(server: Cfssl) -> None:
-    async with manager(CAConfig(external_cas=[named(server)])) as one:
-        wish = (one.cluster, one.context.vault, requests.make_key()[1], Peer("user1", UNIT, "cluster0"))
+async def test_user_certificate_with_server_usage_is_rejected(server: FakeCfssl) -> None:
+    async with manager(CAConfig(external_cas=[external_ca_config(server)])) as one:
+        wish = (one.cluster, one.context.vault, requests.generate_key_and_csr()[1], Peer("user1", USER_OU, "cluster0"))
         with pytest.raises(Unavailable, match=r"for servers too, which a user's must not be: .* a profile 'client'"):
-            await certify(*wish)
+            await issue_certificate(*wish)
         server.profiles["client"] = [ExtendedKeyUsageOID.CLIENT_AUTH]
-        assert not is_for_servers(await certify(*wish))
+        assert not allows_server_auth(await issue_certificate(*wish))
 
 
-async def test_a_user_ends_when_he_was_to_however_long_his_certificate_is(server: Cfssl) -> None:
+async def test_user_expires_as_requested_despite_longer_certificate(server: FakeCfssl) -> None:
     server.profiles["client"] = [ExtendedKeyUsageOID.CLIENT_AUTH]
-    async with manager(CAConfig(external_cas=[named(server)])) as one:
-        wish = NewUser(name="alice", role="admin", csr=requests.make_key()[1], expires=3600)
-        user, issued = await Users(one.context)._issue(
+    async with manager(CAConfig(external_cas=[external_ca_config(server)])) as one:
+        wish = CreateUserRequest(name="alice", role="admin", csr=requests.generate_key_and_csr()[1], expires=3600)
+        user, issued = await UsersApi(one.context)._issue_credential(
             User(id="user1", spec=UserSpec(name="alice", role="admin")), wish
         )
     assert user.certificate is not None
     assert user.certificate.until == issued.until < datetime.now(UTC) + timedelta(hours=1)
 
 
-async def test_a_cluster_goes_over_to_the_users_ca_and_back(server: Cfssl) -> None:
+async def test_root_rotates_to_external_ca_and_back(server: FakeCfssl) -> None:
     async with manager() as one:
-        config = CAConfig(signing_ca_cert=ROOT.certificate, external_cas=[named(server)])
+        config = CAConfig(signing_ca_cert=ROOT.certificate, external_cas=[external_ca_config(server)])
         spec = replace(one.cluster.spec, ca_config=config)
-        changed = respecified(one.cluster, spec, one.context.vault)
+        changed = apply_cluster_spec(one.cluster, spec, one.context.vault)
         assert changed.root_rotation is not None
         assert changed.root_rotation.root.cross_signed
         issuing = replace(changed, root_rotation=replace(changed.root_rotation, issuing=True))
-        chain = await certify(issuing, one.context.vault, requests.make_key()[1], NODE)
+        chain = await issue_certificate(issuing, one.context.vault, requests.generate_key_and_csr()[1], NODE)
         assert chain.count("BEGIN CERTIFICATE") == 2
         over = replace(changed, root_ca=replace(changed.root_rotation.root, cross_signed=""), root_rotation=None)
-        assert over.spec.ca_config == CAConfig(external_cas=[named(server)])
+        assert over.spec.ca_config == CAConfig(external_cas=[external_ca_config(server)])
         again = replace(over.spec, ca_config=replace(over.spec.ca_config, force_rotate=1))  # as clients send it
-        back = respecified(over, again, one.context.vault)
+        back = apply_cluster_spec(over, again, one.context.vault)
         assert back.root_rotation is not None
         assert back.root_rotation.root.sealed_key
         assert not back.root_rotation.root.cross_signed  # nobody here has the present root's key
-        assert finished(back).spec.ca_config.external_cas == []
+        assert finish_rotation(back).spec.ca_config.external_cas == []
 
 
 @pytest.mark.parametrize(
@@ -107,37 +107,43 @@ async def test_a_cluster_goes_over_to_the_users_ca_and_back(server: Cfssl) -> No
     [
         ({"spoil": {"subject": {"CN": "manager0", "names": []}}}, "is for .*manager0"),
         ({"spoil": {"subject": {"CN": "node1", "names": [*SUBJECT, {"OU": "shoal-manager"}]}}}, "is for .*manager"),
-        ({"spoil": {"certificate_request": requests.make_key()[1]}}, "another key"),
+        ({"spoil": {"certificate_request": requests.generate_key_and_csr()[1]}}, "another key"),
         ({"spoil": {"hosts": ["shoal-worker", "node1", "shoal-manager"]}}, "host names shoal-worker, node1 alone"),
         ({"spoil": {"hosts": ["node1"]}}, "host names shoal-worker, node1 alone"),
         ({"life": timedelta(minutes=-1)}, "has ended already"),
         ({"authority": True}, "is a CA's"),
-        ({"behind": BROKEN}, "a PEM text with BEGIN CERTIFICATE"),
+        ({"behind": MALFORMED_CERTIFICATE}, "a PEM text with BEGIN CERTIFICATE"),
     ],
 )
-async def test_what_was_not_asked_for_is_refused(server: Cfssl, spoil: dict[str, Any], sentence: str) -> None:
+async def test_certificate_that_differs_from_the_request_is_rejected(
+    server: FakeCfssl, spoil: dict[str, Any], sentence: str
+) -> None:
     for name, value in spoil.items():
         setattr(server, name, value)
     with pytest.raises(Unavailable, match=sentence):
-        await sign([named(server)], ROOT.certificate, requests.make_key()[1], NODE)
+        await sign_with_external_ca(
+            [external_ca_config(server)], ROOT.certificate, requests.generate_key_and_csr()[1], NODE
+        )
 
 
-async def test_a_certificate_by_another_root_is_refused(server: Cfssl) -> None:
+async def test_certificate_from_another_root_is_rejected(server: FakeCfssl) -> None:
     with pytest.raises(Unavailable, match="does not come from this cluster's root"):
-        await sign([named(server)], make_authority().certificate, requests.make_key()[1], NODE)
+        await sign_with_external_ca(
+            [external_ca_config(server)], make_root_ca().certificate, requests.generate_key_and_csr()[1], NODE
+        )
 
 
-async def test_only_a_server_with_the_right_root_is_asked(server: Cfssl) -> None:
-    other = named(server, make_authority())
+async def test_no_request_is_sent_to_an_untrusted_ca_server(server: FakeCfssl) -> None:
+    other = external_ca_config(server, make_root_ca())
     with pytest.raises(Unavailable, match="certificate verify failed"):
-        await sign([other], ROOT.certificate, requests.make_key()[1], NODE)
+        await sign_with_external_ca([other], ROOT.certificate, requests.generate_key_and_csr()[1], NODE)
     assert server.requests == []
 
 
-async def test_the_next_one_is_asked_and_all_reasons_are_told(server: Cfssl) -> None:
+async def test_falls_back_to_next_ca_and_reports_all_errors(server: FakeCfssl) -> None:
     nobody = ExternalCA(url=f"https://127.0.0.1:{(port := free_port())}/sign")
-    csr = requests.make_key()[1]
-    assert await sign([nobody, named(server)], ROOT.certificate, csr, NODE)
+    csr = requests.generate_key_and_csr()[1]
+    assert await sign_with_external_ca([nobody, external_ca_config(server)], ROOT.certificate, csr, NODE)
     server.refuse = "policy says no"
     with pytest.raises(Unavailable, match=f":{port}/sign: .*; .*: policy says no"):
-        await sign([nobody, named(server)], ROOT.certificate, csr, NODE)
+        await sign_with_external_ca([nobody, external_ca_config(server)], ROOT.certificate, csr, NODE)

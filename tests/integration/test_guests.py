@@ -18,7 +18,7 @@ def mesh(services: Services) -> Iterator[str]:
 
 
 @contextmanager
-def guest(services: Services, name: str, *options: str, network: str = "mesh") -> Iterator[None]:
+def attached_container(services: Services, name: str, *options: str, network: str = "mesh") -> Iterator[None]:
     services.daemon.docker(
         "run", "-d", "--name", name, "--hostname", name, "--network", network, *options, "busybox", *WEB
     )
@@ -28,22 +28,25 @@ def guest(services: Services, name: str, *options: str, network: str = "mesh") -
         services.daemon.docker("rm", "-f", "-v", name)
 
 
-def ask(services: Services, container: str, name: str) -> str:
+def fetch_from(services: Services, container: str, name: str) -> str:
     return services.daemon.docker("exec", container, "timeout", "5", "wget", "-qO-", f"http://{name}/", check=False)
 
 
-def test_a_network_that_no_task_brought_is_known_at_once(services: Services, mesh: str) -> None:
+def test_overlay_without_tasks_is_usable_immediately(services: Services, mesh: str) -> None:
     shown = services.daemon.docker("run", "--rm", "--network", mesh, "busybox", "ip", "-4", "addr", "show", "eth0")
     subnet = json.loads(services.daemon.docker("network", "inspect", mesh))[0]["IPAM"]["Config"][0]["Subnet"]
     assert f"inet {subnet.rpartition('.')[0]}." in shown
 
 
-def test_guests_and_services_find_each_other(services: Services, mesh: str) -> None:
-    with guest(services, "own", "--network-alias", "alias"), services.service("web", "--network", mesh, command=WEB):
+def test_attached_containers_and_services_resolve_each_other(services: Services, mesh: str) -> None:
+    with (
+        attached_container(services, "own", "--network-alias", "alias"),
+        services.service("web", "--network", mesh, command=WEB),
+    ):
         [task] = services.until_running("web", 1)
         container = task["Status"]["ContainerStatus"]["ContainerID"]
-        until(lambda: ask(services, "own", "web"), "the guest reaches the service")
-        assert {ask(services, container, name).strip() for name in ("own", "alias")} == {"own"}
+        until(lambda: fetch_from(services, "own", "web"), "the guest reaches the service")
+        assert {fetch_from(services, container, name).strip() for name in ("own", "alias")} == {"own"}
         on_mesh = json.loads(services.daemon.docker("network", "inspect", "--verbose", mesh))[0]
         assert {c["Name"] for c in on_mesh["Containers"].values()} == {"own", task_name(task, "web")}
         assert [t["Name"] for t in on_mesh["Services"]["web"]["Tasks"]] == [task_name(task, "web")]
@@ -55,42 +58,42 @@ def task_name(task: dict[str, object], service: str) -> str:
     return f"{service}.{task['Slot']}.{task['ID']}"
 
 
-def test_a_guest_keeps_its_network_and_its_address_over_a_kill(services: Services, mesh: str) -> None:
+def test_attached_container_keeps_network_and_address_after_daemon_kill(services: Services, mesh: str) -> None:
     daemon = services.daemon
     address = "{{(index .NetworkSettings.Networks \"mesh\").IPAddress}}"  # fmt: skip
-    with guest(services, "own"):
+    with attached_container(services, "own"):
         before = daemon.docker("inspect", "--format", address, "own")
         daemon.kill()
         daemon.start()
         assert daemon.docker("inspect", "--format", address, "own") == before
-        with guest(services, "other"):
-            assert ask(services, "other", "own").strip() == "own"
+        with attached_container(services, "other"):
+            assert fetch_from(services, "other", "own").strip() == "own"
         refused = daemon.docker_result("network", "rm", mesh)
         assert "is in use by container" in refused.stderr
         assert daemon.docker("network", "prune", "--force").strip() == ""
         daemon.docker("restart", "-t", "0", "own")
-        until(lambda: ask(services, "own", "own"), "it serves again")
+        until(lambda: fetch_from(services, "own", "own"), "it serves again")
 
 
 def test_connecting_and_disconnecting(services: Services, mesh: str) -> None:
     daemon = services.daemon
-    with guest(services, "own"), guest(services, "late", network="bridge"):
+    with attached_container(services, "own"), attached_container(services, "late", network="bridge"):
         daemon.docker("network", "connect", "--alias", "joined", mesh, "late")
-        assert ask(services, "own", "joined").strip() == "late"
+        assert fetch_from(services, "own", "joined").strip() == "late"
         daemon.docker("network", "disconnect", mesh, "late")
         daemon.docker("stop", "-t", "0", "late")
         daemon.docker("network", "connect", mesh, "late")
         daemon.docker("start", "late")
-        until(lambda: ask(services, "own", "late"), "it is on the network from its start")
+        until(lambda: fetch_from(services, "own", "late"), "it is on the network from its start")
 
 
-def test_networks_that_are_not_attachable_refuse_guests(services: Services) -> None:
+def test_non_attachable_network_rejects_containers(services: Services) -> None:
     daemon = services.daemon
     daemon.docker("network", "create", "--driver", "overlay", "closed")
     sentence = (
         "Could not attach to network closed: rpc error: code = PermissionDenied desc = network closed not manually"
     )
-    with guest(services, "own", network="bridge"):
+    with attached_container(services, "own", network="bridge"):
         for words in (("run", "--rm", "--network", "closed", "busybox"), ("network", "connect", "closed", "own")):
             refused = daemon.docker_result(*words)
             assert refused.returncode != 0

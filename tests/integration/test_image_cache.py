@@ -16,7 +16,7 @@ MEGABYTE = 1 << 20
 
 
 @asynccontextmanager
-async def store(tmp: Path, limit: int) -> AsyncIterator[LocalImages]:
+async def open_store(tmp: Path, limit: int) -> AsyncIterator[LocalImages]:
     made = LocalImages(Settings(root=tmp, cache_size=limit), EventBus())
     await made.start_up()
     try:
@@ -25,69 +25,69 @@ async def store(tmp: Path, limit: int) -> AsyncIterator[LocalImages]:
         await made.close()
 
 
-async def put(images: LocalImages, used: float, *, cached: bool = True, size: int = MEGABYTE) -> str:
+async def put_blob(images: LocalImages, used: float, *, cached: bool = True, size: int = MEGABYTE) -> str:
     """A blob of this size that nobody names, used last at this time."""
-    with images.parts.pins.hold() as hold:
-        digest = await images.parts.blobs.put(hold, os.urandom(size))
+    with images.components.pins.pin_scope() as hold:
+        digest = await images.components.blobs.put(hold, os.urandom(size))
     if cached:
-        images.parts.blobs.cache(digest)
-    os.utime(images.parts.blobs.path(digest), (used, used))
+        images.components.blobs.mark_cached(digest)
+    os.utime(images.components.blobs.path(digest), (used, used))
     return digest
 
 
-def here(images: LocalImages, digests: list[str]) -> list[bool]:
-    return [digest in images.parts.blobs for digest in digests]
+def blobs_present(images: LocalImages, digests: list[str]) -> list[bool]:
+    return [digest in images.components.blobs for digest in digests]
 
 
-async def test_the_ones_used_last_stay_within_the_limit(tmp_path: Path) -> None:
-    async with store(tmp_path, 3) as images:
-        blobs = [await put(images, float(at)) for at in (4, 1, 3, 2, 5)]
-        assert images.parts.garbage.cached() == 5 * MEGABYTE
-        await images.parts.garbage.trim()
-        assert here(images, blobs) == [True, False, True, False, True]
-        images.parts.blobs.used(blobs[2])
-        late = await put(images, 4.5)
-        await images.parts.garbage.trim()
-        assert here(images, [*blobs, late]) == [False, False, True, False, True, True]
-    async with store(tmp_path, 1) as images:
-        assert here(images, [*blobs, late]) == [False, False, True, False, False, False], "also after a start"
+async def test_least_recently_used_blobs_are_evicted_over_the_limit(tmp_path: Path) -> None:
+    async with open_store(tmp_path, 3) as images:
+        blobs = [await put_blob(images, float(at)) for at in (4, 1, 3, 2, 5)]
+        assert images.components.garbage.cached_bytes() == 5 * MEGABYTE
+        await images.components.garbage.trim()
+        assert blobs_present(images, blobs) == [True, False, True, False, True]
+        images.components.blobs.touch(blobs[2])
+        late = await put_blob(images, 4.5)
+        await images.components.garbage.trim()
+        assert blobs_present(images, [*blobs, late]) == [False, False, True, False, True, True]
+    async with open_store(tmp_path, 1) as images:
+        assert blobs_present(images, [*blobs, late]) == [False, False, True, False, False, False], "also after a start"
 
 
-async def test_without_room_and_without_the_mark_nothing_stays(tmp_path: Path) -> None:
-    async with store(tmp_path, 0) as images:
-        blobs = [await put(images, 1.0)]
-        await images.parts.garbage.collect()
-        assert here(images, blobs) == [False]
-    async with store(tmp_path, 100) as images:
-        blobs = [await put(images, 1.0), await put(images, 2.0, cached=False)]
-        await images.parts.garbage.collect()
-        assert here(images, blobs) == [True, False]
+async def test_blobs_are_collected_if_cache_is_disabled_or_they_are_unmarked(tmp_path: Path) -> None:
+    async with open_store(tmp_path, 0) as images:
+        blobs = [await put_blob(images, 1.0)]
+        await images.components.garbage.collect()
+        assert blobs_present(images, blobs) == [False]
+    async with open_store(tmp_path, 100) as images:
+        blobs = [await put_blob(images, 1.0), await put_blob(images, 2.0, cached=False)]
+        await images.components.garbage.collect()
+        assert blobs_present(images, blobs) == [True, False]
 
 
-async def test_it_never_takes_more_than_a_tenth_of_what_is_free(tmp_path: Path) -> None:
-    async with store(tmp_path, 100) as images:
-        blobs = [await put(images, float(at)) for at in (1, 2)]
-        images.parts.layout.free_bytes = lambda: 13 * MEGABYTE  # type: ignore[method-assign]
-        await images.parts.garbage.trim()
-        assert here(images, blobs) == [False, True]
+async def test_cache_uses_at_most_a_tenth_of_free_space(tmp_path: Path) -> None:
+    async with open_store(tmp_path, 100) as images:
+        blobs = [await put_blob(images, float(at)) for at in (1, 2)]
+        images.components.layout.free_bytes = lambda: 13 * MEGABYTE  # type: ignore[method-assign]
+        await images.components.garbage.trim()
+        assert blobs_present(images, blobs) == [False, True]
 
 
-async def test_what_an_image_names_is_no_cache_and_stays_whatever_the_limit(tmp_path: Path) -> None:
+async def test_blobs_referenced_by_an_image_are_never_evicted(tmp_path: Path) -> None:
     async with image_store() as images:
         await load(images, busybox_archive().read_bytes())
-        names = list(images.parts.layout.blobs.iterdir())
+        names = list(images.components.layout.blobs.iterdir())
         for blob in names:
-            images.parts.blobs.cache(f"sha256:{blob.name}")
-        assert images.parts.garbage.cached() == 0
-        await images.parts.garbage.collect(cached=True)
+            images.components.blobs.mark_cached(f"sha256:{blob.name}")
+        assert images.components.garbage.cached_bytes() == 0
+        await images.components.garbage.collect(cached=True)
         assert all(blob.exists() for blob in names)
         for blob in names:
             assert hashlib.sha256(blob.read_bytes()).hexdigest() == blob.name
 
 
-async def test_df_counts_what_is_cached_and_a_prune_frees_it(tmp_path: Path) -> None:
-    async with store(tmp_path, 100) as images:
-        await put(images, 1.0)
+async def test_df_counts_cached_blobs_and_prune_frees_them(tmp_path: Path) -> None:
+    async with open_store(tmp_path, 100) as images:
+        await put_blob(images, 1.0)
         assert (await images.disk_usage())["TotalSize"] == MEGABYTE
         outcome = await images.removal.prune(iter(()))
         assert outcome.space == MEGABYTE

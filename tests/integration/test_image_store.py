@@ -16,24 +16,32 @@ import pytest
 from common.errors import Conflict, InvalidArgument, NotFound
 from common.model.container import ContainerConfig
 from tests.harness import holes
-from tests.harness.image_store import body, image_store, joined, leftovers, load, needs_images, tree
+from tests.harness.image_store import (
+    image_store,
+    join_chunks,
+    leftover_temp_files,
+    list_tree,
+    load,
+    requires_erofs,
+    stream_chunks,
+)
 from tests.harness.images import archive, busybox_archive, layer
 from worker.images.base import FileChange
-from worker.images.overlay import MAX_LAYERS, Mounter, mounts_below
-from worker.images.saving import Selection, save
+from worker.images.overlay import MAX_LAYERS, LayerMounter, mounts_below
+from worker.images.saving import SaveSelection, save_images
 from worker.images.store import LocalImages
 
-FORMS = ["files", pytest.param("erofs", marks=needs_images)]
-EROFS_TELLS_HOLES = tuple(map(int, re.findall(r"\d+", os.uname().release)[:2])) >= (6, 13)
+LAYER_FORMATS = ["files", pytest.param("erofs", marks=requires_erofs)]
+EROFS_REPORTS_HOLES = tuple(map(int, re.findall(r"\d+", os.uname().release)[:2])) >= (6, 13)
 BASE = layer({"dir": None, "dir/a": b"a", "dir/b": b"b", "gone": b"x", "old": None, "old/x": b"x"})
 TOP = layer({".wh.gone": b"", "dir/.wh.b": b"", "dir/c": b"c", "old": None, "old/.wh..wh..opq": b"", "old/y": b"y"})
 
 
-@pytest.fixture(params=FORMS)
+@pytest.fixture(params=LAYER_FORMATS)
 async def store(request: pytest.FixtureRequest) -> AsyncIterator[LocalImages]:
     async with image_store(form=request.param) as made:
         yield made
-        assert not leftovers(made)
+        assert not leftover_temp_files(made)
 
 
 async def make_root(store: LocalImages, name: str, reference: str) -> Path:
@@ -46,32 +54,32 @@ async def test_layers_are_stacked(store: LocalImages) -> None:
     assert image.tags == ("docker.io/library/app:1",)
     assert image.config.cmd == ["x"]
     root = await make_root(store, "c", "app:1")
-    assert {"dir/a", "dir/c", "old/y"} <= tree(root)
-    assert not {"dir/b", "gone", "old/x"} & tree(root)
+    assert {"dir/a", "dir/c", "old/y"} <= list_tree(root)
+    assert not {"dir/b", "gone", "old/x"} & list_tree(root)
 
 
-async def test_mount_points_are_there_and_no_change(store: LocalImages) -> None:
+async def test_mount_points_exist_and_are_not_reported_as_changes(store: LocalImages) -> None:
     await load(store, archive([BASE], ["app"]))
     root = await make_root(store, "c", "app")
-    assert {"proc", "sys", "dev/shm", "etc/hosts", "etc/resolv.conf"} <= tree(root)
+    assert {"proc", "sys", "dev/shm", "etc/hosts", "etc/resolv.conf"} <= list_tree(root)
     assert await store.changes("c") == []
 
 
-async def test_the_same_image_again_costs_nothing(store: LocalImages) -> None:
+async def test_reloading_an_image_adds_no_blobs(store: LocalImages) -> None:
     data = archive([BASE, TOP], ["app"])
     first = await load(store, data)
-    blobs = tree(store.parts.layout.root / "images" / "blobs")
+    blobs = list_tree(store.components.layout.root / "images" / "blobs")
     assert await load(store, data) == first
-    assert tree(store.parts.layout.root / "images" / "blobs") == blobs
+    assert list_tree(store.components.layout.root / "images" / "blobs") == blobs
 
 
-async def test_loads_at_once_share_their_layers(store: LocalImages) -> None:
+async def test_concurrent_loads_share_layers(store: LocalImages) -> None:
     await asyncio.gather(*(load(store, archive([BASE, TOP], [f"app:{n}"], {"User": str(n)})) for n in range(4)))
     assert store.count() == 4
-    assert len(store.parts.layers.all()) == 2
+    assert len(store.components.layers.all()) == 2
 
 
-async def test_changes(store: LocalImages) -> None:
+async def test_changes_and_usage_reflect_the_writable_layer(store: LocalImages) -> None:
     await load(store, archive([BASE], ["app"]))
     root = await make_root(store, "c", "app")
     (root / "dir/a").write_text("changed")
@@ -105,7 +113,7 @@ async def test_commit_keeps_owners_modes_links_and_deletions(store: LocalImages)
     os.mkfifo(root / "fifo", 0o600)
     committed = await store.commit("c", ContainerConfig(cmd=["new"]), tag="app:2", author="me", comment="why")
     again = await make_root(store, "d", "app:2")
-    assert not {"gone", "old/x"} & tree(again)
+    assert not {"gone", "old/x"} & list_tree(again)
     status = (again / "set-id").stat()
     assert (status.st_uid, status.st_gid, stat.S_IMODE(status.st_mode)) == (1000, 1001, 0o4755)
     assert os.getxattr(again / "set-id", "security.capability").hex().startswith("01000002")
@@ -116,34 +124,34 @@ async def test_commit_keeps_owners_modes_links_and_deletions(store: LocalImages)
     assert store.views.history(store.find("app:2"))[0]["Comment"] == "why"
 
 
-async def test_export_is_the_whole_root(store: LocalImages) -> None:
+async def test_export_contains_the_whole_root_file_system(store: LocalImages) -> None:
     await load(store, busybox_archive().read_bytes())
     root = await make_root(store, "c", "busybox")
     (root / "big").write_bytes(os.urandom(3 << 20))
-    exported = await joined(store.export("c"))
+    exported = await join_chunks(store.export("c"))
     with tarfile.open(fileobj=io.BytesIO(exported)) as tar:
         names = set(tar.getnames())
         member = tar.extractfile("big")
         assert member is not None
         assert member.read() == (root / "big").read_bytes()
     assert {"bin/sh", "etc/passwd", "big"} <= names
-    assert names == tree(root)
+    assert names == list_tree(root)
 
 
-async def test_saved_archives_load_in_both_forms(store: LocalImages) -> None:
+async def test_saved_archive_loads_as_oci_and_as_docker_format(store: LocalImages) -> None:
     (image,) = await load(store, archive([BASE, TOP], ["app:1", "team/app:x"], {"Env": ["A=b"]}))
-    selection = Selection()
-    selection.add(store.find("app:1"), store.parts.catalog.tags(image.id))
-    saved = await joined(save(store.parts, selection))
+    selection = SaveSelection()
+    selection.add(store.find("app:1"), store.components.catalog.references(image.id))
+    saved = await join_chunks(save_images(store.components, selection))
     for dropped in ("index.json", "manifest.json"):
         async with image_store() as other:
-            (again, *_) = await load(other, _without(saved, dropped))
+            (again, *_) = await load(other, _drop_tar_member(saved, dropped))
             assert again.id == image.id
             assert other.resolve("app:1").tags == image.tags
             assert other.find("app:1").record.manifest == store.find("app:1").record.manifest
 
 
-def _without(data: bytes, name: str) -> bytes:
+def _drop_tar_member(data: bytes, name: str) -> bytes:
     buffer = io.BytesIO()
     with tarfile.open(fileobj=io.BytesIO(data)) as old, tarfile.open(fileobj=buffer, mode="w") as new:
         for member in old.getmembers():
@@ -152,8 +160,8 @@ def _without(data: bytes, name: str) -> bytes:
     return buffer.getvalue()
 
 
-async def test_most_layers_that_overlayfs_can_stack(store: LocalImages) -> None:
-    layout = store.parts.layout
+async def test_overlayfs_stacks_up_to_the_layer_limit(store: LocalImages) -> None:
+    layout = store.components.layout
     names = [f"t{number:03}" for number in range(MAX_LAYERS)]
     for name in names:
         (layout.layers / name).mkdir()
@@ -161,24 +169,26 @@ async def test_most_layers_that_overlayfs_can_stack(store: LocalImages) -> None:
         (layout.links / name).symlink_to(f"../{name}")
     for name in ("upper", "work", "merged"):
         (layout.rootfs / "deep" / name).mkdir(parents=True)
-    mounter = Mounter(layout.links)
+    mounter = LayerMounter(layout.links)
     await mounter.mount(layout.rootfs / "deep", names)
-    assert set(names) == tree(layout.rootfs / "deep" / "merged")
+    assert set(names) == list_tree(layout.rootfs / "deep" / "merged")
     await mounter.unmount(layout.rootfs / "deep")
     with pytest.raises(InvalidArgument, match="at most 499 can be stacked"):
         await mounter.mount(layout.rootfs / "deep", [*names, "init"])
     mounter.close()
 
 
-async def test_removing_an_image_removes_what_only_it_had(store: LocalImages) -> None:
+async def test_image_removal_deletes_only_unshared_layers(store: LocalImages) -> None:
     await load(store, archive([BASE], ["base"]))
     await load(store, archive([BASE, TOP], ["app"]))
     outcome = await store.removal.remove("app")
     assert [next(iter(item)) for item in outcome.items] == ["Untagged", "Deleted", "Deleted"]
-    assert len(store.parts.layers.all()) == 1
+    assert len(store.components.layers.all()) == 1
     await store.removal.remove("base")
-    assert tree(store.parts.layout.blobs) == set()
-    assert tree(store.parts.layout.layers) - {f"init/{n}" for n in tree(store.parts.layout.layers / "init")} == {
+    assert list_tree(store.components.layout.blobs) == set()
+    assert list_tree(store.components.layout.layers) - {
+        f"init/{n}" for n in list_tree(store.components.layout.layers / "init")
+    } == {
         "init",
         "l",
         "l/init",
@@ -197,7 +207,7 @@ async def test_a_container_keeps_the_layers_of_its_removed_image(store: LocalIma
     await store.mount("c")
     assert (root / "dir/a").read_text() == "a"
     await store.release("c")
-    assert store.parts.layers.all() == []
+    assert store.components.layers.all() == []
 
 
 async def test_running_containers_and_children_protect_their_image(store: LocalImages) -> None:
@@ -211,7 +221,7 @@ async def test_running_containers_and_children_protect_their_image(store: LocalI
         await store.removal.remove(image.id, force=True)
 
 
-async def test_two_repositories_need_force_by_id(store: LocalImages) -> None:
+async def test_removal_by_id_needs_force_if_tagged_in_two_repositories(store: LocalImages) -> None:
     (image,) = await load(store, archive([BASE], ["app", "other/app"]))
     with pytest.raises(Conflict, match="referenced in multiple repositories"):
         await store.removal.remove(image.id[7:19])
@@ -220,7 +230,7 @@ async def test_two_repositories_need_force_by_id(store: LocalImages) -> None:
     assert store.count() == 0
 
 
-async def test_find(store: LocalImages) -> None:
+async def test_image_resolves_by_name_id_and_id_prefix(store: LocalImages) -> None:
     (image,) = await load(store, archive([BASE], ["app"]))
     for name in ("app", "app:latest", "docker.io/library/app", image.id, image.id[7:], image.id[7:15], image.id[:20]):
         assert store.resolve(name).id == image.id
@@ -242,7 +252,7 @@ async def test_find(store: LocalImages) -> None:
         ({".wh...": b""}, "invalid whiteout"),
     ],
 )
-async def test_hostile_layers_stay_inside(
+async def test_malicious_layers_cannot_escape_the_root(
     store: LocalImages, members: dict[str, bytes | str | None], reason: str | None
 ) -> None:
     data = archive([layer(members)], ["evil"])
@@ -250,14 +260,14 @@ async def test_hostile_layers_stay_inside(
         with pytest.raises(InvalidArgument, match=reason):
             await load(store, data)
         assert store.count() == 0
-        assert store.parts.layers.all() == []
+        assert store.components.layers.all() == []
     else:
         await load(store, data)
     assert not Path("/dev/shm/shoal-escape").exists()
-    await store.parts.garbage.collect()
+    await store.components.garbage.collect()
 
 
-async def test_hard_links_cannot_reach_out(store: LocalImages) -> None:
+async def test_hard_links_cannot_escape_the_root(store: LocalImages) -> None:
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w") as tar:
         for name, target in (("dir", "/etc"), ("dir/passwd", "/etc/passwd")):
@@ -280,7 +290,7 @@ async def test_hard_links_cannot_reach_out(store: LocalImages) -> None:
         (archive([BASE], ["Bad Name"]), "invalid reference format"),
     ],
 )
-async def test_what_is_no_image_is_refused(store: LocalImages, data: bytes, reason: str | None) -> None:
+async def test_invalid_image_archive_is_rejected(store: LocalImages, data: bytes, reason: str | None) -> None:
     if reason is None:
         assert await load(store, data) == []
         return
@@ -289,13 +299,13 @@ async def test_what_is_no_image_is_refused(store: LocalImages, data: bytes, reas
     assert store.count() == 0
 
 
-async def test_a_layer_that_is_not_what_its_image_says(store: LocalImages) -> None:
+async def test_layer_with_wrong_diff_id_is_rejected(store: LocalImages) -> None:
     config = {"rootfs": {"diff_ids": ["sha256:" + "0" * 64]}}
     manifest = [{"Config": "c", "Layers": ["l"]}]
     data = layer({"c": json.dumps(config).encode(), "l": BASE, "manifest.json": json.dumps(manifest).encode()})
     with pytest.raises(InvalidArgument, match="a layer's content is sha256:"):
         await load(store, data)
-    assert store.parts.layers.all() == []
+    assert store.components.layers.all() == []
 
 
 @pytest.mark.parametrize("options", [["gnu"], *(["posix", f"--sparse-version={v}"] for v in ("0.0", "0.1", "1.0"))])
@@ -312,10 +322,10 @@ async def test_sparse_files_keep_their_holes(store: LocalImages, tmp_path: Path,
     assert disk.read_bytes() == (tmp_path / "disk").read_bytes()
     await store.unmount("c")
     (chain,) = store.find("app").chains
-    assert sum(path.stat().st_blocks for path in store.parts.layout.layer(chain).rglob("*")) * 512 < 2 << 20
+    assert sum(path.stat().st_blocks for path in store.components.layout.layer(chain).rglob("*")) * 512 < 2 << 20
 
 
-async def test_zeroes_take_no_space(store: LocalImages) -> None:
+async def test_committed_sparse_files_use_no_space_for_holes(store: LocalImages) -> None:
     """As in /var/log/lastlog, which is as long as the highest user id says."""
     await load(store, archive([BASE], ["app"]))
     root = await make_root(store, "c", "app")
@@ -328,61 +338,61 @@ async def test_zeroes_take_no_space(store: LocalImages) -> None:
     again = await make_root(store, "d", "app:2")
     for name in ("lastlog", "other"):
         assert (again / name).read_bytes() == (root / name).read_bytes()
-        if store.parts.layers.get(store.find("app:2").chains[-1]).form == "files" or EROFS_TELLS_HOLES:
-            assert holes.pages(again / name) == holes.pages(root / name)
+        if store.components.layers.get(store.find("app:2").chains[-1]).form == "files" or EROFS_REPORTS_HOLES:
+            assert holes.nonzero_pages(again / name) == holes.nonzero_pages(root / name)
             (again / name).chmod(0o600)  # overlayfs copies it up
             assert (again / name).stat().st_blocks * 512 < 4 << 20
     await store.unmount("d")
-    layer = store.parts.layout.layer(store.find("app:2").chains[-1])
+    layer = store.components.layout.layer(store.find("app:2").chains[-1])
     assert sum(path.stat().st_blocks for path in layer.rglob("*")) * 512 < 2 << 20
 
 
 async def test_import(store: LocalImages) -> None:
     image = await store.import_tar(
-        body(BASE), reference=None, config=ContainerConfig(cmd=["/bin/sh", "-c", "x"]), message="from a tar"
+        stream_chunks(BASE), reference=None, config=ContainerConfig(cmd=["/bin/sh", "-c", "x"]), message="from a tar"
     )
     assert image.config.cmd == ["/bin/sh", "-c", "x"]
     assert store.views.inspect(store.find(image.id))["Comment"] == "from a tar"
 
 
-async def test_a_visit_does_not_unmount_a_started_container(store: LocalImages) -> None:
+async def test_temporary_mount_does_not_unmount_a_started_container(store: LocalImages) -> None:
     await load(store, archive([BASE], ["app"]))
     await store.prepare("c", store.resolve("app"))
-    async with store.parts.roots.visit("c") as root:
+    async with store.components.roots.temporary_mount("c") as root:
         await store.mount("c")
     assert (root / "dir/a").exists()
-    async with store.parts.roots.visit("c"):
+    async with store.components.roots.temporary_mount("c"):
         await store.unmount("c")
         assert (root / "dir/a").exists()
     assert not (root / "dir/a").exists()
 
 
-@pytest.mark.parametrize("form", FORMS)
-async def test_a_new_daemon_finds_everything(form: str) -> None:
+@pytest.mark.parametrize("form", LAYER_FORMATS)
+async def test_restarted_store_recovers_state_and_removes_leftovers(form: str) -> None:
     async with image_store(form=form) as first:
-        root = first.parts.layout.root
+        root = first.components.layout.root
         await load(first, archive([BASE], ["app"]))
         merged = await make_root(first, "c", "app")
         (merged / "mine").write_text("x")
-        (first.parts.layout.layers / "tmp-half").mkdir()
-        (first.parts.layout.uploads / "half").mkdir()
-        (first.parts.layout.rootfs / "tmp-d").mkdir()
-        (first.parts.layout.blobs / ("0" * 64)).write_text("orphan")
+        (first.components.layout.layers / "tmp-half").mkdir()
+        (first.components.layout.uploads / "half").mkdir()
+        (first.components.layout.rootfs / "tmp-d").mkdir()
+        (first.components.layout.blobs / ("0" * 64)).write_text("orphan")
         async with image_store(root, form) as second:
-            assert second.parts.roots.running("c")
-            assert not leftovers(second)
-            assert not (second.parts.layout.blobs / ("0" * 64)).exists()
+            assert second.components.roots.is_running("c")
+            assert not leftover_temp_files(second)
+            assert not (second.components.layout.blobs / ("0" * 64)).exists()
             assert (await second.mount("c") / "mine").read_text() == "x"
             assert [change.path for change in await second.changes("c")] == ["/mine"]
             await second.release("c")
             assert mounts_below(root) == []
 
 
-async def test_half_an_image_is_forgotten() -> None:
+async def test_incomplete_image_is_dropped_on_restart() -> None:
     async with image_store() as first:
-        root = first.parts.layout.root
+        root = first.components.layout.root
         (image,) = await load(first, archive([BASE], ["app"]))
-        first.parts.layout.blob(image.id).unlink()
+        first.components.layout.blob(image.id).unlink()
         async with image_store(root) as second:
             assert second.count() == 0
             await load(second, archive([BASE], ["app"]))

@@ -15,20 +15,20 @@ from common.errors import NoSpace
 from common.model.container import ContainerConfig
 from tests.harness import warm
 from tests.harness.daemon import REPO
-from tests.harness.image_store import body, image_store, leftovers, load, sweep
+from tests.harness.image_store import image_store, leftover_temp_files, load, stream_chunks, unmount_and_remove
 from tests.harness.images import archive, layer
 from worker.images.overlay import mounts_below
 from worker.runtime.syscalls import mount
 
 SEED = 20240611
-TRIES = 12
-_FAST = Path("/dev/shm")
+KILL_ATTEMPTS = 12
+_TMPFS = Path("/dev/shm")
 
 
 @pytest.fixture
 def small_disk() -> Iterator[Path]:
     """An ext4 of 24 MiB."""
-    folder = Path(tempfile.mkdtemp(prefix="shoal-disk-", dir=_FAST))
+    folder = Path(tempfile.mkdtemp(prefix="shoal-disk-", dir=_TMPFS))
     image, place = folder / "disk", folder / "mounted"
     place.mkdir()
     image.write_bytes(b"")
@@ -42,7 +42,7 @@ def small_disk() -> Iterator[Path]:
     folder.rmdir()
 
 
-async def test_a_full_disk(small_disk: Path) -> None:
+async def test_full_disk_fails_cleanly_and_store_recovers(small_disk: Path) -> None:
     noise = random.Random(SEED).randbytes
     async with image_store(small_disk / "root") as store:
         await load(store, archive([layer({"a": b"small"})], ["small"]))
@@ -50,8 +50,8 @@ async def test_a_full_disk(small_disk: Path) -> None:
             await load(store, archive([layer({"big": noise(30 << 20)})], ["big"]))
         with pytest.raises(NoSpace):
             await load(store, archive([layer({f"f{n}": noise(1 << 20) for n in range(12)})], ["many"]))
-        assert not leftovers(store)
-        assert [stored.id for stored in store.parts.catalog] == [store.resolve("small").id]
+        assert not leftover_temp_files(store)
+        assert [stored.id for stored in store.components.catalog] == [store.resolve("small").id]
         await store.prepare("c", store.resolve("small"))
         root = await store.mount("c")
         filler = root / "filler"
@@ -60,8 +60,8 @@ async def test_a_full_disk(small_disk: Path) -> None:
         with pytest.raises(NoSpace):
             await store.commit("c", ContainerConfig(), tag="full")
         with pytest.raises(NoSpace):
-            await store.import_tar(body(layer({"x": noise(4 << 20)})), reference=None)
-        assert not leftovers(store)
+            await store.import_tar(stream_chunks(layer({"x": noise(4 << 20)})), reference=None)
+        assert not leftover_temp_files(store)
         filler.unlink()
         assert (await store.commit("c", ContainerConfig(), tag="again")).layers
         await store.release("c")
@@ -69,35 +69,35 @@ async def test_a_full_disk(small_disk: Path) -> None:
 
 
 @pytest.mark.slow
-async def test_kill_at_any_moment() -> None:
+async def test_store_is_consistent_after_kills_at_random_moments() -> None:
     """Whatever was under way, the next start finds whole images only, and nothing that nobody names."""
     dice = random.Random(SEED)
-    root = Path(tempfile.mkdtemp(prefix="shoal-kill-", dir=_FAST))
+    root = Path(tempfile.mkdtemp(prefix="shoal-kill-", dir=_TMPFS))
     try:
-        for attempt in range(TRIES):
+        for attempt in range(KILL_ATTEMPTS):
             _run_and_kill(root, dice.uniform(0.05, 1.2))
             async with image_store(root) as store:
                 note = f"seed {SEED}, attempt {attempt}"
-                assert not leftovers(store), note
-                for record in list(store.parts.roots.records()):
+                assert not leftover_temp_files(store), note
+                for record in list(store.components.roots.records()):
                     root_folder = await store.mount(record.container)
                     assert (root_folder / "top").exists(), note
                     await store.release(record.container)
                 assert mounts_below(root) == [], note
-                named = {chain for stored in store.parts.catalog for chain in stored.chains}
-                await store.parts.garbage.collect()
-                assert {known.chain for known in store.parts.layers.all()} == named, note
-                links = {link.name for link in store.parts.layout.links.iterdir()}
-                assert links == {known.link for known in store.parts.layers.all()} | {"init"}, note
+                named = {chain for stored in store.components.catalog for chain in stored.chains}
+                await store.components.garbage.collect()
+                assert {known.chain for known in store.components.layers.all()} == named, note
+                links = {link.name for link in store.components.layout.links.iterdir()}
+                assert links == {known.link for known in store.components.layers.all()} | {"init"}, note
     finally:
-        sweep(root)
+        unmount_and_remove(root)
 
 
-async def test_a_trial_that_a_crash_left_mounted_is_cleared_away() -> None:
-    root = Path(tempfile.mkdtemp(prefix="shoal-trial-", dir=_FAST))
+async def test_temporary_mount_left_by_a_crash_is_removed() -> None:
+    root = Path(tempfile.mkdtemp(prefix="shoal-trial-", dir=_TMPFS))
     try:
         async with image_store(root) as store:
-            trial = store.parts.layout.new_layer()
+            trial = store.components.layout.create_temp_layer_dir()
             merged = trial / "merged"
             merged.mkdir(parents=True)
             mount("trial", str(merged), "tmpfs", 0, "")
@@ -105,25 +105,25 @@ async def test_a_trial_that_a_crash_left_mounted_is_cleared_away() -> None:
             assert not trial.exists()
             assert mounts_below(root) == []
     finally:
-        sweep(root)
+        unmount_and_remove(root)
 
 
-async def test_a_layer_that_was_whole_but_had_no_name_yet_is_cleared_away() -> None:
-    root = Path(tempfile.mkdtemp(prefix="shoal-unnamed-", dir=_FAST))
+async def test_complete_layer_left_in_temporary_directory_is_removed() -> None:
+    root = Path(tempfile.mkdtemp(prefix="shoal-unnamed-", dir=_TMPFS))
     try:
         async with image_store(root) as store:
             await load(store, archive([layer({"top": b"x"})], ["app"]))
-            [known] = store.parts.layers.all()
-            unnamed = store.parts.layout.new_layer()
-            record = store.parts.layout.layer(known.chain) / "layer.json"
+            [known] = store.components.layers.all()
+            unnamed = store.components.layout.create_temp_layer_dir()
+            record = store.components.layout.layer(known.chain) / "layer.json"
             (unnamed / "layer.json").write_bytes(
                 record.read_bytes().replace(known.chain.encode(), b"sha256:" + b"0" * 64)
             )
         async with image_store(root) as store:
             assert not unnamed.exists()
-            assert [one.chain for one in store.parts.layers.all()] == [known.chain]
+            assert [one.chain for one in store.components.layers.all()] == [known.chain]
     finally:
-        sweep(root)
+        unmount_and_remove(root)
 
 
 def _run_and_kill(root: Path, seconds: float) -> None:

@@ -14,7 +14,7 @@ import aiodocker
 import docker
 import pytest
 
-from tests.harness.clients import newer_docker
+from tests.harness.clients import requires_docker_23
 from tests.harness.daemon import Daemon
 from tests.harness.images import archive, layer
 from tests.harness.machine import run
@@ -23,26 +23,26 @@ from tests.harness.wait import until
 ROOT_TAR = layer({"etc": None, "etc/motd": b"hello"})
 
 
-def load(shoald: Daemon, folder: Path, data: bytes) -> str:
+def load_archive(shoald: Daemon, folder: Path, data: bytes) -> str:
     path = folder / "image.tar"
     path.write_bytes(data)
     return shoald.docker("load", "-i", str(path))
 
 
-def images(shoald: Daemon, *options: str) -> set[str]:
+def image_tags(shoald: Daemon, *options: str) -> set[str]:
     return set(shoald.docker("images", "--format", "{{.Repository}}:{{.Tag}}", *options).split())
 
 
-def test_load_says_what_came(shoald: Daemon, tmp_path: Path) -> None:
-    said = load(shoald, tmp_path, archive([ROOT_TAR], ["one:1", "two:2"]))
+def test_load_reports_loaded_images(shoald: Daemon, tmp_path: Path) -> None:
+    said = load_archive(shoald, tmp_path, archive([ROOT_TAR], ["one:1", "two:2"]))
     assert "Loaded image: one:1" in said
     assert "Loaded image: two:2" in said
-    nameless = load(shoald, tmp_path, archive([ROOT_TAR], [], {"User": "x"}))
+    nameless = load_archive(shoald, tmp_path, archive([ROOT_TAR], [], {"User": "x"}))
     assert "Loaded image ID: sha256:" in nameless
     shoald.docker("rmi", nameless.split("Loaded image ID: ")[1].strip(), "one:1", "two:2")
 
 
-def test_load_answers_when_the_image_is_there(shoald: Daemon) -> None:
+def test_load_sends_headers_only_after_the_image_exists(shoald: Daemon) -> None:
     """Some clients read the head alone, and then use the image."""
     data = layer({"far": b"x" * 5000})
     sent = archive([layer({f"{n}": b"" for n in range(5000)}), data], ["far:1"])
@@ -62,12 +62,12 @@ def test_load_answers_when_the_image_is_there(shoald: Daemon) -> None:
 def test_load_takes_compressed_archives(shoald: Daemon, program: str, tmp_path: Path) -> None:
     path = tmp_path / "image"
     data = archive([ROOT_TAR], [f"packed:{program}"])
-    path.write_bytes(_packed(program, data))
+    path.write_bytes(_compress(program, data))
     assert f"packed:{program}" in shoald.docker("load", "-i", str(path))
     shoald.docker("rmi", f"packed:{program}")
 
 
-def _packed(program: str, data: bytes) -> bytes:
+def _compress(program: str, data: bytes) -> bytes:
     if program == "zstd":
         import zstandard
 
@@ -80,7 +80,7 @@ def _packed(program: str, data: bytes) -> bytes:
 
 
 def test_save_and_load_again(shoald: Daemon, tmp_path: Path) -> None:
-    load(shoald, tmp_path, archive([ROOT_TAR], ["kept:1"], {"Labels": {"a": "b"}}))
+    load_archive(shoald, tmp_path, archive([ROOT_TAR], ["kept:1"], {"Labels": {"a": "b"}}))
     image = shoald.docker("inspect", "-f", "{{.Id}}", "kept:1")
     shoald.docker("save", "-o", str(tmp_path / "saved.tar"), "kept:1", "busybox")
     with tarfile.open(tmp_path / "saved.tar") as tar:
@@ -98,20 +98,20 @@ def test_save_and_load_again(shoald: Daemon, tmp_path: Path) -> None:
     shoald.docker("rmi", "kept:1")
 
 
-def test_a_platform_chooses_images(shoald: Daemon, tmp_path: Path) -> None:
-    def ask(path: str, *options: str, **platform: str) -> str:
+def test_platform_parameter_selects_images(shoald: Daemon, tmp_path: Path) -> None:
+    def request_for_platforms(path: str, *options: str, **platform: str) -> str:
         query = "&".join(f"platform={quote(json.dumps({'os': 'linux', 'architecture': name}))}" for name in platform)
         return shoald.curl(f"{path}?{query}", "-g", *options)
 
     (tmp_path / "image.tar").write_bytes(archive([ROOT_TAR], ["made:1"]))
     upload = ("-T", str(tmp_path / "image.tar"), "-X", "POST")
-    assert "no image for the platform" in ask("/images/load", *upload, s390x="")
-    assert "made:1" in ask("/images/load", *upload, s390x="", amd64="")
-    assert "its platform (linux/amd64) does not match" in ask("/images/made:1/get", s390x="")
-    assert "its platform (linux/amd64) does not match" in ask("/images/made:1/json", s390x="")
-    assert json.loads(ask("/images/made:1/attestations", amd64="")) == []
+    assert "no image for the platform" in request_for_platforms("/images/load", *upload, s390x="")
+    assert "made:1" in request_for_platforms("/images/load", *upload, s390x="", amd64="")
+    assert "its platform (linux/amd64) does not match" in request_for_platforms("/images/made:1/get", s390x="")
+    assert "its platform (linux/amd64) does not match" in request_for_platforms("/images/made:1/json", s390x="")
+    assert json.loads(request_for_platforms("/images/made:1/attestations", amd64="")) == []
     (tmp_path / "again.tar").unlink(missing_ok=True)
-    ask("/images/made:1/get", "-o", str(tmp_path / "again.tar"), amd64="", s390x="")
+    request_for_platforms("/images/made:1/get", "-o", str(tmp_path / "again.tar"), amd64="", s390x="")
     assert tarfile.is_tarfile(tmp_path / "again.tar")
     [row] = [row for row in json.loads(shoald.curl("/images/json?manifests=1")) if "made:1" in row["RepoTags"]]
     [manifest] = row["Manifests"]
@@ -121,9 +121,9 @@ def test_a_platform_chooses_images(shoald: Daemon, tmp_path: Path) -> None:
     shoald.docker("rmi", "made:1")
 
 
-def test_empty_layers_are_layers(shoald: Daemon, tmp_path: Path) -> None:
-    load(shoald, tmp_path, archive([b"", ROOT_TAR], ["hollow:1"]))
-    load(shoald, tmp_path, archive([], ["hollow:2"]).replace(b', "Layers": []}]', b',"Layers":null}]'))
+def test_empty_layers_are_preserved(shoald: Daemon, tmp_path: Path) -> None:
+    load_archive(shoald, tmp_path, archive([b"", ROOT_TAR], ["hollow:1"]))
+    load_archive(shoald, tmp_path, archive([], ["hollow:2"]).replace(b', "Layers": []}]', b',"Layers":null}]'))
     shoald.docker("import", "/dev/null", "hollow:3")
     counts = [len(json.loads(shoald.curl(f"/images/hollow:{n}/json"))["RootFS"]["Layers"]) for n in (1, 2, 3)]
     assert counts == [2, 0, 1]
@@ -137,8 +137,8 @@ def test_empty_layers_are_layers(shoald: Daemon, tmp_path: Path) -> None:
 
 
 def test_a_bare_name_saves_all_its_tags(shoald: Daemon, tmp_path: Path) -> None:
-    load(shoald, tmp_path, archive([ROOT_TAR], ["many:1", "many:2"]))
-    load(shoald, tmp_path, archive([ROOT_TAR], ["many:3"], {"User": "other"}))
+    load_archive(shoald, tmp_path, archive([ROOT_TAR], ["many:1", "many:2"]))
+    load_archive(shoald, tmp_path, archive([ROOT_TAR], ["many:3"], {"User": "other"}))
     shoald.docker("save", "-o", str(tmp_path / "saved.tar"), "many")
     shoald.docker("rmi", "many:1", "many:2", "many:3")
     assert shoald.docker("load", "-i", str(tmp_path / "saved.tar")).count("Loaded image: many:") == 3
@@ -146,7 +146,7 @@ def test_a_bare_name_saves_all_its_tags(shoald: Daemon, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("path", ["/images/load", "/images/create?fromSrc=-", "/containers/half/archive?path=/tmp"])
-def test_an_upload_that_breaks_off_leaves_nothing(shoald: Daemon, path: str) -> None:
+def test_interrupted_upload_leaves_nothing_behind(shoald: Daemon, path: str) -> None:
     shoald.docker("create", "--name", "half", "busybox")
     before = shoald.docker("images", "-q")
     with socket.socket(socket.AF_UNIX) as client:
@@ -154,15 +154,15 @@ def test_an_upload_that_breaks_off_leaves_nothing(shoald: Daemon, path: str) -> 
         method = "PUT" if "archive" in path else "POST"
         client.sendall(f"{method} {path} HTTP/1.1\r\nHost: d\r\nContent-Length: 1000000\r\n\r\n".encode())
         client.sendall(ROOT_TAR[:600])
-        until(lambda: file_workers(shoald), "a process works on the upload")
-    until(lambda: not file_workers(shoald), "the process has ended")
+        until(lambda: file_helper_processes(shoald), "a process works on the upload")
+    until(lambda: not file_helper_processes(shoald), "the process has ended")
     until(lambda: not list((shoald.root / "images/tmp").iterdir()), "the upload is gone")
     until(lambda: not list((shoald.root / "layers").glob("tmp-*")), "the half layer is gone")
     assert shoald.docker("images", "-q") == before
     shoald.docker("rm", "half")
 
 
-def file_workers(shoald: Daemon) -> list[str]:
+def file_helper_processes(shoald: Daemon) -> list[str]:
     """The processes that the daemon has work on files at present."""
     lines = run("ps", "-ww", "-eo", "args").splitlines()
     return [line for line in lines if "worker.images.child" in line and str(shoald.root) in line]
@@ -182,9 +182,9 @@ def test_import_with_changes_runs(shoald: Daemon, tmp_path: Path) -> None:
 
 
 def test_tag_history_inspect_remove(shoald: Daemon, tmp_path: Path) -> None:
-    load(shoald, tmp_path, archive([ROOT_TAR, layer({"x": b"1"})], ["app:1"]))
+    load_archive(shoald, tmp_path, archive([ROOT_TAR, layer({"x": b"1"})], ["app:1"]))
     shoald.docker("tag", "app:1", "registry.example.com:5000/team/app:v2")
-    assert "registry.example.com:5000/team/app:v2" in images(shoald)
+    assert "registry.example.com:5000/team/app:v2" in image_tags(shoald)
     shown = json.loads(shoald.docker("inspect", "app:1"))[0]
     assert len(shown["RootFS"]["Layers"]) == 2
     assert shown["Size"] == 6
@@ -197,51 +197,51 @@ def test_tag_history_inspect_remove(shoald: Daemon, tmp_path: Path) -> None:
 
 
 def test_filters(shoald: Daemon, tmp_path: Path) -> None:
-    load(shoald, tmp_path, archive([ROOT_TAR], ["red:1", "team/red:2"], {"Labels": {"colour": "red"}}))
-    load(shoald, tmp_path, archive([ROOT_TAR], [], {"Labels": {"colour": "blue"}}))
-    assert images(shoald, "-f", "label=colour=red") == {"red:1", "team/red:2"}
-    assert images(shoald, "-f", "reference=red") == {"red:1"}
-    assert images(shoald, "-f", "reference=*/red:*") == {"team/red:2"}
-    assert images(shoald, "-f", "dangling=true") == {"<none>:<none>"}
-    assert images(shoald, "-f", "before=red:1", "-f", "dangling=false") == set()
-    assert "red:1" in images(shoald, "-f", "until=1h")
+    load_archive(shoald, tmp_path, archive([ROOT_TAR], ["red:1", "team/red:2"], {"Labels": {"colour": "red"}}))
+    load_archive(shoald, tmp_path, archive([ROOT_TAR], [], {"Labels": {"colour": "blue"}}))
+    assert image_tags(shoald, "-f", "label=colour=red") == {"red:1", "team/red:2"}
+    assert image_tags(shoald, "-f", "reference=red") == {"red:1"}
+    assert image_tags(shoald, "-f", "reference=*/red:*") == {"team/red:2"}
+    assert image_tags(shoald, "-f", "dangling=true") == {"<none>:<none>"}
+    assert image_tags(shoald, "-f", "before=red:1", "-f", "dangling=false") == set()
+    assert "red:1" in image_tags(shoald, "-f", "until=1h")
     refused = shoald.docker_result("images", "-f", "colour=red")
     assert "invalid filter 'colour'" in refused.stderr
     assert "Total reclaimed space: 0B" in shoald.docker("image", "prune", "-f", "--filter", "label=colour=green")
     pruned = shoald.docker("image", "prune", "-f")
     assert pruned.count("deleted: sha256:") == 1, "the layer is shared with red:1"
     shoald.docker("image", "prune", "-af", "--filter", "label=colour=red")
-    assert not images(shoald) & {"red:1", "team/red:2"}
+    assert not image_tags(shoald) & {"red:1", "team/red:2"}
 
 
-def test_prune_takes_children_and_parents(shoald: Daemon, tmp_path: Path) -> None:
-    load(shoald, tmp_path, archive([ROOT_TAR], ["parent:1"], {"Labels": {"family": "x"}, "Cmd": ["/x"]}))
+def test_prune_removes_child_and_parent_images(shoald: Daemon, tmp_path: Path) -> None:
+    load_archive(shoald, tmp_path, archive([ROOT_TAR], ["parent:1"], {"Labels": {"family": "x"}, "Cmd": ["/x"]}))
     made = shoald.docker("create", "parent:1").strip()
     shoald.docker("commit", made, "child:1")
     shoald.docker("rm", made)
     shoald.docker("image", "prune", "-af", "--filter", "label=family=x")
-    assert not images(shoald) & {"parent:1", "child:1"}
+    assert not image_tags(shoald) & {"parent:1", "child:1"}
 
 
-def test_prune_leaves_a_used_image_the_names_that_containers_know(shoald: Daemon, tmp_path: Path) -> None:
-    load(
+def test_prune_keeps_the_tags_that_containers_use(shoald: Daemon, tmp_path: Path) -> None:
+    load_archive(
         shoald, tmp_path, archive([ROOT_TAR], ["used:1", "used:2", "used:3"], {"Labels": {"used": "x"}, "Cmd": ["/x"]})
     )
     prune = ("image", "prune", "-af", "--filter", "label=used=x")
     named = shoald.docker("create", "used:2").strip()
     assert {"Untagged:", "used:1", "used:3"} <= set(shoald.docker(*prune).replace("untagged", "Untagged").split())
-    assert images(shoald, "-f", "label=used=x") == {"used:2"}
+    assert image_tags(shoald, "-f", "label=used=x") == {"used:2"}
     image = shoald.docker("inspect", "-f", "{{.Image}}", named).strip()
     shoald.docker("tag", image, "used:4")
     shoald.docker("rm", named)
     nameless = shoald.docker("create", image).strip()
     shoald.docker(*prune)
-    assert images(shoald, "-f", "label=used=x") == {"used:4"}, "one name stays"
+    assert image_tags(shoald, "-f", "label=used=x") == {"used:4"}, "one name stays"
     shoald.docker("rm", nameless)
     shoald.docker(*prune)
 
 
-def test_a_saved_config_is_as_old_as_its_image(shoald: Daemon, tmp_path: Path) -> None:
+def test_saved_config_mtime_equals_image_creation_time(shoald: Daemon, tmp_path: Path) -> None:
     path = tmp_path / "saved.tar"
     shoald.docker("save", "-o", str(path), "busybox")
     created = datetime.fromisoformat(shoald.docker("inspect", "-f", "{{.Created}}", "busybox").strip())
@@ -251,7 +251,7 @@ def test_a_saved_config_is_as_old_as_its_image(shoald: Daemon, tmp_path: Path) -
         assert tar.getmember(json.load(manifest)[0]["Config"]).mtime == int(created.timestamp())
 
 
-def test_in_use(shoald: Daemon) -> None:
+def test_image_in_use_cannot_be_removed(shoald: Daemon) -> None:
     made = shoald.docker("run", "-d", "busybox", "sleep", "1000").strip()
     refused = shoald.docker_result("rmi", "busybox")
     assert f"container {made[:12]} is using its referenced image" in refused.stderr
@@ -264,7 +264,7 @@ def test_in_use(shoald: Daemon) -> None:
 
 def test_events(shoald: Daemon, tmp_path: Path) -> None:
     since = str(int(time.time()))
-    load(shoald, tmp_path, archive([ROOT_TAR], ["eventful:1"], {"Labels": {"eventful": "1"}}))
+    load_archive(shoald, tmp_path, archive([ROOT_TAR], ["eventful:1"], {"Labels": {"eventful": "1"}}))
     shoald.docker("rmi", "eventful:1")
     until = str(int(time.time()) + 1)
     lines = shoald.docker(
@@ -279,20 +279,20 @@ def test_events(shoald: Daemon, tmp_path: Path) -> None:
         (("pull", "localhost:9/busybox"), "registry localhost:9 cannot be reached"),
         (("push", "localhost:9/busybox"), "An image does not exist locally with the tag: localhost:9/busybox"),
         (("push", "busybox:none"), "tag does not exist: busybox:none"),
-        pytest.param(("rmi", "nothing"), "No such image: nothing:latest", marks=newer_docker),
+        pytest.param(("rmi", "nothing"), "No such image: nothing:latest", marks=requires_docker_23),
         (("tag", "nothing", "x"), "No such image: nothing:latest"),
         (("save", "-o", "/dev/shm/never-written.tar", "nothing"), "No such image: nothing:latest"),
         (("history", "Nothing"), "must be lowercase"),
         (("import", "-c", "RUN x", "/dev/null"), "RUN is not a valid change command"),
     ],
 )
-def test_refused(shoald: Daemon, command: tuple[str, ...], sentence: str) -> None:
+def test_invalid_commands_fail_with_clear_errors(shoald: Daemon, command: tuple[str, ...], sentence: str) -> None:
     result = shoald.docker_result(*command)
     assert result.returncode != 0
     assert sentence in result.stderr
 
 
-def test_bad_uploads(shoald: Daemon, tmp_path: Path) -> None:
+def test_invalid_archives_are_rejected(shoald: Daemon, tmp_path: Path) -> None:
     for data, sentence in (
         (b"\0" * 100_000, "no files"),
         (b"rubbish" * 100_000, "is no tar"),

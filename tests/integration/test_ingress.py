@@ -12,8 +12,8 @@ import pytest
 
 from examples.lab.host import REPO, Host
 from examples.lab.layout import LabError
-from tests.harness.greeters import PYTHON, ask, greeters, inside
-from tests.harness.lab import Formed, containers
+from tests.harness.greeters import PYTHON, greeter_client_command, greeters, in_container_netns
+from tests.harness.lab import ClusterLab, service_containers
 from tests.harness.lab import lab as make
 from tests.harness.services import WEB
 
@@ -21,14 +21,14 @@ SLEEP = ("sleep", "100000")
 
 
 @pytest.fixture(scope="module")
-def lab() -> Iterator[Formed]:
+def lab() -> Iterator[ClusterLab]:
     with make(managers=1, workers=2) as made:
         made.cluster.ask("network", "create", "-d", "overlay", "--attachable", "app")
         yield made
 
 
 @contextmanager
-def service(lab: Formed, name: str, count: int, *flags: str) -> Iterator[None]:
+def running_service(lab: ClusterLab, name: str, count: int, *flags: str) -> Iterator[None]:
     words = ("service", "create", "--detach", "--no-resolve-image", "--name", name, "--stop-signal", "KILL")
     lab.cluster.ask(*words, *flags, "busybox", *SLEEP)
     try:
@@ -36,22 +36,25 @@ def service(lab: Formed, name: str, count: int, *flags: str) -> Iterator[None]:
         yield
     finally:
         lab.cluster.ask("service", "rm", name)
-        lab.cluster.until(lambda: not any(containers(host, name) for host in lab.hosts), f"{name} is gone")
+        lab.cluster.until(lambda: not any(service_containers(host, name) for host in lab.hosts), f"{name} is gone")
 
 
-def outside_address(lab: Formed, host: Host, *, version: int = 4) -> str:
+def outside_address(lab: ClusterLab, host: Host, *, version: int = 4) -> str:
     words = lab.outside("ip", "-o", "route", "get", host.ip if version == 4 else host.ip6).split()
     return words[words.index("src") + 1]
 
 
-def answer(lab: Formed, kind: str, address: str, port: int) -> list[str]:
+def query_from_outside(lab: ClusterLab, kind: str, address: str, port: int) -> list[str]:
     """What a client outside of all hosts is told: name, address, port."""
     found: list[list[str]] = []
-    lab.cluster.until(lambda: found.append(lab.outside(*ask(kind, address, port)).split()) or True, f"{kind} {address}")
+    lab.cluster.until(
+        lambda: found.append(lab.outside(*greeter_client_command(kind, address, port)).split()) or True,
+        f"{kind} {address}",
+    )
     return found[-1]
 
 
-_AT_ONCE = """
+_SAME_SOURCE_PORT_SCRIPT = """
 import socket, sys
 port, *hosts = sys.argv[1:]
 clients = []
@@ -70,23 +73,23 @@ for client in clients:
 """
 
 
-def test_a_task_elsewhere_sees_the_client_itself(lab: Formed) -> None:
+def test_task_on_another_node_sees_the_client_address(lab: ClusterLab) -> None:
     _, one, two = lab.hosts
     flags = ("--publish", "8080:80", "--publish", "8080:80/udp", "--network", "app")
     with (
-        service(lab, "web", 1, *flags, "--constraint", f"node.hostname=={two.name}"),
+        running_service(lab, "web", 1, *flags, "--constraint", f"node.hostname=={two.name}"),
         greeters([two], "web") as names,
     ):
         client = outside_address(lab, one)
         for host in lab.hosts:
             for kind in ("tcp", "udp"):
-                assert answer(lab, kind, host.ip, 8080)[:2] == [*names, client], (kind, host.name)
-        at_once = lab.outside(*PYTHON, _AT_ONCE, "8080", *(host.ip for host in lab.hosts)).split()
+                assert query_from_outside(lab, kind, host.ip, 8080)[:2] == [*names, client], (kind, host.name)
+        at_once = lab.outside(*PYTHON, _SAME_SOURCE_PORT_SCRIPT, "8080", *(host.ip for host in lab.hosts)).split()
         assert at_once[1::3] == [client] * 3
         assert len({*at_once[2::3]}) == 3, "one port towards three nodes is three ports to the task"
 
 
-_ASSOCIATE = """
+_SCTP_HANDSHAKE_SCRIPT = """
 import sys
 from tests.harness.sctp import INIT, INIT_ACK, Packet, pack, raw_socket, unpack
 who, host = sys.argv[1:]
@@ -102,13 +105,13 @@ with raw_socket() as sock:
 """
 
 
-def test_sctp_from_another_node(lab: Formed) -> None:
+def test_sctp_from_another_node(lab: ClusterLab) -> None:
     """By packets made by hand, as kernels need not let programs speak it."""
     _, one, two = lab.hosts
-    speak = ["env", f"PYTHONPATH={REPO}", sys.executable, "-c", _ASSOCIATE]
-    with service(lab, "web", 1, "--publish", "3868:38412/sctp", "--constraint", f"node.hostname=={two.name}"):
-        [task] = containers(two, "web")
-        command = two.command(*inside(two, task, *speak, "server", ""))
+    speak = ["env", f"PYTHONPATH={REPO}", sys.executable, "-c", _SCTP_HANDSHAKE_SCRIPT]
+    with running_service(lab, "web", 1, "--publish", "3868:38412/sctp", "--constraint", f"node.hostname=={two.name}"):
+        [task] = service_containers(two, "web")
+        command = two.command(*in_container_netns(two, task, *speak, "server", ""))
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as server:
             told: list[str] = []
             lab.cluster.until(lambda: told.append(lab.outside(*speak, "client", one.ip)) or True, "the task answers")
@@ -116,36 +119,46 @@ def test_sctp_from_another_node(lab: Formed) -> None:
             assert server.communicate()[0].split() == [outside_address(lab, one), "5000", "7"]
 
 
-def test_who_cannot_be_answered_directly_is_seen_as_its_host(lab: Formed) -> None:
+def test_unroutable_clients_are_masqueraded_as_their_host(lab: ClusterLab) -> None:
     """Hosts by their loopback, and containers, which have addresses that only their hosts know."""
     manager, one, two = lab.hosts
     flags = ("--publish", "8081:80", "--network", "app", "--mode", "global")
-    with service(lab, "web", 3, *flags), greeters(lab.hosts, "web") as names:
-        answer(lab, "tcp", one.ip, 8081)
+    with running_service(lab, "web", 3, *flags), greeters(lab.hosts, "web") as names:
+        query_from_outside(lab, "tcp", one.ip, 8081)
         for host in lab.hosts:
-            assert {host.run(*ask("tcp", "127.0.0.1", 8081)).split()[0] for _ in range(3)} == names
-            assert {host.run(*ask("tcp", host.ip, 8081)).split()[0] for _ in range(3)} == names
-            assert host.run(*ask("tcp", (one if host is two else two).ip, 8081)).split()[1] == host.ip
-        [task] = containers(manager, "web")
+            assert {host.run(*greeter_client_command("tcp", "127.0.0.1", 8081)).split()[0] for _ in range(3)} == names
+            assert {host.run(*greeter_client_command("tcp", host.ip, 8081)).split()[0] for _ in range(3)} == names
+            assert (
+                host.run(*greeter_client_command("tcp", (one if host is two else two).ip, 8081)).split()[1] == host.ip
+            )
+        [task] = service_containers(manager, "web")
         for port in (manager, one):  # to itself, too
-            found = {manager.run(*inside(manager, task, *ask("tcp", port.ip, 8081))).split()[0] for _ in range(3)}
+            found = {
+                manager.run(*in_container_netns(manager, task, *greeter_client_command("tcp", port.ip, 8081))).split()[
+                    0
+                ]
+                for _ in range(3)
+            }
             assert found == names
         user = two.docker("run", "-d", "--network", "app", "busybox", *SLEEP).strip()
         try:
             for host in lab.hosts:
-                found = {two.run(*inside(two, user, *ask("tcp", host.ip, 8081))).split()[0] for _ in range(3)}
+                found = {
+                    two.run(*in_container_netns(two, user, *greeter_client_command("tcp", host.ip, 8081))).split()[0]
+                    for _ in range(3)
+                }
                 assert found == names
         finally:
             two.docker("rm", "-f", user)
 
 
-def health(lab: Formed, host: Host, port: int) -> tuple[int, int]:
+def query_health_port(lab: ClusterLab, host: Host, port: int) -> tuple[int, int]:
     """(status, number of tasks) as a load balancer is told."""
     said = lab.outside("curl", "-s", "-w", "\\n%{http_code}", f"http://{host.ip}:{port}/").splitlines()
     return int(said[-1]), json.loads(said[0])["localEndpoints"]
 
 
-def test_a_port_that_leads_to_the_nodes_own_tasks_only(lab: Formed) -> None:
+def test_local_policy_port_routes_only_to_local_tasks(lab: ClusterLab) -> None:
     manager, one, two = lab.hosts
     words = ("service", "create", "--detach", "--no-resolve-image", "--name", "web", "--stop-signal", "KILL")
     ports = ("--publish", "published=8083,target=80,policy=local", "--publish", "8083:80/udp")
@@ -157,34 +170,36 @@ def test_a_port_that_leads_to_the_nodes_own_tasks_only(lab: Formed) -> None:
         port = shown[0]["HealthPort"]
         assert (shown[0]["Policy"], 30000 <= port <= 32767, shown[1].get("Policy")) == ("local", True, None)
         with greeters([two], "web") as names:
-            lab.cluster.until(lambda: health(lab, two, port) == (200, 2), "the tasks' node says that it has two")
-            found = {tuple(answer(lab, "tcp", two.ip, 8083)[:2]) for _ in range(6)}
+            lab.cluster.until(
+                lambda: query_health_port(lab, two, port) == (200, 2), "the tasks' node says that it has two"
+            )
+            found = {tuple(query_from_outside(lab, "tcp", two.ip, 8083)[:2]) for _ in range(6)}
             assert found == {(name, outside_address(lab, two)) for name in names}
             for host in (manager, one):
-                assert health(lab, host, port) == (503, 0)
+                assert query_health_port(lab, host, port) == (503, 0)
                 with pytest.raises(LabError, match="Connection refused"):
-                    lab.outside(*ask("tcp", host.ip, 8083))
-                assert answer(lab, "udp", host.ip, 8083)[0] in names, "the other port leads everywhere"
+                    lab.outside(*greeter_client_command("tcp", host.ip, 8083))
+                assert query_from_outside(lab, "udp", host.ip, 8083)[0] in names, "the other port leads everywhere"
             lab.cluster.ask("service", "scale", "--detach", "web=0")
-            lab.cluster.until(lambda: health(lab, two, port) == (503, 0), "and that it has none")
+            lab.cluster.until(lambda: query_health_port(lab, two, port) == (503, 0), "and that it has none")
             for kind in ("tcp", "udp"):
                 with pytest.raises(LabError, match="Connection refused"):
-                    lab.outside(*ask(kind, two.ip, 8083))
+                    lab.outside(*greeter_client_command(kind, two.ip, 8083))
     finally:
         lab.cluster.ask("service", "rm", "web")
-        lab.cluster.until(lambda: not containers(two, "web"), "the service is gone")
-    lab.cluster.until(lambda: refuses(lab, two, port), "nothing listens at the health port any more")
+        lab.cluster.until(lambda: not service_containers(two, "web"), "the service is gone")
+    lab.cluster.until(lambda: is_connection_refused(lab, two, port), "nothing listens at the health port any more")
 
 
-def refuses(lab: Formed, host: Host, port: int) -> bool:
+def is_connection_refused(lab: ClusterLab, host: Host, port: int) -> bool:
     try:
-        lab.outside(*ask("tcp", host.ip, port))
+        lab.outside(*greeter_client_command("tcp", host.ip, port))
     except LabError as error:
         return "Connection refused" in str(error)
     return False
 
 
-_SAY = """
+_PROXY_CLIENT_SCRIPT = """
 import socket, sys
 with socket.create_connection((sys.argv[1], int(sys.argv[2])), timeout=5) as client:
     print(client.getsockname()[1])
@@ -198,14 +213,14 @@ with socket.create_connection((sys.argv[1], int(sys.argv[2])), timeout=5) as cli
 """
 
 
-def said(lab: Formed, host: Host, port: int, *, version: int = 4) -> tuple[int, str, bytes]:
+def query_proxy_header(lab: ClusterLab, host: Host, port: int, *, version: int = 4) -> tuple[int, str, bytes]:
     """Of a connection from outside: its own port, the name of the task, the header that the task got."""
     address = host.ip if version == 4 else host.ip6
-    own, greeting, header = lab.outside(*PYTHON, _SAY, address, str(port)).splitlines()
+    own, greeting, header = lab.outside(*PYTHON, _PROXY_CLIENT_SCRIPT, address, str(port)).splitlines()
     return int(own), greeting.split()[0], bytes.fromhex(header)
 
 
-def test_tasks_are_told_their_clients_by_the_proxy_protocol(lab: Formed) -> None:
+def test_proxy_protocol_passes_client_address_to_tasks(lab: ClusterLab) -> None:
     manager, one, _ = lab.hosts
     words = ("service", "create", "--detach", "--no-resolve-image", "--name", "web", "--stop-signal", "KILL")
     ports = (
@@ -219,42 +234,44 @@ def test_tasks_are_told_their_clients_by_the_proxy_protocol(lab: Formed) -> None
         lab.cluster.until_running("web", 3)
         with greeters(lab.hosts, "web") as names:
             for host in lab.hosts:
-                lab.cluster.until(lambda: said(lab, host, 8086), f"{host.name} relays")  # noqa: B023
+                lab.cluster.until(lambda: query_proxy_header(lab, host, 8086), f"{host.name} relays")  # noqa: B023
                 for version in (4, 6):
                     client, asked = outside_address(lab, host, version=version), host.ip if version == 4 else host.ip6
-                    own, _, told = said(lab, host, 8086, version=version)
+                    own, _, told = query_proxy_header(lab, host, 8086, version=version)
                     assert told == f"PROXY TCP{version} {client} {asked} {own} 8086\r\n".encode()
-                    own, _, told = said(lab, host, 8085, version=version)
+                    own, _, told = query_proxy_header(lab, host, 8085, version=version)
                     packed = ip_address(client).packed + ip_address(asked).packed + struct.pack("!HH", own, 8085)
                     kind, length = (0x11, 12) if version == 4 else (0x21, 36)
                     assert told == b"\r\n\r\n\0\r\nQUIT\n" + struct.pack("!BBH", 0x21, kind, length) + packed
-                assert {said(lab, host, 8085)[1] for _ in range(3)} == names, "in turn"
-            relay = relays(one)
+                assert {query_proxy_header(lab, host, 8085)[1] for _ in range(3)} == names, "in turn"
+            relay = relay_pids(one)
             one.kill_daemon()
-            assert said(lab, one, 8085)[1] in names, "the relay goes on without the daemon"
+            assert query_proxy_header(lab, one, 8085)[1] in names, "the relay goes on without the daemon"
             one.start()
             lab.cluster.until_ready()
-            assert relays(one) == relay, "and the new daemon takes it over"
+            assert relay_pids(one) == relay, "and the new daemon takes it over"
             one.run("kill", "-9", *relay)
-            lab.cluster.until(lambda: relays(one) and said(lab, one, 8085), "one that died is started anew")
+            lab.cluster.until(
+                lambda: relay_pids(one) and query_proxy_header(lab, one, 8085), "one that died is started anew"
+            )
     finally:
         lab.cluster.ask("service", "rm", "web")
-        lab.cluster.until(lambda: not any(containers(host, "web") for host in lab.hosts), "the service is gone")
-    lab.cluster.until(lambda: not any(relays(host) for host in lab.hosts), "the relays end with the last port")
+        lab.cluster.until(lambda: not any(service_containers(host, "web") for host in lab.hosts), "the service is gone")
+    lab.cluster.until(lambda: not any(relay_pids(host) for host in lab.hosts), "the relays end with the last port")
 
 
-def relays(host: Host) -> list[str]:
+def relay_pids(host: Host) -> list[str]:
     return host.run("sh", "-c", "pgrep -f 'shoal[ ]relay' || true").split()
 
 
-_FORGE = """
+_FORGE_PACKET_SCRIPT = """
 import sys
 from pathlib import Path
 from tests.harness.frames import IPV4, frame, send, udp
 own, source, target, data, mac = sys.argv[1:]
 send(Path("/proc/self/ns/net"), "eth0", frame(own, mac, IPV4, udp(source, target, 80, data.encode())))
 """
-_LISTEN = """
+_UDP_LISTENER_SCRIPT = """
 import socket
 with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as server:
     server.settimeout(120)
@@ -264,13 +281,13 @@ with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as server:
 """
 
 
-def test_every_node_leads_to_web_addresses(lab: Formed) -> None:
+def test_every_node_serves_web_routes(lab: ClusterLab) -> None:
     """By IPv4 and IPv6, to the tasks on all nodes in turn."""
     words = ("service", "create", "--detach", "--no-resolve-image", "--name", "shop", "--replicas", "2")
     lab.cluster.ask(*words, "--label", "shoal.web=shop.example.com:80", "--stop-signal", "KILL", "busybox", *WEB)
     try:
         lab.cluster.until_running("shop", 2)
-        tasks = {container[:12] for host in lab.hosts for container in containers(host, "shop")}
+        tasks = {container[:12] for host in lab.hosts for container in service_containers(host, "shop")}
         for host in lab.hosts:
             for address in (host.ip, f"[{host.ip6}]"):
                 curl = (
@@ -288,27 +305,27 @@ def test_every_node_leads_to_web_addresses(lab: Formed) -> None:
                 )
     finally:
         lab.cluster.ask("service", "rm", "shop")
-        lab.cluster.until(lambda: not any(containers(host, "shop") for host in lab.hosts), "shop is gone")
+        lab.cluster.until(lambda: not any(service_containers(host, "shop") for host in lab.hosts), "shop is gone")
 
 
-def test_nobody_speaks_in_anothers_name_on_another_node(lab: Formed) -> None:
+def test_spoofed_source_addresses_do_not_reach_other_nodes(lab: ClusterLab) -> None:
     manager, one, two = lab.hosts
-    with service(lab, "web", 3, "--network", "app", "--mode", "global"):
+    with running_service(lab, "web", 3, "--network", "app", "--mode", "global"):
         at: dict[str, str] = {}
         macs: dict[str, str] = {}
         for host in lab.hosts:
             shown = '{{(index .NetworkSettings.Networks "app").%s}}'
-            [task] = containers(host, "web")
+            [task] = service_containers(host, "web")
             at[host.name] = host.docker("inspect", "-f", shown % "IPAddress", task).strip()
             macs[host.name] = host.docker("inspect", "-f", shown % "MacAddress", task).strip()
-        [thief], [victim] = containers(manager, "web"), containers(two, "web")
-        command = two.command(*inside(two, victim, *PYTHON, _LISTEN))
+        [thief], [victim] = service_containers(manager, "web"), service_containers(two, "web")
+        command = two.command(*in_container_netns(two, victim, *PYTHON, _UDP_LISTENER_SCRIPT))
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as listener:
             assert listener.stdout is not None
             assert listener.stdout.readline() == "bound\n"
-            forge = ["env", f"PYTHONPATH={REPO}", sys.executable, "-c", _FORGE, macs[manager.name]]
+            forge = ["env", f"PYTHONPATH={REPO}", sys.executable, "-c", _FORGE_PACKET_SCRIPT, macs[manager.name]]
             for source, data in ((at[one.name], "forged"), ("192.0.2.1", "forged"), (at[manager.name], "honest")):
-                words = inside(manager, thief, *forge, source, at[two.name], data, macs[two.name])
+                words = in_container_netns(manager, thief, *forge, source, at[two.name], data, macs[two.name])
 
                 def sent(words: list[str] = words, data: str = data) -> bool:
                     manager.run(*words)
@@ -318,7 +335,7 @@ def test_nobody_speaks_in_anothers_name_on_another_node(lab: Formed) -> None:
             assert listener.communicate()[0] == "honest\n"
 
 
-def replace_ingress_network(lab: Formed, *flags: str) -> None:
+def replace_ingress_network(lab: ClusterLab, *flags: str) -> None:
     remove = ("network", "rm", "ingress")
     lab.cluster.until(lambda: lab.managers[0].docker(*remove, stdin="y\n"), "the ingress network is removed")
     create = ("network", "create", "-d", "overlay", "--ingress", *flags, "ingress")
@@ -326,7 +343,7 @@ def replace_ingress_network(lab: Formed, *flags: str) -> None:
 
 
 @pytest.fixture
-def ipv6_ingress(lab: Formed) -> Iterator[None]:
+def ipv6_ingress(lab: ClusterLab) -> Iterator[None]:
     """Enable IPv6 on the ingress network for one test. The other tests cover the default, which is IPv4 only."""
     replace_ingress_network(lab, "--ipv6")
     yield
@@ -334,11 +351,11 @@ def ipv6_ingress(lab: Formed) -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("ipv6_ingress")
-def test_clients_over_ipv6(lab: Formed) -> None:
+def test_clients_over_ipv6(lab: ClusterLab) -> None:
     _, one, two = lab.hosts
     flags = ("--publish", "8082:80", "--publish", "8082:80/udp")
     with (
-        service(lab, "web", 1, *flags, "--constraint", f"node.hostname=={two.name}"),
+        running_service(lab, "web", 1, *flags, "--constraint", f"node.hostname=={two.name}"),
         greeters([two], "web") as names,
     ):
         for version in (4, 6):
@@ -346,9 +363,9 @@ def test_clients_over_ipv6(lab: Formed) -> None:
             for host in lab.hosts:
                 address = host.ip if version == 4 else host.ip6
                 for kind in ("tcp", "udp"):
-                    assert answer(lab, kind, address, 8082)[:2] == [*names, client], (kind, host.name)
+                    assert query_from_outside(lab, kind, address, 8082)[:2] == [*names, client], (kind, host.name)
         at_once = lab.outside(
-            *PYTHON, _AT_ONCE.replace("socket.socket()", "socket.socket(socket.AF_INET6)"),
+            *PYTHON, _SAME_SOURCE_PORT_SCRIPT.replace("socket.socket()", "socket.socket(socket.AF_INET6)"),
             "8082", *(host.ip6 for host in lab.hosts),
         ).split()  # fmt: skip
         assert at_once[1::3] == [client] * 3

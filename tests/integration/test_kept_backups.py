@@ -6,31 +6,31 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.cluster import PATIENT, Team, team
+from tests.harness.cluster import LONG_HEARTBEAT_FLAGS, DaemonCluster, daemon_cluster
 from tests.harness.daemon import Daemon
 from tests.harness.machine import run
 from tests.harness.wait import until
-from worker.backups.care import AGAIN
+from worker.backups.care import RETRY_DELAY
 
 
 @pytest.fixture
-def made() -> Iterator[Team]:
-    with team(1, 2, *PATIENT) as formed:
+def made() -> Iterator[DaemonCluster]:
+    with daemon_cluster(1, 2, *LONG_HEARTBEAT_FLAGS) as formed:
         yield formed
 
 
-def kept(one: Daemon, kind: str = "snapshots") -> set[str]:
+def repository_files(one: Daemon, kind: str = "snapshots") -> set[str]:
     folder = one.root / "backups/repositories/spare" / kind
     return {file.name for file in folder.rglob("*") if file.is_file()} if folder.exists() else set()
 
 
-def saved(one: Daemon, *options: str) -> str:
+def back_up_volume(one: Daemon, *options: str) -> str:
     done = one.shoal("volume", "backup", "data", "--to", "spare", "--on", one.ask("/info")["Swarm"]["NodeID"], *options)
     assert done.returncode == 0, done.stderr
     return done.stdout
 
 
-def test_backups_are_on_all_nodes_of_the_target(made: Team) -> None:
+def test_backups_are_replicated_to_all_target_nodes(made: DaemonCluster) -> None:
     manager, first, second = made.daemons
     manager.ask("/volumes/create", "POST", body={"Name": "data"})
     place = Path(manager.ask("/volumes/data")["Mountpoint"])
@@ -41,20 +41,22 @@ def test_backups_are_on_all_nodes_of_the_target(made: Team) -> None:
     listed = json.loads(manager.shoal("volume", "target", "ls", "--json").stdout)
     assert listed["Repository"].startswith("nodes:")
 
-    saved(manager)
-    assert len(kept(first)) == 1
+    back_up_volume(manager)
+    assert len(repository_files(first)) == 1
     for kind in ("keys", "data", "index", "snapshots"):
-        assert kept(first, kind) == kept(second, kind) != set()
+        assert repository_files(first, kind) == repository_files(second, kind) != set()
     repository = str(second.root / "backups/repositories/spare")
     assert "no errors were found" in run(
         "env", f"RESTIC_PASSWORD={key}", "restic", "-r", repository, "--no-cache", "--no-lock", "check", "--read-data"
     )
 
     second.kill()
-    assert "Not on all nodes of the target yet" in saved(manager)
-    assert len(kept(first)) == 2
+    assert "Not on all nodes of the target yet" in back_up_volume(manager)
+    assert len(repository_files(first)) == 2
     second.start()
-    until(lambda: kept(second) == kept(first), "it gets what it missed", timeout=3 * AGAIN)
+    until(
+        lambda: repository_files(second) == repository_files(first), "it gets what it missed", timeout=3 * RETRY_DELAY
+    )
     assert "no errors were found" in run(
         "env", f"RESTIC_PASSWORD={key}", "restic", "-r", repository, "--no-cache", "--no-lock", "check", "--read-data"
     )

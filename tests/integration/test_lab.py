@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from examples.lab.groups import Group
+from examples.lab.groups import LabCgroup
 from examples.lab.hosts import REPO, Host, Lab
 from examples.lab.layout import BRIDGE, Blueprint, Folder, LabError
 from tests.harness.lab import lab as make
@@ -38,7 +38,7 @@ def whole(lab: Lab) -> Iterator[None]:
         host.start()
 
 
-def _answers(source: Host, target: Host, *, count: int = 1, family: str = "-4") -> int:
+def _count_ping_replies(source: Host, target: Host, *, count: int = 1, family: str = "-4") -> int:
     """How many of `count` echo requests come back within a second or two."""
     address = target.ip6 if family == "-6" else target.ip
     command = source.command("busybox", "ping", family, "-c", str(count), "-i", "0.01", "-W", "1", "-w", "2", address)
@@ -46,7 +46,7 @@ def _answers(source: Host, target: Host, *, count: int = 1, family: str = "-4") 
     return sum("bytes from" in line for line in done.stdout.splitlines())
 
 
-def _sends(source: Host, target: Host, count: int = 1) -> int:
+def _count_delivered(source: Host, target: Host, count: int = 1) -> int:
     """How many of `count` datagrams arrive one way."""
     listen = (
         "import socket, sys; s = socket.socket(type=socket.SOCK_DGRAM); s.bind(('', 7000)); s.settimeout(0.5)\n"
@@ -63,10 +63,10 @@ def _sends(source: Host, target: Host, count: int = 1) -> int:
         return server.communicate()[0].count("got")
 
 
-def test_hosts_are_apart(lab: Lab) -> None:
+def test_hosts_have_separate_namespaces(lab: Lab) -> None:
     inits = [host.init for host in lab.hosts]
     for kind in _NAMESPACES:
-        seen = {init.namespace(kind) for init in inits if init} | {os.stat(f"/proc/self/ns/{kind}").st_ino}
+        seen = {init.namespace_inode(kind) for init in inits if init} | {os.stat(f"/proc/self/ns/{kind}").st_ino}
         assert len(seen) == len(lab.hosts) + 1, kind
     for host in lab.hosts:
         assert host.run("hostname") == f"{host.name}\n"
@@ -75,7 +75,7 @@ def test_hosts_are_apart(lab: Lab) -> None:
     assert len({host.docker("info", "--format", "{{.Swarm.NodeID}}") for host in lab.hosts}) == 3
 
 
-def test_what_a_lab_holds_is_told_from_what_others_do(lab: Lab) -> None:
+def test_leak_check_finds_links_and_mounts_only_inside_the_rack(lab: Lab) -> None:
     """The machine itself has its folders alone; links and mounts are the rack's, and would be seen here if they were not."""
     look = (
         "import sys; from pathlib import Path; from tests.harness.lab import Folder, traces\n"
@@ -92,8 +92,8 @@ def test_what_a_lab_holds_is_told_from_what_others_do(lab: Lab) -> None:
 
 def test_hosts_reach_each_other_and_the_outside(lab: Lab) -> None:
     manager, _, worker = lab.hosts
-    assert _answers(manager, worker)
-    assert _answers(worker, manager, family="-6")
+    assert _count_ping_replies(manager, worker)
+    assert _count_ping_replies(worker, manager, family="-6")
     assert "worker1" in manager.run("getent", "hosts", worker.ip)
     assert "0% packet loss" in lab.outside("busybox", "ping", "-c", "1", worker.ip)
 
@@ -101,30 +101,30 @@ def test_hosts_reach_each_other_and_the_outside(lab: Lab) -> None:
 def test_cut_and_heal(lab: Lab) -> None:
     manager, other, worker = lab.hosts
     # Resolve the MAC addresses first: a lookup that starts during the cut can still fail after it is healed.
-    assert _answers(manager, worker)
-    assert _answers(worker, manager, family="-6")
+    assert _count_ping_replies(manager, worker)
+    assert _count_ping_replies(worker, manager, family="-6")
     lab.cut("manager1", "workers")
-    assert not _answers(manager, worker)
-    assert not _answers(worker, manager, family="-6")
-    assert _answers(manager, other)
-    assert _answers(other, worker)
+    assert not _count_ping_replies(manager, worker)
+    assert not _count_ping_replies(worker, manager, family="-6")
+    assert _count_ping_replies(manager, other)
+    assert _count_ping_replies(other, worker)
     lab.heal("worker1", "manager1")
-    assert _answers(manager, worker)
+    assert _count_ping_replies(manager, worker)
 
 
 def test_cut_one_way(lab: Lab) -> None:
     manager, _, worker = lab.hosts
-    assert _answers(manager, worker)  # both know the other's MAC address from here on
+    assert _count_ping_replies(manager, worker)  # both know the other's MAC address from here on
     lab.cut("manager1", "worker1", one_way=True)
-    assert _sends(manager, worker) == 0
-    assert _sends(worker, manager) == 1
+    assert _count_delivered(manager, worker) == 0
+    assert _count_delivered(worker, manager) == 1
 
 
 def test_loss_and_rate(lab: Lab) -> None:
     manager, other, worker = lab.hosts
-    assert _answers(manager, worker)  # a lost ARP request would hold back all datagrams
+    assert _count_ping_replies(manager, worker)  # a lost ARP request would hold back all datagrams
     lab.drop("manager1", "worker1", 50, one_way=True)
-    assert 50 < _sends(manager, worker, 200) < 150
+    assert 50 < _count_delivered(manager, worker, 200) < 150
     lab.heal()
     lab.slow("manager1", "worker1", 8_000_000, one_way=True)
     slow, fast = _throughput(manager, worker, "1M"), _throughput(manager, other, "64M")
@@ -138,20 +138,20 @@ def test_loss_and_rate(lab: Lab) -> None:
 
 def test_delay(lab: Lab) -> None:
     manager, other, worker = lab.hosts
-    assert _round_trip(manager, worker) < 15
+    assert _round_trip_ms(manager, worker) < 15
     lab.delay("manager1", "worker1", 30)
-    assert 60 <= _round_trip(manager, worker) < 75
-    assert _round_trip(manager, other) < 15
+    assert 60 <= _round_trip_ms(manager, worker) < 75
+    assert _round_trip_ms(manager, other) < 15
     lab.delay("manager1", "worker1", 0, one_way=True)
-    assert 30 <= _round_trip(manager, worker) < 45
+    assert 30 <= _round_trip_ms(manager, worker) < 45
     worker.kill()
     worker.start()
-    assert 30 <= _round_trip(manager, worker) < 45
+    assert 30 <= _round_trip_ms(manager, worker) < 45
     lab.heal()
-    assert _round_trip(manager, worker) < 15
+    assert _round_trip_ms(manager, worker) < 15
 
 
-def _round_trip(source: Host, target: Host) -> float:
+def _round_trip_ms(source: Host, target: Host) -> float:
     """Milliseconds, the best of five."""
     said = source.run("busybox", "ping", "-c", "5", "-i", "0.05", target.ip)
     return float(said.rpartition("= ")[2].partition("/")[0])
@@ -169,7 +169,7 @@ def _throughput(source: Host, target: Host, size: str) -> float:
     return float(result["end"]["sum_received"]["bits_per_second"])
 
 
-def test_containers_live_in_their_host(lab: Lab) -> None:
+def test_containers_work_inside_a_lab_host(lab: Lab) -> None:
     """Through a nested PID namespace and a cgroup namespace: exec, top, stats, OOM and kill."""
     host = lab.workers[0]
     host.docker("run", "-d", "--name", "one", "-m", "64m", "busybox", *_SLEEP)
@@ -203,7 +203,7 @@ def test_power_cut(lab: Lab) -> None:
     host.docker("rm", "-f", "lost", "paused")
 
 
-def test_the_outside_keeps_its_mac_address_while_hosts_go(lab: Lab) -> None:
+def test_bridge_keeps_its_mac_address_when_hosts_are_killed(lab: Lab) -> None:
     """Or the hosts that stay would not reach it for half a minute."""
 
     def mac() -> str:
@@ -215,7 +215,7 @@ def test_the_outside_keeps_its_mac_address_while_hosts_go(lab: Lab) -> None:
         assert mac() == before
 
 
-def test_daemons_are_killed_alone(lab: Lab) -> None:
+def test_killing_daemons_leaves_host_and_containers_running(lab: Lab) -> None:
     host = lab.managers[0]
     host.docker("run", "-d", "--name", "kept", "busybox", *_SLEEP)
     first = host.manager
@@ -245,7 +245,7 @@ def test_freeze(lab: Lab) -> None:
     host.freeze("manager")
     until(host.answers, "shoald responds while its manager is frozen")
     assert host.manager
-    assert host.manager.stopped()
+    assert host.manager.is_stopped()
     host.thaw()
     until(lambda: host.docker("node", "ls"), "the manager answers")
 
@@ -267,7 +267,7 @@ def test_full_disk(lab: Lab) -> None:
     host.run("rm", "/var/lib/shoal/more")
 
 
-def test_unknown_hosts_and_labs(lab: Lab, tmp_path: Path) -> None:
+def test_unknown_host_unknown_lab_and_duplicate_lab_are_errors(lab: Lab, tmp_path: Path) -> None:
     with pytest.raises(LabError, match="no host 'worker9'"):
         lab.cut("worker9")
     with pytest.raises(LabError, match="there is no lab in"):
@@ -276,13 +276,15 @@ def test_unknown_hosts_and_labs(lab: Lab, tmp_path: Path) -> None:
         Lab.up(lab.folder, lab.blueprint)
 
 
-def test_a_lab_that_nobody_noted_down_is_taken_down(tmp_path: Path) -> None:
+def test_lab_without_process_records_is_torn_down(tmp_path: Path) -> None:
     """Its maker was killed before it wrote which processes there are; a client outside of the hosts still runs."""
     folder = Folder.named("lost", tmp_path)
     made = Lab.up(folder, Blueprint(managers=0, workers=1), start=False)
     try:
         client = subprocess.Popen(made.rack.command("sleep", "1000"))
-        pids = made.host("worker1").group.pids() + [process.pid for process in made.rack.group.own(leaf=False)]
+        pids = made.host("worker1").group.pids() + [
+            process.pid for process in made.rack.group.direct_processes(leaf=False)
+        ]
         for file in (folder.rack, made.hosts[0].folder / "init.json"):
             file.unlink()
     finally:
@@ -306,5 +308,5 @@ def test_a_second_lab_from_the_command_line(tmp_path: Path) -> None:
     finally:
         run(*words, "down")
     assert not (tmp_path / "two").exists()
-    assert not Group(Folder.named("two", tmp_path).group).pids()
+    assert not LabCgroup(Folder.named("two", tmp_path).group).pids()
     assert not list(Path("/sys/fs/cgroup").glob(f"*/{Folder.named('two', tmp_path).group}"))

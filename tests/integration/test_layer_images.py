@@ -3,14 +3,14 @@
 from pathlib import Path
 
 from tests.harness.daemon import daemon
-from tests.harness.image_store import needs_images
+from tests.harness.image_store import requires_erofs
 from tests.harness.images import busybox_archive
 
 DISK = Path("/var/tmp")  # images are not mounted from tmpfs
 
 
-@needs_images
-def test_layers_are_mounted_once_and_while_needed() -> None:
+@requires_erofs
+def test_layers_are_mounted_once_and_only_while_in_use() -> None:
     with daemon("--layer-format", "erofs", disk=DISK) as node:
         clean = node.snapshot()
         node.docker("load", "-i", str(busybox_archive()))
@@ -40,7 +40,7 @@ def test_layers_are_mounted_once_and_while_needed() -> None:
         assert not list((node.root / "layers").glob("*/layer.json"))
 
 
-def test_auto_takes_what_the_disk_can_do() -> None:
+def test_auto_layer_format_falls_back_to_files_on_tmpfs() -> None:
     with daemon() as node:  # on tmpfs
         node.docker("load", "-i", str(busybox_archive()))
         assert not list((node.root / "layers").glob("*/layer.erofs"))

@@ -7,11 +7,11 @@ import pytest
 
 from examples.lab.host import Host
 from examples.lab.layout import LabError
-from tests.harness.lab import Formed, ask, containers, lab
+from tests.harness.lab import ClusterLab, call_host_api, lab, service_containers
 
-AFTER = 40  # seconds
-LOG = "/var/lib/shoal/volumes/{}/_data/log"
-FILE = f"""
+FAILOVER_AFTER = 40  # seconds
+LOG_PATH = "/var/lib/shoal/volumes/{}/_data/log"
+COMPOSE_FILE = f"""
 services:
   db:
     image: busybox
@@ -19,59 +19,61 @@ services:
     volumes: ["data:/data"]
 volumes:
   data:
-    x-shoal: {{copies: 1, after: {AFTER}s}}
+    x-shoal: {{copies: 1, after: {FAILOVER_AFTER}s}}
 """
 
 
 @pytest.fixture
-def made(tmp_path: Path) -> Iterator[Formed]:
+def made(tmp_path: Path) -> Iterator[ClusterLab]:
     """Create a lab for each test, because a failover cannot be undone."""
     with lab(managers=1, workers=2) as formed:
         file = tmp_path / "compose.yaml"
-        file.write_text(FILE)
+        file.write_text(COMPOSE_FILE)
         formed.managers[0].docker("node", "update", "--availability", "drain", "manager1")
         formed.managers[0].shoal("up", "-d", "-f", str(file), "-p", "shop")
-        formed.cluster.until(lambda: has_copy(formed), "there is a copy")
-        formed.cluster.until(lambda: any(map(written, formed.workers)), "the task writes")
+        formed.cluster.until(lambda: has_replica(formed), "there is a copy")
+        formed.cluster.until(lambda: any(map(written_lines, formed.workers)), "the task writes")
         yield formed
 
 
-def has_copy(made: Formed) -> bool:
-    volumes = ask(made.managers[0], "/shoal/v1/cluster/volumes")
+def has_replica(made: ClusterLab) -> bool:
+    volumes = call_host_api(made.managers[0], "/shoal/v1/cluster/volumes")
     return any(copy["Taken"] for one in volumes if one["Name"] == "shop_data" for copy in one["Copies"])
 
 
-def written(host: Host, volume: str = "shop_data") -> list[tuple[float, str]]:
+def written_lines(host: Host, volume: str = "shop_data") -> list[tuple[float, str]]:
     """When each line was written, by the clock that all hosts here have in common, and by which container."""
     try:
-        lines = host.run("cat", LOG.format(volume)).splitlines()
+        lines = host.run("cat", LOG_PATH.format(volume)).splitlines()
     except LabError:
         return []
     return [(float(words[0]), words[2]) for line in lines if len(words := line.split()) == 3]
 
 
-def writer(made: Formed) -> Host:
-    return next(host for host in made.workers if containers(host, "shop_db"))
+def writing_host(made: ClusterLab) -> Host:
+    return next(host for host in made.workers if service_containers(host, "shop_db"))
 
 
-def test_a_home_without_any_manager_goes_on_while_the_copies_wait(made: Formed) -> None:
-    home, manager = writer(made), made.managers[0]
+def test_primary_keeps_writing_while_no_manager_is_running(made: ClusterLab) -> None:
+    home, manager = writing_host(made), made.managers[0]
     manager.kill()
-    began, task = written(home)[-1]
-    made.cluster.until(lambda: written(home)[-1][0] > began + AFTER + 10, "it goes on beyond its time", timeout=90)
+    began, task = written_lines(home)[-1]
+    made.cluster.until(
+        lambda: written_lines(home)[-1][0] > began + FAILOVER_AFTER + 10, "it goes on beyond its time", timeout=90
+    )
     manager.start()
     made.cluster.until_ready()
-    assert written(home)[-1][1] == task, "no other task took its place"
+    assert written_lines(home)[-1][1] == task, "no other task took its place"
 
 
-def test_a_home_that_is_cut_off_is_dead_before_its_copy_starts(made: Formed) -> None:
-    old = writer(made)
+def test_partitioned_primary_is_fenced_before_replica_is_promoted(made: ClusterLab) -> None:
+    old = writing_host(made)
     new = next(host for host in made.workers if host is not old)
     made.cut(old.name, "all")
     old.kill_daemon()
-    made.cluster.until(lambda: written(new), "the copy goes on", timeout=120)
-    last = written(old)[-1]
-    made.cluster.until(lambda: written(new)[-1][1] != last[1], "there is a new writer")
-    first = next(line for line in written(new) if line[1] != last[1])
-    assert written(old)[-1] == last, "the old one writes no more"
+    made.cluster.until(lambda: written_lines(new), "the copy goes on", timeout=120)
+    last = written_lines(old)[-1]
+    made.cluster.until(lambda: written_lines(new)[-1][1] != last[1], "there is a new writer")
+    first = next(line for line in written_lines(new) if line[1] != last[1])
+    assert written_lines(old)[-1] == last, "the old one writes no more"
     assert first[0] - last[0] > 1, "it was dead before"

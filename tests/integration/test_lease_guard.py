@@ -11,34 +11,38 @@ import pytest
 
 from common.durable import write_file
 from tests.harness.wait import until
-from worker.lease.guard import WAKE
+from worker.lease.guard import WAKE_FIFO
 from worker.lease.lease import boot_time
-from worker.lease.terms import ENDED, FILE, Term, packed, renew
-from worker.node.beside import start_beside
+from worker.lease.terms import DEADLINE_FILE, FENCED_MARKER, FencingDeadline, encode_deadlines, write_lease_starts
+from worker.node.beside import start_detached
 from worker.runtime.cgroups import Cgroup
 
-LATER = 3600.0
-_STUBBORN = "trap 'echo heard >>$0' TERM; (sleep 3600 & wait) & echo ready >$0; while :; do sleep 0.05; done"
+FAR_DEADLINE = 3600.0
+_SURVIVE_SIGTERM_SCRIPT = (
+    "trap 'echo heard >>$0' TERM; (sleep 3600 & wait) & echo ready >$0; while :; do sleep 0.05; done"
+)
 
 
-class Container:
+class FakeContainer:
     """A process that takes no signal for its end, with a child, in a control group of its own."""
 
     def __init__(self, folder: Path) -> None:
         self.said = folder / "said"
         self._pid_file = folder / "pid"
         self.group = Cgroup(f"/shoal-test-{os.urandom(4).hex()}")
-        inside = {self.group.folder("pids"), self.group.folder("freezer")}
+        inside = {self.group.controller_dir("pids"), self.group.controller_dir("freezer")}
         for each in inside:
             each.mkdir()
         joins = "; ".join(f"echo $$ >{each}/cgroup.procs" for each in inside)
-        self.process = subprocess.Popen(["sh", "-c", f"{joins}; {_STUBBORN}", str(self.said)])
+        self.process = subprocess.Popen(["sh", "-c", f"{joins}; {_SURVIVE_SIGTERM_SCRIPT}", str(self.said)])
         self._pid_file.write_text(str(self.process.pid))
         until(lambda: self.said.exists() and len(self.group.pids()) > 2, "it runs with its child")
 
-    def term(self, stop: float, end: float) -> Term:
-        freezer = str(self.group.thawing[0])
-        return Term(stop, end, signal.SIGTERM, str(self._pid_file), str(self.group.folder("pids")), freezer)
+    def term(self, stop: float, end: float) -> FencingDeadline:
+        freezer = str(self.group.thaw_command[0])
+        return FencingDeadline(
+            stop, end, signal.SIGTERM, str(self._pid_file), str(self.group.controller_dir("pids")), freezer
+        )
 
     def remove(self) -> None:
         for pid in self.group.pids():
@@ -48,62 +52,62 @@ class Container:
 
 
 @pytest.fixture
-def container(tmp_path: Path) -> Iterator[Container]:
-    made = Container(tmp_path)
+def container(tmp_path: Path) -> Iterator[FakeContainer]:
+    made = FakeContainer(tmp_path)
     try:
         yield made
     finally:
         made.remove()
 
 
-def guards(folder: Path) -> list[int]:
+def watchdog_pids(folder: Path) -> list[int]:
     """Pids of the guards that follow this folder."""
     words = b"worker.lease.guard\0" + str(folder).encode() + b"\0"
-    return [int(path.parent.name) for path in Path("/proc").glob("[0-9]*/cmdline") if words in _text(path)]
+    return [int(path.parent.name) for path in Path("/proc").glob("[0-9]*/cmdline") if words in _read_or_empty(path)]
 
 
-def _text(path: Path) -> bytes:
+def _read_or_empty(path: Path) -> bytes:
     try:
         return path.read_bytes()
     except OSError:
         return b""
 
 
-def least_likely() -> str:
+def lowest_oom_score_adj() -> str:
     """The lowest chance of being killed for memory that this machine lets a process of ours have."""
     script = "echo -1000 >/proc/self/oom_score_adj; cat /proc/self/oom_score_adj"
     return subprocess.run(["sh", "-c", script], capture_output=True, text=True, check=True).stdout
 
 
-def guarded(folder: Path, since: float, *terms: Term) -> int:
+def start_watchdog(folder: Path, since: float, *terms: FencingDeadline) -> int:
     """Start a guard as the daemon does; its pid."""
-    write_file(folder / FILE, packed([since] * len(terms), terms), durable=False)
-    if not (folder / WAKE).exists():
-        os.mkfifo(folder / WAKE)
-    start_beside("worker.lease.guard", str(folder), folder / "log")
-    (pid,) = until(lambda: guards(folder), "it runs")  # type: ignore[misc]
+    write_file(folder / DEADLINE_FILE, encode_deadlines([since] * len(terms), terms), durable=False)
+    if not (folder / WAKE_FIFO).exists():
+        os.mkfifo(folder / WAKE_FIFO)
+    start_detached("worker.lease.guard", str(folder), folder / "log")
+    (pid,) = until(lambda: watchdog_pids(folder), "it runs")  # type: ignore[misc]
     return int(pid)
 
 
-def test_it_stops_and_then_kills_all_of_a_container_that_stands_still(tmp_path: Path, container: Container) -> None:
+def test_watchdog_signals_then_kills_a_frozen_container(tmp_path: Path, container: FakeContainer) -> None:
     container.group.freeze()
-    guarded(tmp_path, boot_time(), container.term(0.1, 3.0))
+    start_watchdog(tmp_path, boot_time(), container.term(0.1, 3.0))
     until(lambda: "heard" in container.said.read_text(), "it heard the signal, though it stood still")
     assert container.process.poll() is None
     container.group.freeze()
     until(lambda: not container.group.pids(), "all its processes are dead")
-    assert (tmp_path / ENDED).exists(), "the daemon can tell why"
-    until(lambda: not guards(tmp_path), "the guard goes, as there is nothing more to end")
+    assert (tmp_path / FENCED_MARKER).exists(), "the daemon can tell why"
+    until(lambda: not watchdog_pids(tmp_path), "the guard goes, as there is nothing more to end")
     assert (tmp_path / "log").read_text() == ""
 
 
-def test_it_follows_what_it_is_told_and_is_small(tmp_path: Path, container: Container) -> None:
-    pid = guarded(tmp_path, boot_time(), container.term(LATER, LATER))
+def test_watchdog_is_detached_small_and_rereads_deadlines_when_woken(tmp_path: Path, container: FakeContainer) -> None:
+    pid = start_watchdog(tmp_path, boot_time(), container.term(FAR_DEADLINE, FAR_DEADLINE))
     assert os.getsid(pid) == pid != os.getsid(0), "it outlives who started it"
-    assert Path(f"/proc/{pid}/oom_score_adj").read_text() == least_likely()
+    assert Path(f"/proc/{pid}/oom_score_adj").read_text() == lowest_oom_score_adj()
     memory = next(line for line in Path(f"/proc/{pid}/status").read_text().splitlines() if "RssAnon" in line)
     assert int(memory.split()[1]) < 8000, f"kB, by {sys.version}"
     assert container.process.poll() is None
-    renew(tmp_path, [boot_time() - 2 * LATER])
-    (tmp_path / WAKE).write_bytes(b"!")
+    write_lease_starts(tmp_path, [boot_time() - 2 * FAR_DEADLINE])
+    (tmp_path / WAKE_FIFO).write_bytes(b"!")
     until(lambda: not container.group.pids(), "it looks at once when it is woken")

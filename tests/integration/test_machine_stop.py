@@ -7,12 +7,12 @@ from tests.harness.daemon import Daemon, daemon
 from tests.harness.images import busybox_archive
 from tests.harness.wait import until
 
-TIDY = "trap 'echo tidied up >/data/end; exit 0' TERM; echo ready; while :; do sleep 0.1; done"
-DEAF = "trap '' TERM; echo ready; while :; do sleep 0.1; done"
+GRACEFUL_EXIT_SCRIPT = "trap 'echo tidied up >/data/end; exit 0' TERM; echo ready; while :; do sleep 0.1; done"
+IGNORE_SIGTERM_SCRIPT = "trap '' TERM; echo ready; while :; do sleep 0.1; done"
 NAMES = ("tidy", "deaf")
 
 
-def test_containers_get_their_signals_and_start_again_at_the_next_boot(tmp_path: Path) -> None:
+def test_containers_stop_at_shutdown_and_restart_at_next_boot(tmp_path: Path) -> None:
     systemctl = tmp_path / "systemctl"
     systemctl.write_text("#!/bin/sh\necho stopping\n")
     systemctl.chmod(0o755)
@@ -20,8 +20,8 @@ def test_containers_get_their_signals_and_start_again_at_the_next_boot(tmp_path:
         one.start(env={"PATH": f"{tmp_path}:{os.environ['PATH']}"})
         one.docker("load", "--input", str(busybox_archive()))
         run = ("run", "--detach", "--volume", "data:/data", "--restart", "unless-stopped")
-        one.docker(*run, "--name", "tidy", "busybox", "sh", "-c", TIDY)
-        one.docker(*run, "--name", "deaf", "--stop-timeout", "1", "busybox", "sh", "-c", DEAF)
+        one.docker(*run, "--name", "tidy", "busybox", "sh", "-c", GRACEFUL_EXIT_SCRIPT)
+        one.docker(*run, "--name", "deaf", "--stop-timeout", "1", "busybox", "sh", "-c", IGNORE_SIGTERM_SCRIPT)
         pids = {_pid(one, name) for name in NAMES}
         for name in NAMES:
             until(lambda name=name: "ready" in one.docker("logs", name), f"{name} is ready")  # type: ignore[misc]

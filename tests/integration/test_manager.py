@@ -9,7 +9,7 @@ from typing import Any
 import aiohttp
 
 from common.identity import Identity
-from common.identity.identity import first_identity
+from common.identity.identity import standalone_identity
 from common.identity.start import ManagerStart
 from common.settings import Settings
 from manager.daemon import run
@@ -23,13 +23,13 @@ SERVICE = {"Name": "web", "TaskTemplate": {"ContainerSpec": {"Image": "busybox"}
 async def manager(folder: Path, node: str = NODE, **options: Any) -> AsyncIterator[aiohttp.ClientSession]:
     settings = Settings(root=folder / "root", state=folder / "state", **options)
     settings.root.mkdir(exist_ok=True)
-    start = ManagerStart(first_identity(node, KEY))
+    start = ManagerStart(standalone_identity(node, KEY))
     running = asyncio.ensure_future(run(settings, start, _no_updates))
     connector = aiohttp.UnixConnector(str(settings.manager_socket))
     try:
         async with aiohttp.ClientSession(base_url="http://manager", connector=connector) as client:
             async with asyncio.timeout(10):
-                while not running.done() and await _ask(client, "/swarm") is None:
+                while not running.done() and await _get_json(client, "/swarm") is None:
                     await asyncio.wait([running], timeout=0.01)
             yield client
     finally:
@@ -44,7 +44,7 @@ async def _no_updates() -> AsyncIterator[Identity]:
         yield identity
 
 
-async def _ask(client: aiohttp.ClientSession, path: str) -> Any:
+async def _get_json(client: aiohttp.ClientSession, path: str) -> Any:
     """The answer, None while there is none."""
     try:
         async with client.get(path) as response:
@@ -57,20 +57,20 @@ async def test_state_survives_a_restart(tmp_path: Path) -> None:
     async with manager(tmp_path) as client:
         async with client.post("/services/create", json=SERVICE) as response:
             assert response.status == 201
-        before = await _ask(client, "/swarm")
+        before = await _get_json(client, "/swarm")
     async with manager(tmp_path) as client:
-        assert [service["Spec"]["Name"] for service in await _ask(client, "/services")] == ["web"]
-        assert len(await _ask(client, "/tasks")) == 1
-        assert len(await _ask(client, "/networks")) == 1
-        assert (await _ask(client, "/swarm"))["JoinTokens"] == before["JoinTokens"]
+        assert [service["Spec"]["Name"] for service in await _get_json(client, "/services")] == ["web"]
+        assert len(await _get_json(client, "/tasks")) == 1
+        assert len(await _get_json(client, "/networks")) == 1
+        assert (await _get_json(client, "/swarm"))["JoinTokens"] == before["JoinTokens"]
 
 
-async def test_the_socket_is_for_its_owner_alone(tmp_path: Path) -> None:
+async def test_socket_is_accessible_only_to_its_owner(tmp_path: Path) -> None:
     async with manager(tmp_path):
         assert (tmp_path / "state" / "manager.sock").stat().st_mode & 0o777 == 0o600
 
 
-async def test_no_secret_is_on_disk_in_the_clear(tmp_path: Path) -> None:
+async def test_secrets_are_not_stored_in_plaintext(tmp_path: Path) -> None:
     async with manager(tmp_path) as client:
         body = {"Name": "it", "Data": "dG9wIHNlY3JldA=="}
         async with client.post("/secrets/create", json=body) as response:

@@ -14,19 +14,19 @@ import pytest
 
 from examples.lab.host import REPO, Host
 from tests.harness.images import archive, busybox_layer, layer
-from tests.harness.lab import Formed, ask, lab
+from tests.harness.lab import ClusterLab, call_host_api, lab
 from tests.harness.wait import until
 
-BLOCK = re.compile(r"^```(\w+)(?: (\w+))?\n(.*?)^```$", re.MULTILINE | re.DOTALL)
-LEFT_OUT = (
+CODE_BLOCK = re.compile(r"^```(\w+)(?: (\w+))?\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+SKIPPED_COMMANDS = (
     "apt ",  # changes the machine
     "pipx",  # needs a registry of packages: tests/distributions installs the wheel
     "make test",  # is what runs this
     "rm -r /var/lib/shoal",  # the host's disk is mounted there
 )
 PLUGINS = REPO / ".venv" / "docker" / "cli-plugins"
-SERVE = {"Cmd": ["httpd", "-f", "-p", "80", "-h", "/www"]}
-SLEEP = {"Cmd": ["sleep", "infinity"]}
+HTTPD_CONFIG = {"Cmd": ["httpd", "-f", "-p", "80", "-h", "/www"]}
+SLEEP_CONFIG = {"Cmd": ["sleep", "infinity"]}
 STACK = """
 services:
   web:
@@ -41,12 +41,14 @@ configs: {site: {external: true}}
 """
 
 
-class Reader:
+class ManualPage:
     """Somebody who types a page's commands: the exports of earlier blocks hold for later ones."""
 
     def __init__(self, page: str, folder: Path) -> None:
-        found = BLOCK.findall((REPO / page).read_text())
-        self.blocks = [(*block[:2], _typed(*block[::2])) for block in found if block[0] in ("sh", "console", "yaml")]
+        found = CODE_BLOCK.findall((REPO / page).read_text())
+        self.blocks = [
+            (*block[:2], _runnable_text(*block[::2])) for block in found if block[0] in ("sh", "console", "yaml")
+        ]
         self._exports = f"export HOME={folder} PATH={REPO}/.venv/bin:$PATH\nmkdir -p $HOME/.docker && cd $HOME\n"
         self._exports += f"[ -e $HOME/.docker/cli-plugins ] || ln -s {PLUGINS} $HOME/.docker/cli-plugins\n"
         self._exports += 'shoal() { command shoal "$@" || [ "$1 $?" = "plan 2" ]; }\n'  # something would change
@@ -56,45 +58,48 @@ class Reader:
         return ["bash", "-euo", "pipefail", "-c", before + text]
 
 
-def _typed(language: str, text: str) -> str:
+def _runnable_text(language: str, text: str) -> str:
     """A block without prompts and without what is left out."""
     lines = [line.removeprefix("# ") if language == "console" else line for line in text.splitlines(keepends=True)]
-    return "".join(line for line in lines if not line.startswith(LEFT_OUT))
+    return "".join(line for line in lines if not line.startswith(SKIPPED_COMMANDS))
 
 
 @pytest.fixture(scope="module")
-def shared_lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Formed]:
+def shared_lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterLab]:
     folder = tmp_path_factory.mktemp("images")
     with lab(managers=1, workers=3, form=False) as made:
         page = layer({"www": None, "www/index.html": b"<h1>it works</h1>\n"})
-        for name, config, layers in (("nginx", SERVE, [busybox_layer(), page]), ("redis", SLEEP, [busybox_layer()])):
+        for name, config, layers in (
+            ("nginx", HTTPD_CONFIG, [busybox_layer(), page]),
+            ("redis", SLEEP_CONFIG, [busybox_layer()]),
+        ):
             (folder / name).write_bytes(archive(layers, [f"{name}:latest"], config))
             made.load(folder / name)
         yield made
 
 
 @pytest.fixture
-def hosts(shared_lab: Formed) -> Iterator[Formed]:
+def hosts(shared_lab: ClusterLab) -> Iterator[ClusterLab]:
     """Remove all services and containers after each test, because the pages use the same names and ports."""
     yield shared_lab
     for host in shared_lab.hosts:
-        if ask(host, "/info")["Swarm"]["ControlAvailable"]:
-            for service in ask(host, "/services"):
-                ask(host, f"/services/{service['ID']}", method="DELETE")
+        if call_host_api(host, "/info")["Swarm"]["ControlAvailable"]:
+            for service in call_host_api(host, "/services"):
+                call_host_api(host, f"/services/{service['ID']}", method="DELETE")
     for host in shared_lab.hosts:
         shared_lab.cluster.until(partial(_remove_containers, host), f"{host.name} has no containers")
 
 
 def _remove_containers(host: Host) -> bool:
     """Force-remove the host's containers, and return True if it had none."""
-    found = ask(host, "/containers/json", all="1")
+    found = call_host_api(host, "/containers/json", all="1")
     for container in found:
-        ask(host, f"/containers/{container['Id']}", method="DELETE", force="1")
+        call_host_api(host, f"/containers/{container['Id']}", method="DELETE", force="1")
     return not found
 
 
-def test_the_readme(hosts: Formed) -> None:
-    reader, said = Reader("README.md", Path("/tmp/reader")), ""
+def test_readme_commands_run(hosts: ClusterLab) -> None:
+    reader, said = ManualPage("README.md", Path("/tmp/reader")), ""
     commands = [text for language, _, text in reader.blocks if language != "yaml"]
     for text in commands:
         if "make " in text:
@@ -105,9 +110,9 @@ def test_the_readme(hosts: Formed) -> None:
     assert "\nhello\n" in said
 
 
-def test_install(hosts: Formed) -> None:
+def test_install_page_commands_run(hosts: ClusterLab) -> None:
     """The group comes and goes; systemd's part needs an init."""
-    reader, host = Reader("docs/install.md", Path("/tmp/reader")), hosts.workers[2]
+    reader, host = ManualPage("docs/install.md", Path("/tmp/reader")), hosts.workers[2]
     install, remove = (text for _, _, text in reader.blocks)
     assert "Server Version" in host.run(*reader.script(install))
     assert "shoal:" in host.run("cat", "/etc/group")
@@ -117,8 +122,8 @@ def test_install(hosts: Formed) -> None:
     assert host.docker("ps", "-aq") == ""
 
 
-def test_first_steps(hosts: Formed) -> None:
-    reader, token = Reader("docs/first-steps.md", Path("/tmp/reader")), ""
+def test_first_steps_page_commands_run(hosts: ClusterLab) -> None:
+    reader, token = ManualPage("docs/first-steps.md", Path("/tmp/reader")), ""
     for language, where, text in reader.blocks:
         host = hosts.host(where) if where else hosts.managers[0]
         if language == "yaml":
@@ -131,7 +136,7 @@ def test_first_steps(hosts: Formed) -> None:
     assert hosts.managers[0].docker("service", "ls", "-q") == ""
 
 
-def test_every_metric_is_on_its_page(hosts: Formed) -> None:
+def test_every_metric_is_documented(hosts: ClusterLab) -> None:
     """Where several have one beginning the page has only the ends of the others: `shoal_raft_term`, `_leads`."""
     page = (REPO / "docs" / "monitoring.md").read_text()
     # Some metrics exist only while there is a service with a running container.
@@ -145,24 +150,24 @@ def test_every_metric_is_on_its_page(hosts: Formed) -> None:
     assert [name for name in names if f"`{name}" not in page and not name.endswith(ends)] == []
 
 
-def test_from_docker(hosts: Formed, tmp_path: Path) -> None:
+def test_docker_migration_page_commands_run(hosts: ClusterLab, tmp_path: Path) -> None:
     """Another host's daemon stands in for Docker Engine, at Docker's own socket."""
     old, new = hosts.workers[2], hosts.managers[0]
     old.docker("run", "--rm", "-v", "data:/data", "busybox", "sh", "-c", "echo kept > /data/file")
     old.docker("config", "create", "site", "-", stdin="a: 1\n")
     old.docker("secret", "create", "password", "-", stdin="open sesame")
     old.docker("service", "create", "--name", "api", "--secret", "password", "redis")
-    reader = Reader("docs/from-docker.md", tmp_path)
+    reader = ManualPage("docs/from-docker.md", tmp_path)
     for _, _, text in reader.blocks:
         (tmp_path / "compose.yaml").write_text(STACK if "stack" in text else "services: {web: {image: nginx}}\n")
-        _on_one_machine(old, new, reader.script(text))
+        _run_with_both_sockets(old, new, reader.script(text))
     assert new.docker("run", "--rm", "-v", "data:/data", "busybox", "cat", "/data/file") == "kept\n"
     until(lambda: "Running" in new.docker("stack", "ps", "shop"), "the stack runs")
     read = ("exec", new.docker("ps", "-q", "-f", "name=shop_web.1").strip(), "cat", "/run/secrets/password", "/site")
     assert new.docker(*read) == "open sesamea: 1\n"
 
 
-def _on_one_machine(docker: Host, shoal: Host, command: list[str]) -> None:
+def _run_with_both_sockets(docker: Host, shoal: Host, command: list[str]) -> None:
     """Run it where both sockets lie at their usual places."""
     sockets = f"ln -s {docker.url[7:]} /run/docker.sock; mkdir /run/shoal; ln -s {shoal.url[7:]} /run/shoal/shoal.sock"
     prepare = f"mount -t tmpfs run /run; {sockets}; " + 'exec "$@"'

@@ -8,28 +8,28 @@ from pathlib import Path
 import pytest
 from prometheus_client.parser import text_string_to_metric_families as parse
 
-from tests.harness.certificates import Authority
-from tests.harness.cluster import team
+from tests.harness.certificates import CertificateAuthority
+from tests.harness.cluster import daemon_cluster
 from tests.harness.daemon import Daemon, daemon
 from tests.harness.images import busybox_archive
 from tests.harness.services import Services
 from tests.harness.wait import until
 
-Numbers = dict[tuple[str, ...], float]
+Samples = dict[tuple[str, ...], float]
 
 
-def read(text: str) -> Numbers:
+def parse_samples(text: str) -> Samples:
     """(name, label values…) → value. Every family comes once."""
     families = [*parse(text)]
     assert len({family.name for family in families}) == len(families)
     return {(sample.name, *sample.labels.values()): sample.value for one in families for sample in one.samples}
 
 
-def numbers(of: Daemon) -> Numbers:
-    return read(of.curl("/metrics"))
+def scrape(of: Daemon) -> Samples:
+    return parse_samples(of.curl("/metrics"))
 
 
-def over_tls(asked: str, by: Daemon, folder: Path) -> subprocess.CompletedProcess[str]:
+def scrape_over_tls(asked: str, by: Daemon, folder: Path) -> subprocess.CompletedProcess[str]:
     """The metrics of the manager at `asked`, by another node's certificate."""
     identity = json.loads((by.root / "swarm" / "identity.json").read_text())
     (folder / "roots.pem").write_text(identity["roots"])
@@ -41,8 +41,8 @@ def over_tls(asked: str, by: Daemon, folder: Path) -> subprocess.CompletedProces
 
 
 @pytest.mark.slow
-def test_managers_and_workers_tell_what_they_do(tmp_path: Path) -> None:
-    with team(2, 1) as made:
+def test_managers_and_workers_export_metrics(tmp_path: Path) -> None:
+    with daemon_cluster(2, 1) as made:
         leader, worker = made.leader(made[0]), made[2]
         other = next(one for one in made.daemons[:2] if one is not leader)
         for one in made.daemons:
@@ -50,7 +50,7 @@ def test_managers_and_workers_tell_what_they_do(tmp_path: Path) -> None:
         services = Services(leader)
         services.create("web", "--replicas", "4", "--constraint", f"node.id=={made.node_id(worker)}")
         services.until_running("web", 4)
-        led, followed = numbers(leader), numbers(other)
+        led, followed = scrape(leader), scrape(other)
         assert (led["shoal_leader",], followed["shoal_leader",]) == (1, 0)
         assert (led["shoal_raft_leads",], followed["shoal_raft_leads",]) == (1, 0)
         assert led["shoal_raft_term",] == followed["shoal_raft_term",] >= 1
@@ -71,7 +71,7 @@ def test_managers_and_workers_tell_what_they_do(tmp_path: Path) -> None:
         assert led["shoal_sessions",] + followed["shoal_sessions",] == 3
         assert led["shoal_worker_manager_up",] == led["shoal_worker_session_up",] == 1
         assert led["shoal_manager_resident_memory_bytes",] > 1 << 20
-        own = numbers(worker)
+        own = scrape(worker)
         assert own["shoal_worker_containers", "running"] == 4
         assert own["shoal_worker_actions_total", "start", "done"] == 4
         for slot in range(1, 5):
@@ -85,15 +85,15 @@ def test_managers_and_workers_tell_what_they_do(tmp_path: Path) -> None:
         assert own["shoal_worker_session_up",] == own["shoal_worker_images",] == 1
         assert not [name for name, *_ in own if name.startswith("shoal_raft") or name == "shoal_worker_manager_up"]
         address = made.address(leader)
-        assert read(over_tls(address, other, tmp_path).stdout)["shoal_leader",] == 1
-        assert "only managers may do this" in over_tls(address, worker, tmp_path).stdout
+        assert parse_samples(scrape_over_tls(address, other, tmp_path).stdout)["shoal_leader",] == 1
+        assert "only managers may do this" in scrape_over_tls(address, worker, tmp_path).stdout
         other.kill()
-        until(lambda: numbers(leader).get(("shoal_raft_has_leader",)) == 0, "metrics without a quorum")
+        until(lambda: scrape(leader).get(("shoal_raft_has_leader",)) == 0, "metrics without a quorum")
         services.close()
 
 
-def test_over_tcp_a_clients_certificate_is_needed(tmp_path: Path) -> None:
-    authority = Authority(tmp_path / "ca")
+def test_metrics_over_tcp_require_a_client_certificate(tmp_path: Path) -> None:
+    authority = CertificateAuthority(tmp_path / "ca")
     authority.issue("server", use="server")
     certificate, key = authority.issue("client", use="client")
     folder = authority.folder
@@ -106,7 +106,7 @@ def test_over_tcp_a_clients_certificate_is_needed(tmp_path: Path) -> None:
         assert (refused.returncode != 0, refused.stdout) == (True, "")
         known = [*asking, "--cert", str(certificate), "--key", str(key)]
         until(lambda: made.docker("node", "ls", "-q").strip(), "the manager answers")
-        found = read(subprocess.run(known, capture_output=True, text=True, check=True).stdout)
+        found = parse_samples(subprocess.run(known, capture_output=True, text=True, check=True).stdout)
         assert found["shoal_leader",] == 1
         certificate, key = authority.issue("prometheus", use="client", unit="shoal-metrics")
         scraping = [*asking, "--cert", str(certificate), "--key", str(key)]

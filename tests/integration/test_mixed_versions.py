@@ -10,9 +10,9 @@ import pytest
 
 from examples.lab.host import REPO
 from tests.harness.images import archive, busybox_archive, busybox_layer, layer
-from tests.harness.lab import ask, containers, tasks_on
+from tests.harness.lab import call_host_api, service_containers, tasks_on
 from tests.harness.release import PREVIOUS_RELEASE, VersionedHost, VersionedLab, booted_lab
-from tests.harness.services import QUICK
+from tests.harness.services import FAST_RESTART_FLAGS
 
 pytestmark = pytest.mark.slow
 
@@ -62,12 +62,12 @@ def lab(mixed_lab: VersionedLab) -> VersionedLab:
 
 
 def create_service(manager: VersionedHost, name: str, *options: str, image: str = "busybox") -> None:
-    common = ("--detach", "--no-resolve-image", "--env", "NODE={{.Node.Hostname}}", *QUICK)
+    common = ("--detach", "--no-resolve-image", "--env", "NODE={{.Node.Hostname}}", *FAST_RESTART_FLAGS)
     manager.docker("service", "create", "--name", name, *common, *options, image, *SERVE)
 
 
 def run_in_task(host: VersionedHost, service: str, *command: str) -> str:
-    [container] = containers(host, service)
+    [container] = service_containers(host, service)
     return host.docker("exec", container, *command)
 
 
@@ -87,7 +87,7 @@ def wait_for_responses(lab: VersionedLab, expected: list[VersionedHost], url: st
 
 
 def find_volume(manager: VersionedHost, name: str) -> dict[str, Any]:
-    return next(volume for volume in ask(manager, VOLUMES) if volume["Name"] == name)
+    return next(volume for volume in call_host_api(manager, VOLUMES) if volume["Name"] == name)
 
 
 def test_old_nodes_and_their_children_import_only_the_release(lab: VersionedLab) -> None:
@@ -108,19 +108,19 @@ def test_service_spec_secret_and_config_reach_every_node(lab: VersionedLab) -> N
     for host in lab.hosts:
         files = run_in_task(host, "spec", "cat", "/run/secrets/password", "/settings", "/etc/hostname")
         assert files.split() == ["hunter2", "color=blue", "task"]
-        [container] = containers(host, "spec")
-        assert ask(host, f"/containers/{container}/json")["HostConfig"]["Memory"] == 64 << 20
+        [container] = service_containers(host, "spec")
+        assert call_host_api(host, f"/containers/{container}/json")["HostConfig"]["Memory"] == 64 << 20
 
     leader.docker(
         "service", "update", "--detach", "--no-resolve-image", "--update-parallelism=0", "--env-add=V=2", "spec"
     )
     for host in lab.hosts:
         lab.cluster.until(
-            lambda host=host: containers(host, "spec") and "V=2" in run_in_task(host, "spec", "env").split(),
+            lambda host=host: service_containers(host, "spec") and "V=2" in run_in_task(host, "spec", "env").split(),
             f"the task on {host.name} is updated",
         )
     follower.docker("service", "rm", "spec")
-    lab.cluster.until(lambda: not any(containers(host, "spec") for host in lab.hosts), "all tasks are removed")
+    lab.cluster.until(lambda: not any(service_containers(host, "spec") for host in lab.hosts), "all tasks are removed")
 
 
 def test_overlay_ingress_and_web_route_carry_traffic_between_versions(lab: VersionedLab) -> None:
@@ -164,7 +164,7 @@ def test_managers_read_logs_and_exec_in_tasks_of_the_other_version(lab: Versione
 
 def test_registry_blobs_are_pulled_from_the_other_version(lab: VersionedLab) -> None:
     leader, _, worker = lab.hosts
-    ask(leader, "/shoal/v1/registry/configure", method="POST", body={"Copies": 1})
+    call_host_api(leader, "/shoal/v1/registry/configure", method="POST", body={"Copies": 1})
     for source, target in ((leader, worker), (worker, leader)):
         image, content = f"localhost:5000/from-{source.name}:1", os.urandom(8).hex()
         file = lab.folder.path / "image.tar"
@@ -180,7 +180,7 @@ def test_replicated_volume_moves_between_versions_in_both_directions(lab: Versio
     mount = "type=volume,source=data,target=/data,volume-label=shoal.copies=1,volume-label=shoal.after=10m"
     create_service(leader, "db", "--mount", mount, "--constraint", f"node.hostname!={follower.name}")
     lab.cluster.until_running("db", 1)
-    first, second = (leader, worker) if containers(leader, "db") else (worker, leader)
+    first, second = (leader, worker) if service_containers(leader, "db") else (worker, leader)
     written = ""
     for primary, replica in ((first, second), (second, first)):
         lab.cluster.until(
@@ -192,8 +192,10 @@ def test_replicated_volume_moves_between_versions_in_both_directions(lab: Versio
         )
         run_in_task(primary, "db", "sh", "-c", "echo $NODE >>/data/rows")
         written += f"{primary.name}\n"
-        ask(leader, f"{VOLUMES}/data/move", method="POST", body={"Node": replica.name})
-        lab.cluster.until(lambda replica=replica: containers(replica, "db"), f"db runs on {replica.name}", timeout=90)
+        call_host_api(leader, f"{VOLUMES}/data/move", method="POST", body={"Node": replica.name})
+        lab.cluster.until(
+            lambda replica=replica: service_containers(replica, "db"), f"db runs on {replica.name}", timeout=90
+        )
         assert run_in_task(replica, "db", "cat", "/data/rows") == written
 
 
@@ -214,8 +216,8 @@ def test_in_place_upgrade_keeps_containers_running() -> None:
                 wait_for_responses(lab, [host], f"http://{host.ip}:{port}/", "--header", "Host: shop.example.com")
 
         def read_pids() -> dict[str, int]:
-            running = [container["Id"] for container in ask(host, "/containers/json")]
-            return {id: ask(host, f"/containers/{id}/json")["State"]["Pid"] for id in running}
+            running = [container["Id"] for container in call_host_api(host, "/containers/json")]
+            return {id: call_host_api(host, f"/containers/{id}/json")["State"]["Pid"] for id in running}
 
         wait_for_traffic()
         host.assert_runs_release()

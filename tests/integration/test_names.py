@@ -38,14 +38,14 @@ def shop(shoald: Daemon, tmp_path: Path) -> Iterator[Path]:
     until(lambda: not shoald.ask("/containers/json", all="1"), "the stack's containers are removed")
 
 
-def out(shoald: Daemon, *words: str) -> str:
+def shoal_output(shoald: Daemon, *words: str) -> str:
     done = shoald.shoal(*words)
     assert done.returncode == 0, done.stderr
     return done.stdout
 
 
-def replicas(shoald: Daemon) -> dict[str, str]:
-    lines = out(shoald, "stack", "services", "shop").splitlines()[1:]
+def replica_counts(shoald: Daemon) -> dict[str, str]:
+    lines = shoal_output(shoald, "stack", "services", "shop").splitlines()[1:]
     return {line.split()[1]: " ".join(line.split()[3:-1]) for line in lines}
 
 
@@ -56,32 +56,37 @@ def test_logs_of_a_stack(shoald: Daemon, shop: Path) -> None:
 
 
 def test_a_restart_keeps_the_containers(shoald: Daemon, shop: Path) -> None:
-    before = out(shoald, "ps", "-q", "shop_web")
-    assert out(shoald, "restart", "shop_web") == "shop_web\n"
-    assert out(shoald, "ps", "-q", "shop_web") == before
-    until(lambda: out(shoald, "exec", "shop_web", "cat", "/count") == "begun\nbegun\n", "the program began again")
-    out(shoald, "restart", "shop_db")
-    until(lambda: out(shoald, "exec", "shop_web", "cat", "/count") == "begun\n" * 3, "it follows what it depends on")
+    before = shoal_output(shoald, "ps", "-q", "shop_web")
+    assert shoal_output(shoald, "restart", "shop_web") == "shop_web\n"
+    assert shoal_output(shoald, "ps", "-q", "shop_web") == before
+    until(
+        lambda: shoal_output(shoald, "exec", "shop_web", "cat", "/count") == "begun\nbegun\n", "the program began again"
+    )
+    shoal_output(shoald, "restart", "shop_db")
+    until(
+        lambda: shoal_output(shoald, "exec", "shop_web", "cat", "/count") == "begun\n" * 3,
+        "it follows what it depends on",
+    )
 
 
 def test_a_stopped_service_stays_stopped_until_it_is_started_or_deployed(shoald: Daemon, shop: Path) -> None:
-    assert out(shoald, "stop", "shop_web") == "shop_web\n"
-    assert replicas(shoald) == {"shop_web": "0/0 (stopped)", "shop_db": "1/1"}
-    assert "running" not in out(shoald, "ps", "-a", "--format", "{{.State}}", "shop_web")
+    assert shoal_output(shoald, "stop", "shop_web") == "shop_web\n"
+    assert replica_counts(shoald) == {"shop_web": "0/0 (stopped)", "shop_db": "1/1"}
+    assert "running" not in shoal_output(shoald, "ps", "-a", "--format", "{{.State}}", "shop_web")
     plan = shoald.shoal("plan", "-f", str(shop))
     assert "stopped → running" in plan.stdout
-    out(shoald, "start", "shop_web")
-    assert replicas(shoald)["shop_web"] == "2/2"
-    out(shoald, "stop", "shop")
-    assert [*replicas(shoald).values()] == ["0/0 (stopped)"] * 2
-    out(shoald, "up", "--wait", "-f", str(shop))
-    assert replicas(shoald) == {"shop_web": "2/2", "shop_db": "1/1"}
+    shoal_output(shoald, "start", "shop_web")
+    assert replica_counts(shoald)["shop_web"] == "2/2"
+    shoal_output(shoald, "stop", "shop")
+    assert [*replica_counts(shoald).values()] == ["0/0 (stopped)"] * 2
+    shoal_output(shoald, "up", "--wait", "-f", str(shop))
+    assert replica_counts(shoald) == {"shop_web": "2/2", "shop_db": "1/1"}
 
 
-def test_one_task(shoald: Daemon, shop: Path) -> None:
+def test_single_task_can_be_stopped_and_started(shoald: Daemon, shop: Path) -> None:
     done = shoald.shoal("stop", "shop_db.1")
     assert (done.returncode, done.stdout) == (0, "shop_db.1\n")
     assert "`shoal stop shop_db` stops the service" in done.stderr
-    until(lambda: replicas(shoald)["shop_db"].startswith("0/"), "it has ended, as the file wants no restart")
-    out(shoald, "start", "shop_db.1")
-    assert replicas(shoald)["shop_db"] == "1/1"
+    until(lambda: replica_counts(shoald)["shop_db"].startswith("0/"), "it has ended, as the file wants no restart")
+    shoal_output(shoald, "start", "shop_db.1")
+    assert replica_counts(shoald)["shop_db"] == "1/1"

@@ -9,79 +9,82 @@ import pytest
 from common.errors import Conflict, InvalidArgument, ShoalError, Unsupported
 from common.model import NetworkSpec
 from tests.harness import sctp
-from tests.harness.machine import run, within
-from tests.harness.netns import call, cannot_call, greeter, in_namespace, socket_in
-from tests.harness.networks import address, address6, subnet, tcp, world
+from tests.harness.machine import run, run_in_netns
+from tests.harness.netns import call_greeter, greeter, in_namespace, is_unreachable, socket_in
+from tests.harness.networks import address, address6, network_testbed, spec_with_subnet, tcp
 from worker.network.base import PortMapping, Sandbox
 
 
 async def test_containers_reach_each_other_the_host_and_the_outside() -> None:
-    async with world() as here:
+    async with network_testbed() as here:
         one, two = await here.open("one"), await here.open("two")
         gateway = one.endpoints["bridge"].gateway
         async with greeter(two.path, "two"), greeter(here.host.inside, "host"), greeter(here.host.outside, "out"):
-            assert await call(one.path, address(two)) == ("two", address(one))
-            assert await call(one.path, gateway) == ("host", address(one))
-            assert await call(one.path, here.host.outside_address) == ("out", here.host.address)
+            assert await call_greeter(one.path, address(two)) == ("two", address(one))
+            assert await call_greeter(one.path, gateway) == ("host", address(one))
+            assert await call_greeter(one.path, here.host.outside_address) == ("out", here.host.address)
 
 
-async def test_a_published_port_answers_from_everywhere() -> None:
-    async with world() as here:
+async def test_published_port_is_reachable_from_outside_host_and_containers() -> None:
+    async with network_testbed() as here:
         await here.networks.create(NetworkSpec(name="other"))
         web = await here.open("web", ports=[tcp(80, 8080)])
         neighbour, stranger = await here.open("neighbour"), await here.open("stranger", "other")
         gateway = web.endpoints["bridge"].gateway
         async with greeter(web.path, "web"):
-            outside = await call(here.host.outside, here.host.address, 8080)
+            outside = await call_greeter(here.host.outside, here.host.address, 8080)
             assert outside == ("web", here.host.outside_address), "the client's address is kept"
             for path in (here.host.inside, neighbour.path, stranger.path, web.path):
-                assert (await call(path, here.host.address, 8080))[0] == "web"
-            assert (await call(here.host.inside, "127.0.0.1", 8080))[0] == "web"
-            assert (await call(neighbour.path, gateway, 8080))[0] == "web"
+                assert (await call_greeter(path, here.host.address, 8080))[0] == "web"
+            assert (await call_greeter(here.host.inside, "127.0.0.1", 8080))[0] == "web"
+            assert (await call_greeter(neighbour.path, gateway, 8080))[0] == "web"
         await here.networks.close(web.container_id)
-        assert await cannot_call(here.host.outside, here.host.address, 8080)
+        assert await is_unreachable(here.host.outside, here.host.address, 8080)
 
 
 async def test_ports_of_ipv6_networks() -> None:
-    async with world() as here:
+    async with network_testbed() as here:
         await here.networks.create(NetworkSpec(name="six", enable_ipv6=True))
         web = await here.open("web", "six", ports=[tcp(80, 8080)])
         peer = await here.open("peer", "six")
         bindings = [b.host_ip for b in web.ports["80/tcp"] or []]
         assert bindings == ["0.0.0.0", "::"]
         async with greeter(web.path, "web", version=6), greeter(here.host.outside, "out", version=6):
-            assert await call(peer.path, address6(web, "six")) == ("web", address6(peer, "six"))
-            assert await call(here.host.outside, here.host.address6, 8080) == ("web", here.host.outside_address6)
-            assert (await call(peer.path, here.host.address6, 8080))[0] == "web"
-            assert (await call(here.host.inside, here.host.address6, 8080))[0] == "web"
+            assert await call_greeter(peer.path, address6(web, "six")) == ("web", address6(peer, "six"))
+            assert await call_greeter(here.host.outside, here.host.address6, 8080) == (
+                "web",
+                here.host.outside_address6,
+            )
+            assert (await call_greeter(peer.path, here.host.address6, 8080))[0] == "web"
+            assert (await call_greeter(here.host.inside, here.host.address6, 8080))[0] == "web"
             with pytest.raises(ConnectionRefusedError):  # at once: clients then try 127.0.0.1
-                await call(here.host.inside, "::1", 8080)
-            assert await call(peer.path, here.host.outside_address6) == ("out", here.host.address6)
+                await call_greeter(here.host.inside, "::1", 8080)
+            assert await call_greeter(peer.path, here.host.outside_address6) == ("out", here.host.address6)
 
 
-async def test_networks_are_isolated_from_each_other_and_from_routed_strangers() -> None:
-    async with world() as here:
+async def test_networks_are_isolated_from_each_other_and_from_routed_traffic() -> None:
+    async with network_testbed() as here:
         await here.networks.create(NetworkSpec(name="other"))
         web, stranger = await here.open("web", ports=[tcp(80, 8080)]), await here.open("stranger", "other")
         subnet_of_web = web.endpoints["bridge"].gateway.rsplit(".", 2)[0] + ".0.0/16"
         in_namespace(here.host.outside, "ip", "route", "add", subnet_of_web, "via", here.host.address)
         async with greeter(web.path, "web"), greeter(web.path, "hidden", 81):
-            assert await cannot_call(stranger.path, address(web))
-            assert await cannot_call(here.host.outside, address(web))
-            assert await cannot_call(here.host.outside, address(web), 81)
-            assert (await call(here.host.outside, here.host.address, 8080))[0] == "web"
+            assert await is_unreachable(stranger.path, address(web))
+            assert await is_unreachable(here.host.outside, address(web))
+            assert await is_unreachable(here.host.outside, address(web), 81)
+            assert (await call_greeter(here.host.outside, here.host.address, 8080))[0] == "web"
 
 
-async def test_a_port_of_one_host_address_only() -> None:
-    async with world() as here:
+async def test_port_bound_to_one_host_address_is_unreachable_on_others() -> None:
+    async with network_testbed() as here:
         web = await here.open("web", ports=[tcp(80, 8080, "127.0.0.1")])
         async with greeter(web.path, "web"):
-            assert (await call(here.host.inside, "127.0.0.1", 8080))[0] == "web"
-            assert await cannot_call(here.host.outside, here.host.address, 8080)
-            assert await cannot_call(here.host.inside, here.host.address, 8080)
+            assert (await call_greeter(here.host.inside, "127.0.0.1", 8080))[0] == "web"
+            assert await is_unreachable(here.host.outside, here.host.address, 8080)
+            assert await is_unreachable(here.host.inside, here.host.address, 8080)
 
 
-def lead_loopback(path: Path, gateway: str) -> None:
+def route_loopback_via(path: Path, gateway: str) -> None:
     """Let what a namespace sends to 127.0.0.9 go to a neighbour."""
     in_namespace(path, "ip", "route", "del", "127.0.0.0/8", "dev", "lo", "table", "local")
     in_namespace(path, "ip", "route", "add", "127.0.0.9/32", "via", gateway)
@@ -89,20 +92,20 @@ def lead_loopback(path: Path, gateway: str) -> None:
 
 
 async def test_host_loopback_is_closed_to_containers_and_neighbours() -> None:
-    async with world() as here:
+    async with network_testbed() as here:
         web, one = await here.open("web", ports=[tcp(80, 8080, "127.0.0.9")]), await here.open("one")
-        lead_loopback(one.path, one.endpoints["bridge"].gateway)
-        lead_loopback(here.host.outside, here.host.address)
+        route_loopback_via(one.path, one.endpoints["bridge"].gateway)
+        route_loopback_via(here.host.outside, here.host.address)
         async with greeter(here.host.inside, "secret", 99), greeter(web.path, "web"):
-            assert await cannot_call(one.path, "127.0.0.9", 99)
-            assert await cannot_call(one.path, "127.0.0.9", 8080)
+            assert await is_unreachable(one.path, "127.0.0.9", 99)
+            assert await is_unreachable(one.path, "127.0.0.9", 8080)
             for port in (99, 8080):  # a program of the host's own, and a published port
-                assert await cannot_call(here.host.outside, "127.0.0.9", port)
-            assert (await call(here.host.inside, "127.0.0.9", 8080))[0] == "web"
+                assert await is_unreachable(here.host.outside, "127.0.0.9", port)
+            assert (await call_greeter(here.host.inside, "127.0.0.9", 8080))[0] == "web"
 
 
 async def test_udp_ports() -> None:
-    async with world() as here:
+    async with network_testbed() as here:
         mapping = PortMapping(protocol="udp", container_port=53, host_port=5353)
         one = await here.open("one", ports=[mapping])
         server, client = socket_in(one.path, "0.0.0.0:53", udp=True), socket_in(here.host.outside, udp=True)
@@ -131,9 +134,9 @@ async def test_udp_ports() -> None:
         socket_in(here.host.inside, ":::5353", udp=True, version=6).close()
 
 
-async def test_udp_ports_get_what_was_sent_before_they_were_there() -> None:
+async def test_udp_flows_that_predate_the_port_mapping_are_delivered() -> None:
     """Who sends all the time has one flow, which the kernel leads as it led the first datagram."""
-    async with world() as here:
+    async with network_testbed() as here:
         await here.networks.create(NetworkSpec(name="six", enable_ipv6=True))
         host = here.host
         ways = ((host.outside, host.address), (host.outside, host.address6), (host.inside, "127.0.0.1"))
@@ -159,7 +162,7 @@ async def test_udp_ports_get_what_was_sent_before_they_were_there() -> None:
                 send()
         in_namespace(host.inside, "nft", "flush", "ruleset")
         send()
-        await here.networks.doctor.examine(repair=True)
+        await here.networks.doctor.run_checks(repair=True)
         await all_arrive(box)
         for client in clients:
             client.close()
@@ -167,16 +170,16 @@ async def test_udp_ports_get_what_was_sent_before_they_were_there() -> None:
 
 async def test_sctp_ports() -> None:
     """By packets made by hand: the kernels that run this forward SCTP, but not all let programs speak it."""
-    async with world() as here:
+    async with network_testbed() as here:
         mapping = PortMapping(protocol="sctp", container_port=38412, host_port=3868)
         one = await here.open("one", ports=[mapping])
-        server, client = within(one.path, sctp.raw_socket), within(here.host.outside, sctp.raw_socket)
+        server, client = run_in_netns(one.path, sctp.raw_socket), run_in_netns(here.host.outside, sctp.raw_socket)
         with server, client:
             sctp.associate(client, server, here.host.address, 3868, 38412)
 
 
 async def test_ephemeral_ports_and_conflicts() -> None:
-    async with world() as here:
+    async with network_testbed() as here:
         one = await here.open("one", ports=[tcp(80), tcp(81)])
         ports = {(b[0].host_port) for b in one.ports.values() if b}
         assert len(ports) == 2
@@ -193,8 +196,8 @@ async def test_ephemeral_ports_and_conflicts() -> None:
             await here.open("five", ports=[PortMapping(protocol="icmp", container_port=1)])
 
 
-async def test_internal_networks_have_no_way_out() -> None:
-    async with world() as here:
+async def test_internal_networks_have_no_external_access() -> None:
+    async with network_testbed() as here:
         await here.networks.create(NetworkSpec(name="inner", internal=True))
         one, two = await here.open("one", "inner", ports=[tcp(80, 8080)]), await here.open("two", "inner")
         assert one.endpoints["inner"].gateway == ""
@@ -202,24 +205,24 @@ async def test_internal_networks_have_no_way_out() -> None:
         gateway = here.networks.inspect("inner").ipam.config[0].gateway
         in_namespace(one.path, "ip", "route", "add", "default", "via", gateway)
         async with greeter(two.path, "two"), greeter(here.host.outside, "out"):
-            assert (await call(one.path, address(two, "inner")))[0] == "two"
-            assert await cannot_call(one.path, here.host.outside_address)
+            assert (await call_greeter(one.path, address(two, "inner")))[0] == "two"
+            assert await is_unreachable(one.path, here.host.outside_address)
 
 
 async def test_without_icc_only_published_ports_are_reached() -> None:
-    async with world() as here:
+    async with network_testbed() as here:
         await here.networks.create(
-            subnet("apart", "10.99.0.0/24", options={"com.docker.network.bridge.enable_icc": "false"})
+            spec_with_subnet("apart", "10.99.0.0/24", options={"com.docker.network.bridge.enable_icc": "false"})
         )
         one, two = await here.open("one", "apart"), await here.open("two", "apart", ports=[tcp(80, 8080)])
         async with greeter(two.path, "two"), greeter(here.host.outside, "out"):
-            assert await cannot_call(one.path, address(two, "apart"))
-            assert (await call(one.path, here.host.address, 8080))[0] == "two"
-            assert (await call(one.path, here.host.outside_address))[0] == "out"
+            assert await is_unreachable(one.path, address(two, "apart"))
+            assert (await call_greeter(one.path, here.host.address, 8080))[0] == "two"
+            assert (await call_greeter(one.path, here.host.outside_address))[0] == "out"
 
 
-async def test_none_and_host() -> None:
-    async with world() as here:
+async def test_none_and_host_network_modes() -> None:
+    async with network_testbed() as here:
         none, host = await here.open("none", "none"), await here.open("host", "host")
         assert "eth0" not in in_namespace(none.path, "ip", "-br", "link")
         assert "lo" in in_namespace(none.path, "ip", "-br", "link")
@@ -227,30 +230,30 @@ async def test_none_and_host() -> None:
         assert list(here.networks.inspect("host").containers) == [host.container_id]
 
 
-async def test_the_address_that_a_networks_ports_are_published_at() -> None:
-    async with world() as here:
+async def test_host_binding_option_sets_the_default_publish_address() -> None:
+    async with network_testbed() as here:
         options = {"com.docker.network.bridge.host_binding_ipv4": "127.0.0.1"}
         await here.networks.create(NetworkSpec(name="near", options=options))
         web = await here.open("web", "near", ports=[tcp(80, 8080)])
         assert [b.host_ip for b in web.ports["80/tcp"] or []] == ["127.0.0.1"]
         async with greeter(web.path, "web"):
-            assert (await call(here.host.inside, "127.0.0.1", 8080))[0] == "web"
-            assert await cannot_call(here.host.outside, here.host.address, 8080)
+            assert (await call_greeter(here.host.inside, "127.0.0.1", 8080))[0] == "web"
+            assert await is_unreachable(here.host.outside, here.host.address, 8080)
 
 
-async def test_without_masquerading_the_containers_address_goes_out() -> None:
-    async with world() as here:
+async def test_container_address_is_preserved_without_masquerading() -> None:
+    async with network_testbed() as here:
         options = {"com.docker.network.bridge.enable_ip_masquerade": "false"}
-        await here.networks.create(subnet("routed", "10.50.0.0/24", options=options))
+        await here.networks.create(spec_with_subnet("routed", "10.50.0.0/24", options=options))
         one = await here.open("one", "routed")
         in_namespace(here.host.outside, "ip", "route", "add", "10.50.0.0/24", "via", here.host.address)
         async with greeter(here.host.outside, "out"):
-            assert await call(one.path, here.host.outside_address) == ("out", address(one, "routed"))
+            assert await call_greeter(one.path, here.host.outside_address) == ("out", address(one, "routed"))
 
 
-async def test_a_bridge_without_a_free_port() -> None:
+async def test_full_bridge_rejects_new_containers() -> None:
     """The kernel has 1,023 for each."""
-    async with world() as here:
+    async with network_testbed() as here:
         await here.open("one")
         inside = ("nsenter", f"--net={here.host.inside}", "ip")
         bridge = run(*inside, "-o", "link", "show", "type", "bridge").split(": ")[1]

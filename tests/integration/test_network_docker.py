@@ -10,7 +10,7 @@ from urllib.parse import quote
 
 import pytest
 
-from tests.harness.api import answer
+from tests.harness.api import request_raw
 from tests.harness.daemon import Daemon
 from tests.harness.machine import run
 from tests.harness.wait import until
@@ -53,11 +53,11 @@ def fetch(shoald: Daemon, *options: str, url: str = "http://web/") -> str:
 
 
 def request(shoald: Daemon, method: str, path: str, body: object = None) -> tuple[int, Any]:
-    status, said = answer(shoald.socket, path, method=method, body=body)
+    status, said = request_raw(shoald.socket, path, method=method, body=body)
     return status, json.loads(said) if said.strip() else None
 
 
-def test_containers_find_each_other_and_are_found(shoald: Daemon) -> None:
+def test_containers_are_reachable_by_name_address_and_published_port(shoald: Daemon) -> None:
     options = ("--network", "net", "--ip", "10.77.0.9", "--ip6", "fd77::9", "--network-alias", "www", "-p", "8080:80")
     with (
         network(shoald, "net", "--ipv6", "--subnet", "10.77.0.0/24", "--subnet", "fd77::/64", "--label", "a=b"),
@@ -77,7 +77,7 @@ def test_containers_find_each_other_and_are_found(shoald: Daemon) -> None:
         assert (shown["Name"], shown["IPv4Address"], shown["IPv6Address"]) == ("web", "10.77.0.9/24", "fd77::9/64")
 
 
-def test_an_ipv6_subnet_switches_ipv6_on_unless_it_is_refused(shoald: Daemon) -> None:
+def test_ipv6_subnet_overrides_enable_ipv6_false_only_before_api_1_46(shoald: Daemon) -> None:
     body = {"Name": "six", "EnableIPv6": False, "IPAM": {"Config": [{"Subnet": "fd77::/64"}]}}
     status, error = request(shoald, "POST", "/v1.46/networks/create", body)
     assert (status, "IPv6 is not enabled" in error["message"]) == (400, True)
@@ -124,7 +124,7 @@ def test_filters(shoald: Daemon) -> None:
         assert "invalid filter" in refused.stderr
 
 
-def test_prune_spares_what_a_stopped_container_names(shoald: Daemon) -> None:
+def test_prune_keeps_networks_of_stopped_containers(shoald: Daemon) -> None:
     shoald.docker("network", "create", "idle")
     with network(shoald, "kept"), container(shoald, "web", "--network", "kept"):
         shoald.docker("stop", "-t", "0", "web")
@@ -132,7 +132,7 @@ def test_prune_spares_what_a_stopped_container_names(shoald: Daemon) -> None:
         assert shoald.docker("network", "prune", "-f").split() == ["Deleted", "Networks:", "idle"]
 
 
-def test_statuses_of_refusals(shoald: Daemon) -> None:
+def test_invalid_requests_return_the_expected_status(shoald: Daemon) -> None:
     with network(shoald, "net", "--subnet", "10.77.0.0/24"), container(shoald, "web", "--network", "net"):
         create: list[tuple[int, object]] = [
             (409, {"Name": "net"}),
@@ -158,7 +158,7 @@ def test_statuses_of_refusals(shoald: Daemon) -> None:
 
 
 @pytest.mark.parametrize("mode", ["none", "host"])
-def test_modes_without_a_network(shoald: Daemon, mode: str) -> None:
+def test_host_mode_has_eth0_and_none_mode_does_not(shoald: Daemon, mode: str) -> None:
     links = shoald.docker("run", "--rm", "--network", mode, "busybox", "ls", "/sys/class/net").split()
     assert ("eth0" in links) == (mode == "host")
 
@@ -168,42 +168,42 @@ def test_sharing_a_containers_network(shoald: Daemon) -> None:
         assert fetch(shoald, "--network", "container:web", url="http://127.0.0.1/") == "web"
 
 
-def test_a_taken_port_leaves_nothing_behind(shoald: Daemon) -> None:
+def test_port_conflict_leaves_nothing_behind(shoald: Daemon) -> None:
     with container(shoald, "web", "-p", "8080:80"):
         before = shoald.snapshot()
         refused = shoald.docker_result("run", "-d", "--name", "late", "-p", "8080:80", "busybox", "true")
         assert "Bind for 0.0.0.0:8080 failed: port is already allocated to container web" in refused.stderr
         shoald.ask("/containers/late", "DELETE")
 
-        def left() -> list[str]:
+        def new_leftovers() -> list[str]:
             # Rules change meanwhile, as the manager makes its own networks known, and the container of the test before may go only now.
             return [line for line in before.differences(shoald.snapshot()) if ": new " in line]
 
-        until(lambda: not left(), left)
+        until(lambda: not new_leftovers(), new_leftovers)
 
 
 def test_the_first_free_port_of_a_range_is_published(shoald: Daemon) -> None:
     """The range stays the container's wish: each start takes what is free of it then."""
     wish = ("-p", "8000-8001:80")
     with container(shoald, "one", *wish), container(shoald, "two", *wish):
-        assert (published(shoald, "one"), published(shoald, "two")) == ("8000", "8001")
+        assert (published_port(shoald, "one"), published_port(shoald, "two")) == ("8000", "8001")
         refused = shoald.docker_result("run", "-d", "--name", "three", *wish, "busybox", "true")
         assert "Bind for 0.0.0.0:8000-8001 failed: port is already allocated" in refused.stderr
         shoald.docker("stop", "-t", "0", "one")
         shoald.docker("restart", "-t", "0", "two")
-        assert published(shoald, "two") == "8000"
+        assert published_port(shoald, "two") == "8000"
         shoald.docker("start", "one")
-        assert published(shoald, "one") == "8001"
+        assert published_port(shoald, "one") == "8001"
         shoald.ask("/containers/three", "DELETE")
     ours = shoald.shoal("run", "-d", "--name", "four", "--hostname", "four", *wish, "busybox", *WEB)
-    assert (ours.returncode, published(shoald, "four")) == (0, "8000")
+    assert (ours.returncode, published_port(shoald, "four")) == (0, "8000")
     shoald.discard("four")
     for options in (("-p", "8000-8001:80-82"), ("-p", "8001-8000:80")):
         assert shoald.docker_result("run", "--rm", *options, "busybox", "true").returncode == 125
         assert shoald.shoal("run", "--rm", *options, "busybox", "true").returncode == 125
 
 
-def published(shoald: Daemon, name: str) -> str:
+def published_port(shoald: Daemon, name: str) -> str:
     """The host port of 80/tcp, once a request to it is answered by this container."""
     port = shoald.docker("port", name, "80/tcp").split()[0].rpartition(":")[2]
     page = shoald.inside("curl", "-s", f"http://127.0.0.1:{port}/")
@@ -222,7 +222,7 @@ def test_networks_and_addresses_survive_a_kill(shoald: Daemon) -> None:
         assert run(*shoald.inside("curl", "-s", "http://127.0.0.1:8080/")).strip() == "web"
 
 
-def test_what_a_network_cannot_give_is_refused_at_once(shoald: Daemon) -> None:
+def test_invalid_endpoint_options_are_rejected_immediately(shoald: Daemon) -> None:
     shoald.docker("create", "--name", "resting", "busybox", "true")
     with network(shoald, "net"):
         for option in (
@@ -238,7 +238,7 @@ def test_what_a_network_cannot_give_is_refused_at_once(shoald: Daemon) -> None:
     assert "Published ports are discarded when using host network mode" in ported.stderr
 
 
-def test_what_a_container_finds_in_its_hosts_file(shoald: Daemon) -> None:
+def test_hosts_file_has_hostname_and_host_gateway(shoald: Daemon) -> None:
     with network(shoald, "inner", "--internal", "--subnet", "10.78.0.0/24"):
         options = ("--network", "inner", "--hostname", "web.example.org", "--add-host", "host:host-gateway")
         found = shoald.docker("run", "--rm", *options, "busybox", "cat", "/etc/hosts").splitlines()
@@ -251,7 +251,7 @@ def test_link_local_addresses(shoald: Daemon) -> None:
         assert "inet 169.254.7.8/16" in shoald.docker("run", "--rm", *options, "busybox", "ip", "addr")
 
 
-def test_a_macvlan_network_is_the_hosts_own(shoald: Daemon) -> None:
+def test_macvlan_containers_join_the_host_lan(shoald: Daemon) -> None:
     """Containers are neighbours of the host's neighbours, and find each other by name."""
     subnet = shoald.outside_address.rpartition(".")[0]
     options = (
@@ -287,7 +287,7 @@ def test_a_macvlan_network_is_the_hosts_own(shoald: Daemon) -> None:
     assert "there is no interface 'eth9' on this host" in refused.stderr
 
 
-def test_a_link_on_a_network_is_an_alias_for_one_container(shoald: Daemon) -> None:
+def test_link_on_user_network_is_an_alias_for_the_linking_container(shoald: Daemon) -> None:
     idle = ("sleep", "1000")
     with (
         network(shoald, "net"),
@@ -305,7 +305,7 @@ def test_a_link_on_a_network_is_an_alias_for_one_container(shoald: Daemon) -> No
         assert shoald.docker_result("exec", "db", "nslookup", "database", "127.0.0.11").returncode != 0
 
 
-def test_a_link_on_the_default_bridge_is_a_host_and_variables(shoald: Daemon) -> None:
+def test_link_on_default_bridge_adds_hosts_entry_and_variables(shoald: Daemon) -> None:
     idle = ("sleep", "1000")
     with container(shoald, "db", "--expose", "5432", "-e", "WHO=me", command=idle):
         with container(shoald, "web", "--link", "db:data-base", command=idle):

@@ -11,11 +11,11 @@ from common.model import Network
 from common.model.service import PortConfig
 from common.wire import Backend, ServiceEndpoint
 from tests.harness.netns import in_namespace
-from tests.harness.networks import World, at, tcp, world
-from tests.integration.test_network_dns import ask
-from tests.integration.test_network_services import service
-from tests.integration.test_network_tunnels import overlay, peer
-from worker.network.base import Here, Sandbox
+from tests.harness.networks import NetworkTestbed, network_testbed, static_attachment, tcp
+from tests.integration.test_network_dns import dns_lookup
+from tests.integration.test_network_services import make_service_endpoint
+from tests.integration.test_network_tunnels import make_overlay, make_peer
+from worker.network.base import LocalNodeInfo, Sandbox
 from worker.network.doctor import doctor, names
 
 VIP = "10.50.0.200"
@@ -24,15 +24,15 @@ VIP = "10.50.0.200"
 @pytest.fixture(autouse=True)
 def _quick(monkeypatch: pytest.MonkeyPatch) -> None:
     """Nothing changes here meanwhile, and the doctor does not repair what is broken before the test has looked."""
-    monkeypatch.setattr(doctor, "SETTLED", 3600.0)
-    monkeypatch.setattr(doctor, "MOMENT", 0.01)
-    monkeypatch.setattr(names, "PATIENCE", 0.05)
+    monkeypatch.setattr(doctor, "STARTUP_DELAY", 3600.0)
+    monkeypatch.setattr(doctor, "RECHECK_DELAY", 0.01)
+    monkeypatch.setattr(names, "QUERY_TIMEOUT", 0.05)
 
 
-class Ward:
+class DoctorScenario:
     """A node with a container on an overlay network and on a bridge, services and a neighbour."""
 
-    def __init__(self, here: World, network: Network, sandbox: Sandbox) -> None:
+    def __init__(self, here: NetworkTestbed, network: Network, sandbox: Sandbox) -> None:
         self.here, self.network, self.sandbox = here, network, sandbox
         self.bridge, self.tunnel = f"br-{network.id[:12]}", f"vx-{network.id[:12]}"
         self.local = here.settings.bridge_name
@@ -58,29 +58,29 @@ class Ward:
 
 
 @asynccontextmanager
-async def ward() -> AsyncIterator[Ward]:
-    async with world() as here:
-        network = overlay()
+async def doctor_scenario() -> AsyncIterator[DoctorScenario]:
+    async with network_testbed() as here:
+        network = make_overlay()
         here.plane.networks["app"] = network
-        here.plane.place = Here("me", here.host.address)
-        sandbox = await here.open("guest", at("app"), "bridge", ports=[tcp(80, 8080)])
-        await here.networks.reach([peer(network, "192.0.2.1", "10.50.0.5", "fd50::5")])
-        await here.networks.program(services(network))
-        assert await ask(sandbox.path, "web") == (0, [VIP])
-        yield Ward(here, network, sandbox)
+        here.plane.place = LocalNodeInfo("me", here.host.address)
+        sandbox = await here.open("guest", static_attachment("app"), "bridge", ports=[tcp(80, 8080)])
+        await here.networks.set_peers([make_peer(network, "192.0.2.1", "10.50.0.5", "fd50::5")])
+        await here.networks.set_endpoints(service_endpoints(network))
+        assert await dns_lookup(sandbox.path, "web") == (0, [VIP])
+        yield DoctorScenario(here, network, sandbox)
         await here.networks.close(sandbox.container_id)
 
 
-def services(network: Network) -> list[ServiceEndpoint]:
+def service_endpoints(network: Network) -> list[ServiceEndpoint]:
     ports = [PortConfig(protocol="tcp", target_port=80, published_port=9090, publish_mode="ingress")]
     here = [Backend(task_id="t", node_id="me", address="10.50.0.100")]
     return [
-        service("10.50.0.5", "10.50.0.6", network_id=network.id, vip=VIP),
+        make_service_endpoint("10.50.0.5", "10.50.0.6", network_id=network.id, vip=VIP),
         ServiceEndpoint(service_id="shop", service_name="shop", network_id="ingress", ports=ports, backends=here),
     ]
 
 
-BREAKAGES = {
+HOST_BREAKAGES = {
     "bridge-down": ("ip", ["link", "set", "{bridge}", "down"], "bridge {bridge} is down"),
     "bridge-gone": ("ip", ["link", "del", "{bridge}"], "bridge {bridge} is missing"),
     "gateway": ("ip", ["addr", "del", "10.50.0.1/24", "dev", "{bridge}"], "address 10.50.0.1/24 of bridge {bridge} is missing"),
@@ -105,7 +105,7 @@ BREAKAGES = {
     "service-port": ("nft", ["flush map inet {table}_svc ports"], "element tcp . 9090 of map ports in table {table}_svc is missing"),
     "stale-chain": ("nft", ["add chain inet {table}_svc p_tcp_1"], "chain p_tcp_1 of table {table}_svc should not be there"),
 }  # fmt: skip
-INSIDE = {
+CONTAINER_BREAKAGES = {
     "vip": (
         "nft", ["flush chain inet shoal_vip v_10_50_0_200"],
         "line 1 of chain v_10_50_0_200 in table shoal_vip of container guest is missing",
@@ -119,8 +119,8 @@ INSIDE = {
 }  # fmt: skip
 
 
-async def test_nothing_differs_where_nothing_was_broken() -> None:
-    async with ward() as made:
+async def test_intact_node_reports_only_foreign_drop_policy() -> None:
+    async with doctor_scenario() as made:
         assert await made.examine() == []
         assert await made.examine(networks=("app",)) == []
         made.nft("add table ip filter {{ chain FORWARD {{ type filter hook forward priority 0; policy drop; }}; }}")
@@ -130,9 +130,9 @@ async def test_nothing_differs_where_nothing_was_broken() -> None:
 
 
 @pytest.mark.parametrize("inside", [False, True])
-async def test_what_is_broken_is_named_and_repaired(inside: bool) -> None:
-    async with ward() as made:
-        for name, (tool, words, sentence) in (INSIDE if inside else BREAKAGES).items():
+async def test_each_breakage_is_reported_and_repaired(inside: bool) -> None:
+    async with doctor_scenario() as made:
+        for name, (tool, words, sentence) in (CONTAINER_BREAKAGES if inside else HOST_BREAKAGES).items():
             words_of = made.names
             if tool == "ip":
                 made.ip(*words, inside=inside)
@@ -145,12 +145,12 @@ async def test_what_is_broken_is_named_and_repaired(inside: bool) -> None:
             repaired = await made.examine(repair=True)
             assert all(one.repaired for one in repaired), (name, repaired)
             assert await made.examine() == [], name
-        assert made.here.networks.doctor.repairs.total() >= len(INSIDE)
+        assert made.here.networks.doctor.repairs.total() >= len(CONTAINER_BREAKAGES)
 
 
-async def test_a_container_that_was_broken_is_reached_again() -> None:
-    async with ward() as made:
+async def test_repair_restores_container_connectivity() -> None:
+    async with doctor_scenario() as made:
         made.ip("link", "del", made.names["port"])
         await made.examine(repair=True, networks=("app",))
-        assert await ask(made.sandbox.path, "web") == (0, [VIP])
+        assert await dns_lookup(made.sandbox.path, "web") == (0, [VIP])
         made.ip("route", "get", "192.0.2.77", inside=True)

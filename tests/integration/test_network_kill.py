@@ -9,14 +9,14 @@ import pytest
 from tests.harness import warm
 from tests.harness.daemon import REPO
 from tests.harness.machine import mount_points
-from tests.harness.networks import World, address, tcp, world
+from tests.harness.networks import NetworkTestbed, address, network_testbed, tcp
 from tests.harness.wait import until
 from worker.network.assembly.networks import LocalNetworks
 
-_TRIES = 12
+_KILL_ATTEMPTS = 12
 
 
-def killed_child(here: World, seed: int) -> None:
+def run_and_kill_child(here: NetworkTestbed, seed: int) -> None:
     """Start a child on the host's folders and kill it after a random while of work."""
     settings = here.settings
     command = [sys.executable, "-m", "tests.harness.network_child", str(settings.root), str(settings.state), str(seed)]
@@ -36,13 +36,13 @@ def killed_child(here: World, seed: int) -> None:
 
 
 @pytest.mark.slow
-async def test_kills_leave_nothing() -> None:
+async def test_restart_cleans_up_after_random_kills() -> None:
     first = random.randrange(10**6)
-    async with world() as here:
+    async with network_testbed() as here:
         before = here.rules()
-        for seed in range(first, first + _TRIES):
+        for seed in range(first, first + _KILL_ATTEMPTS):
             await here.networks.shut_down()
-            killed_child(here, seed)
+            run_and_kill_child(here, seed)
             here.networks = LocalNetworks(here.settings, here.events, here.plane)
             await here.start()
             for network in here.networks.list():

@@ -8,10 +8,10 @@ import pytest
 from common.errors import Conflict, Forbidden, InvalidArgument, NotAcceptable, NotFound, Unsupported
 from common.model import NetworkSpec
 from common.model.container import EndpointSettings
-from tests.harness.netns import call, cannot_call, greeter, in_namespace
-from tests.harness.networks import address, at, subnet, tcp, world
+from tests.harness.netns import call_greeter, greeter, in_namespace, is_unreachable
+from tests.harness.networks import address, network_testbed, spec_with_subnet, static_attachment, tcp
 from tests.harness.wait import until
-from tests.integration.test_network_dns import ask
+from tests.integration.test_network_dns import dns_lookup
 from worker.network.base import Attachment
 from worker.network.kernel import namespaces
 from worker.network.kernel.nft import NftError
@@ -19,7 +19,7 @@ from worker.network.sandbox import plumbing
 
 
 async def test_nothing_is_left_behind() -> None:
-    async with world() as here:
+    async with network_testbed() as here:
         before = here.rules()
         await here.networks.create(NetworkSpec(name="six", enable_ipv6=True))
         boxes = [await here.open("one", "six", ports=[tcp(80, 8080)]), await here.open("two", "bridge", "six")]
@@ -33,7 +33,7 @@ async def test_nothing_is_left_behind() -> None:
 
 
 async def test_a_failed_open_leaves_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    async with world() as here:
+    async with network_testbed() as here:
         before = here.rules()
 
         def fail(*_: object) -> None:
@@ -51,7 +51,7 @@ async def test_a_failed_open_leaves_nothing(monkeypatch: pytest.MonkeyPatch) -> 
 
 
 async def test_a_cancelled_open_leaves_nothing() -> None:
-    async with world() as here:
+    async with network_testbed() as here:
         for delay in (0, 0.0005, 0.001, 0.002, 0.004):
             task = asyncio.create_task(here.open("one", ports=[tcp(80, 8080)]))
             await asyncio.sleep(delay)
@@ -66,7 +66,7 @@ async def test_a_cancelled_open_leaves_nothing() -> None:
 
 
 async def test_sandboxes_survive_the_daemon() -> None:
-    async with world() as here:
+    async with network_testbed() as here:
         await here.networks.create(NetworkSpec(name="net"))
         one = await here.open("one", "bridge", ports=[tcp(80, 8080)])
         two = await here.open("two", "net")
@@ -76,7 +76,7 @@ async def test_sandboxes_survive_the_daemon() -> None:
         again = await here.open("gone", "net", ports=[tcp(80, 9090)])
         async with greeter(one.path, "one"):
             await here.restart([one.container_id, two.container_id])
-            assert (await call(here.host.outside, here.host.address, 8080))[0] == "one"
+            assert (await call_greeter(here.host.outside, here.host.address, 8080))[0] == "one"
         assert here.networks.sandbox(one.container_id) == one
         assert here.networks.sandbox(again.container_id) is None
         assert again.path.name not in {p.name for p in again.path.parent.iterdir()}
@@ -89,9 +89,9 @@ async def test_sandboxes_survive_the_daemon() -> None:
         await here.networks.close(two.container_id)
 
 
-async def test_half_made_sandboxes_are_cleared() -> None:
+async def test_partially_created_sandboxes_are_removed_on_start() -> None:
     """What a kill -9 leaves: a namespace without a record, a record without a namespace, a folder of files."""
-    async with world() as here:
+    async with network_testbed() as here:
         state = here.settings.state
         one = await here.open("one", ports=[tcp(80, 8080)])
         await here.networks.shut_down()
@@ -109,19 +109,19 @@ async def test_half_made_sandboxes_are_cleared() -> None:
 
 
 async def test_a_container_that_broke_its_own_namespace_does_not_stop_the_daemon() -> None:
-    async with world() as here:
+    async with network_testbed() as here:
         await here.networks.create(NetworkSpec(name="net"))
         one, two = await here.open("one", "net"), await here.open("two", "net")
         in_namespace(one.path, "ip", "link", "set", "lo", "down")
         in_namespace(one.path, "ip", "link", "del", "eth0")
         await here.restart([one.container_id, two.container_id])
         assert here.networks.stats(one.container_id) == {}
-        assert (await ask(two.path, "one"))[1] == [address(one, "net")]
+        assert (await dns_lookup(two.path, "one"))[1] == [address(one, "net")]
         await here.networks.close(one.container_id)
 
 
 async def test_gateway_priority_and_interface_names() -> None:
-    async with world() as here:
+    async with network_testbed() as here:
         for name in ("a", "b", "c"):
             await here.networks.create(NetworkSpec(name=name))
         one = await here.open("one", "b", "a")
@@ -140,24 +140,28 @@ async def test_gateway_priority_and_interface_names() -> None:
             await here.networks.disconnect(one.container_id, "c")
 
 
-async def test_ports_follow_the_gateway() -> None:
-    async with world() as here:
+async def test_published_ports_move_with_the_gateway_endpoint() -> None:
+    async with network_testbed() as here:
         await here.networks.create(NetworkSpec(name="net"))
         one = await here.open("one", "net", ports=[tcp(80, 8080)])
         async with greeter(one.path, "one"):
-            await here.networks.connect(one.container_id, at("bridge", gw_priority=1))
-            assert (await call(here.host.outside, here.host.address, 8080))[0] == "one"
+            await here.networks.connect(one.container_id, static_attachment("bridge", gw_priority=1))
+            assert (await call_greeter(here.host.outside, here.host.address, 8080))[0] == "one"
             await here.networks.disconnect(one.container_id, "net")
-            assert (await call(here.host.outside, here.host.address, 8080))[0] == "one"
+            assert (await call_greeter(here.host.outside, here.host.address, 8080))[0] == "one"
             await here.networks.disconnect(one.container_id, "bridge")
-            assert await cannot_call(here.host.outside, here.host.address, 8080)
+            assert await is_unreachable(here.host.outside, here.host.address, 8080)
 
 
 async def test_endpoint_options() -> None:
-    async with world() as here:
-        await here.networks.create(subnet("net", "10.50.0.0/24", options={"com.docker.network.driver.mtu": "1400"}))
+    async with network_testbed() as here:
+        await here.networks.create(
+            spec_with_subnet("net", "10.50.0.0/24", options={"com.docker.network.driver.mtu": "1400"})
+        )
         sysctls = {"com.docker.network.endpoint.sysctls": "net.ipv4.conf.IFNAME.log_martians=1"}
-        one = await here.open("one", at("net", "10.50.0.77", mac_address="02:00:00:00:00:07", driver_opts=sysctls))
+        one = await here.open(
+            "one", static_attachment("net", "10.50.0.77", mac_address="02:00:00:00:00:07", driver_opts=sysctls)
+        )
         shown = in_namespace(one.path, "ip", "addr", "show", "eth0")
         assert "mtu 1400" in shown
         assert "02:00:00:00:00:07" in shown
@@ -165,26 +169,28 @@ async def test_endpoint_options() -> None:
         assert in_namespace(one.path, "sysctl", "-n", "net.ipv4.conf.eth0.log_martians").strip() == "1"
         assert here.networks.inspect("net").containers[one.container_id].ipv4_address == "10.50.0.77/24"
         with pytest.raises(Forbidden, match="Address already in use"):
-            await here.open("two", at("net", "10.50.0.77"))
+            await here.open("two", static_attachment("net", "10.50.0.77"))
         with pytest.raises(InvalidArgument, match="does not belong"):
-            await here.open("two", at("net", "10.51.0.1"))
-        assert await here.open("two", at("net", driver_opts={"x": "y"})), "options that no driver knows change nothing"
+            await here.open("two", static_attachment("net", "10.51.0.1"))
+        assert await here.open("two", static_attachment("net", driver_opts={"x": "y"})), (
+            "options that no driver knows change nothing"
+        )
         with pytest.raises(InvalidArgument, match="user defined networks only"):
-            await here.open("two", at("bridge", "172.16.0.9"))
+            await here.open("two", static_attachment("bridge", "172.16.0.9"))
         await here.networks.create(NetworkSpec(name="auto"))
         with pytest.raises(InvalidArgument, match="user configured subnets"):
-            await here.open("two", at("auto", "172.17.0.9"))
+            await here.open("two", static_attachment("auto", "172.17.0.9"))
 
 
-async def test_what_networks_refuse() -> None:
-    async with world() as here:
+async def test_invalid_network_operations_are_rejected() -> None:
+    async with network_testbed() as here:
         create, remove = here.networks.create, here.networks.remove
-        await create(subnet("net", "10.50.0.0/24"))
+        await create(spec_with_subnet("net", "10.50.0.0/24"))
         one = await here.open("one", "net")
         with pytest.raises(Conflict, match="network with name net already exists"):
             await create(NetworkSpec(name="net"))
         with pytest.raises(Forbidden, match="Pool overlaps with other one on this address space"):
-            await create(subnet("two", "10.50.0.128/25"))
+            await create(spec_with_subnet("two", "10.50.0.128/25"))
         with pytest.raises(Forbidden, match="has active endpoints"):
             await remove("net")
         with pytest.raises(Forbidden, match="pre-defined"):
@@ -205,15 +211,15 @@ async def test_what_networks_refuse() -> None:
 
 
 async def test_automatic_subnets_avoid_the_hosts_routes() -> None:
-    async with world() as here:
+    async with network_testbed() as here:
         in_namespace(here.host.inside, "ip", "route", "add", "172.17.0.0/16", "via", here.host.outside_address)
         first = here.networks.inspect(await here.networks.create(NetworkSpec(name="first")))
         assert first.ipam.config[0].subnet not in ("172.17.0.0/16", "")
         await here.networks.remove("first")
 
 
-async def test_a_subnet_is_free_only_once_its_network_is_gone() -> None:
-    async with world() as here:
+async def test_subnet_is_reused_only_after_network_removal_completes() -> None:
+    async with network_testbed() as here:
         await here.networks.create(NetworkSpec(name="old"))
         subnet_of_old = here.networks.inspect("old").ipam.config[0].subnet
         removal = asyncio.create_task(here.networks.remove("old"))
@@ -228,7 +234,7 @@ async def test_a_subnet_is_free_only_once_its_network_is_gone() -> None:
 
 
 async def test_lookup_by_id_prefix() -> None:
-    async with world() as here:
+    async with network_testbed() as here:
         id = await here.networks.create(NetworkSpec(name="net"))
         assert here.networks.inspect(id[:10]).name == "net"
         assert here.networks.inspect("default").name == "bridge"
@@ -236,7 +242,7 @@ async def test_lookup_by_id_prefix() -> None:
 
 
 async def test_etc_files() -> None:
-    async with world(dns=["192.0.2.53", "127.0.0.1"]) as here:
+    async with network_testbed(dns=["192.0.2.53", "127.0.0.1"]) as here:
         one = await here.open(
             "one", extra_hosts=("db:192.0.2.9", "host.docker.internal:host-gateway", "six:2001:db8::1"),
             domainname="example.test", dns_search=("example.test",), dns_options=("timeout:1",),
@@ -251,18 +257,18 @@ async def test_etc_files() -> None:
             await here.open("two", extra_hosts=("db:nowhere",))
 
 
-async def test_stats_count_from_inside() -> None:
-    async with world() as here:
+async def test_stats_are_from_the_container_perspective() -> None:
+    async with network_testbed() as here:
         one, two = await here.open("one"), await here.open("two")
         async with greeter(two.path, "x" * 10_000):
-            await call(one.path, address(two))
+            await call_greeter(one.path, address(two))
         stats = here.networks.stats(one.container_id)["eth0"]
         assert stats["rx_bytes"] > 10_000 > stats["tx_bytes"]
         assert stats["tx_packets"] > 0
 
 
-async def test_events_tell_what_happened() -> None:
-    async with world() as here:
+async def test_network_lifecycle_emits_events() -> None:
+    async with network_testbed() as here:
         await here.networks.create(NetworkSpec(name="net"))
         one = await here.open("one", "net")
         await here.networks.close(one.container_id)
@@ -276,8 +282,8 @@ async def test_events_tell_what_happened() -> None:
         ]
 
 
-async def test_many_sandboxes_at_once() -> None:
-    async with world() as here:
+async def test_concurrent_sandboxes_get_distinct_addresses() -> None:
+    async with network_testbed() as here:
         await here.networks.create(NetworkSpec(name="net"))
         boxes = await asyncio.gather(*(here.open(f"c{n}", "net") for n in range(40)))
         assert len({address(box, "net") for box in boxes}) == 40
@@ -287,7 +293,7 @@ async def test_many_sandboxes_at_once() -> None:
 
 
 async def test_nft_errors_reach_the_caller() -> None:
-    async with world() as here:
+    async with network_testbed() as here:
         in_namespace(here.host.inside, "nft", "delete", "table", "inet", here.settings.nft_table)
         with pytest.raises(NftError):
             await here.open("one", ports=[tcp(80, 8080)])

@@ -11,13 +11,13 @@ from common.model import Network, NetworkSpec, WireGuard
 from common.model.network import IPAM, IPAMPool
 from common.wire import Peer
 from tests.harness.netns import in_namespace
-from tests.harness.networks import World, at, world
+from tests.harness.networks import NetworkTestbed, network_testbed, static_attachment
 from tests.harness.wait import eventually
-from worker.network.base import Here
+from worker.network.base import LocalNodeInfo
 from worker.network.wireguard import keys, uapi, userspace
 
 
-def overlay(name: str = "app", pool: str = "", **options: str) -> Network:
+def make_overlay(name: str = "app", pool: str = "", **options: str) -> Network:
     """`pool`: in place of two, one of each IP version."""
     pools = [IPAMPool(subnet="10.50.0.0/24", gateway="10.50.0.1"), IPAMPool(subnet="fd50::/64", gateway="fd50::1")]
     pools = [IPAMPool(subnet=pool, gateway=str(ip_network(pool)[1]))] if pool else pools
@@ -25,11 +25,11 @@ def overlay(name: str = "app", pool: str = "", **options: str) -> Network:
     return Network(id=object_id(), spec=spec, ipam=IPAM(config=pools), vni=77)
 
 
-def peer(network: Network, host: str, *addresses: str, node: str = "other") -> Peer:
+def make_peer(network: Network, host: str, *addresses: str, node: str = "other") -> Peer:
     return Peer(network_id=network.id, node_id=node, host=host, port=4790, addresses=[*addresses])
 
 
-def entries(here: World, network: Network) -> set[str]:
+def tunnel_entries(here: NetworkTestbed, network: Network) -> set[str]:
     """What the kernel has: "MAC HOST", "bridged MAC" and "IP MAC"."""
     tunnel = f"vx-{network.id[:12]}"
     found = set()
@@ -42,149 +42,157 @@ def entries(here: World, network: Network) -> set[str]:
     return found
 
 
-def of(address: str, mac: str, host: str) -> set[str]:
+def expected_entries(address: str, mac: str, host: str) -> set[str]:
     return {f"{mac} {host}", f"bridged {mac}", f"{address} {mac}"}
 
 
-FIVE, SIX = "02:42:0a:32:00:05", "02:42:0a:32:00:06"
+MAC_5, MAC_6 = "02:42:0a:32:00:05", "02:42:0a:32:00:06"
 
 
-async def test_entries_follow_what_is_told_and_survive_a_restart() -> None:
-    async with world() as here:
-        network = overlay()
+async def test_entries_track_peers_and_survive_a_restart() -> None:
+    async with network_testbed() as here:
+        network = make_overlay()
         here.plane.networks["app"] = network
-        here.plane.place = Here("me", here.host.address)
-        sandbox = await here.open("c", at("app"))
-        await here.networks.reach([peer(network, "192.0.2.1", "10.50.0.5")])
-        assert entries(here, network) == of("10.50.0.5", FIVE, "192.0.2.1")
-        moved = peer(network, "192.0.2.2", "10.50.0.5"), peer(network, "192.0.2.1", "10.50.0.6", "fd50::6")
-        await here.networks.reach(moved)
-        both = of("10.50.0.5", FIVE, "192.0.2.2") | of("10.50.0.6", SIX, "192.0.2.1") | {f"fd50::6 {SIX}"}
-        assert entries(here, network) == both
+        here.plane.place = LocalNodeInfo("me", here.host.address)
+        sandbox = await here.open("c", static_attachment("app"))
+        await here.networks.set_peers([make_peer(network, "192.0.2.1", "10.50.0.5")])
+        assert tunnel_entries(here, network) == expected_entries("10.50.0.5", MAC_5, "192.0.2.1")
+        moved = make_peer(network, "192.0.2.2", "10.50.0.5"), make_peer(network, "192.0.2.1", "10.50.0.6", "fd50::6")
+        await here.networks.set_peers(moved)
+        both = (
+            expected_entries("10.50.0.5", MAC_5, "192.0.2.2")
+            | expected_entries("10.50.0.6", MAC_6, "192.0.2.1")
+            | {f"fd50::6 {MAC_6}"}
+        )
+        assert tunnel_entries(here, network) == both
         await here.restart([sandbox.container_id])
-        assert entries(here, network) == both, "what was programmed stays until the control plane was heard"
-        await here.networks.reach(moved[1:])
-        assert entries(here, network) == of("10.50.0.6", SIX, "192.0.2.1") | {f"fd50::6 {SIX}"}
+        assert tunnel_entries(here, network) == both, "what was programmed stays until the control plane was heard"
+        await here.networks.set_peers(moved[1:])
+        assert tunnel_entries(here, network) == expected_entries("10.50.0.6", MAC_6, "192.0.2.1") | {f"fd50::6 {MAC_6}"}
         in_namespace(here.host.inside, "ip", "link", "delete", f"vx-{network.id[:12]}")
-        await here.networks.reach(moved)
-        assert entries(here, network) == both, "a tunnel that somebody removed is whole with the next peer"
-        await here.networks.reach([])
-        assert entries(here, network) == set()
+        await here.networks.set_peers(moved)
+        assert tunnel_entries(here, network) == both, "a tunnel that somebody removed is whole with the next peer"
+        await here.networks.set_peers([])
+        assert tunnel_entries(here, network) == set()
         await here.networks.close(sandbox.container_id)
-        await here.networks.forget_idle(set)
+        await here.networks.remove_unused(set)
         await eventually(lambda: here.leftovers() == [])
 
 
-async def test_an_underlay_of_ipv6_and_another_address() -> None:
-    async with world() as here:
-        network = overlay()
+async def test_ipv6_underlay_and_node_address_change() -> None:
+    async with network_testbed() as here:
+        network = make_overlay()
         here.plane.networks["app"] = network
-        here.plane.place = Here("me", here.host.address6)
-        sandbox = await here.open("c", at("app"))
-        await here.networks.reach([peer(network, "2001:db8::1", "10.50.0.5")])
-        assert entries(here, network) == of("10.50.0.5", FIVE, "2001:db8::1")
+        here.plane.place = LocalNodeInfo("me", here.host.address6)
+        sandbox = await here.open("c", static_attachment("app"))
+        await here.networks.set_peers([make_peer(network, "2001:db8::1", "10.50.0.5")])
+        assert tunnel_entries(here, network) == expected_entries("10.50.0.5", MAC_5, "2001:db8::1")
         link = in_namespace(here.host.inside, "ip", "-d", "link", "show", "dev", f"vx-{network.id[:12]}")
         assert f"local {here.host.address6} " in link
         assert " dstport 4790 " in link
         assert " mtu 1430 " in link
-        here.plane.place = Here("me", here.host.address)
-        await here.networks.reach([peer(network, "192.0.2.1", "10.50.0.5")])
-        assert entries(here, network) == of("10.50.0.5", FIVE, "192.0.2.1"), "the node has another address"
+        here.plane.place = LocalNodeInfo("me", here.host.address)
+        await here.networks.set_peers([make_peer(network, "192.0.2.1", "10.50.0.5")])
+        assert tunnel_entries(here, network) == expected_entries("10.50.0.5", MAC_5, "192.0.2.1"), (
+            "the node has another address"
+        )
         await here.networks.close(sandbox.container_id)
 
 
-async def test_a_host_of_the_other_ip_version_harms_nobody() -> None:
-    async with world() as here:
-        network = overlay()
+async def test_peer_with_other_ip_version_is_skipped() -> None:
+    async with network_testbed() as here:
+        network = make_overlay()
         here.plane.networks["app"] = network
-        sandbox = await here.open("c", at("app"))
-        here.plane.place = Here("me", here.host.address)
-        six = peer(network, "2001:db8::1", "10.50.0.6", node="six")
-        await here.networks.reach([six, peer(network, "192.0.2.1", "10.50.0.5")])
-        assert entries(here, network) == of("10.50.0.5", FIVE, "192.0.2.1")
+        sandbox = await here.open("c", static_attachment("app"))
+        here.plane.place = LocalNodeInfo("me", here.host.address)
+        six = make_peer(network, "2001:db8::1", "10.50.0.6", node="six")
+        await here.networks.set_peers([six, make_peer(network, "192.0.2.1", "10.50.0.5")])
+        assert tunnel_entries(here, network) == expected_entries("10.50.0.5", MAC_5, "192.0.2.1")
         await here.networks.close(sandbox.container_id)
 
 
-async def test_a_network_whose_number_is_taken_harms_no_other() -> None:
-    async with world() as here:
-        here.plane.place = Here("me", here.host.address)
-        taken, free = overlay("taken"), replace(overlay("free", pool="10.51.0.0/24"), vni=78)
+async def test_vni_conflict_does_not_affect_other_networks() -> None:
+    async with network_testbed() as here:
+        here.plane.place = LocalNodeInfo("me", here.host.address)
+        taken, free = make_overlay("taken"), replace(make_overlay("free", pool="10.51.0.0/24"), vni=78)
         here.plane.networks |= {"taken": taken, "free": free}
-        sandbox = await here.open("c", at("taken"), at("free"))
+        sandbox = await here.open("c", static_attachment("taken"), static_attachment("free"))
         in_namespace(
             here.host.inside,
             *["ip", "link", "add", "other", "type", "vxlan", "id", "77", "dstport", "4790", "dev", "eth0"],
         )
         with pytest.raises(Conflict, match="another VXLAN device of this host has number 77"):
-            await here.networks.reach([peer(taken, "192.0.2.1", "10.50.0.5"), peer(free, "192.0.2.1", "10.51.0.5")])
-        assert entries(here, free) == of("10.51.0.5", "02:42:0a:33:00:05", "192.0.2.1")
+            await here.networks.set_peers(
+                [make_peer(taken, "192.0.2.1", "10.50.0.5"), make_peer(free, "192.0.2.1", "10.51.0.5")]
+            )
+        assert tunnel_entries(here, free) == expected_entries("10.51.0.5", "02:42:0a:33:00:05", "192.0.2.1")
         await here.networks.close(sandbox.container_id)
 
 
-async def test_who_is_alone_has_no_tunnel() -> None:
-    async with world() as here:
+async def test_standalone_node_creates_no_tunnel() -> None:
+    async with network_testbed() as here:
         for options in ({}, {"encrypted": ""}):
-            network = overlay(**options)
+            network = make_overlay(**options)
             here.plane.networks["app"] = network
-            sandbox = await here.open("c", at("app"))
-            await here.networks.reach([peer(network, "192.0.2.1", "10.50.0.5")])
+            sandbox = await here.open("c", static_attachment("app"))
+            await here.networks.set_peers([make_peer(network, "192.0.2.1", "10.50.0.5")])
             links = in_namespace(here.host.inside, "ip", "-o", "link")
             assert f"br-{network.id[:12]}" in links
             assert "vx-" not in links
             assert "wg-" not in links
             await here.networks.close(sandbox.container_id)
-            await here.networks.forget_idle(set)
+            await here.networks.remove_unused(set)
         await eventually(lambda: here.leftovers() == [])
 
 
-async def test_an_encrypted_network_goes_through_wireguard_and_nowhere_else() -> None:
-    async with world() as here:
-        network, key = overlay(encrypted=""), keys.key(bytes(32)).public
+async def test_encrypted_network_sends_only_through_wireguard() -> None:
+    async with network_testbed() as here:
+        network, key = make_overlay(encrypted=""), keys.make_key_pair(bytes(32)).public
         device = f"wg-shoal{here.settings.instance}"
         here.plane.networks["app"] = network
-        here.plane.place = Here("me", here.host.address)
-        sandbox = await here.open("c", at("app"))
+        here.plane.place = LocalNodeInfo("me", here.host.address)
+        sandbox = await here.open("c", static_attachment("app"))
         peers = [
-            replace(peer(network, "192.0.2.1", "10.50.0.5"), wireguard=WireGuard(key=key)),
-            peer(network, "192.0.2.2", "10.50.0.6", node="keyless"),
+            replace(make_peer(network, "192.0.2.1", "10.50.0.5"), wireguard=WireGuard(key=key)),
+            make_peer(network, "192.0.2.2", "10.50.0.6", node="keyless"),
         ]
-        await here.networks.reach(peers)
-        assert entries(here, network) == of("10.50.0.5", FIVE, str(keys.address(key)))
+        await here.networks.set_peers(peers)
+        assert tunnel_entries(here, network) == expected_entries("10.50.0.5", MAC_5, str(keys.tunnel_address(key)))
         link = in_namespace(here.host.inside, "ip", "-d", "link", "show", "dev", f"vx-{network.id[:12]}")
         assert f"dev {device} " in link
         assert " local " not in link
         assert " mtu 1370 " in link
         assert " mtu 1440 " in in_namespace(here.host.inside, "ip", "link", "show", "dev", device)
         assert in_namespace(here.host.inside, "wg", "show", device, "peers").split() == [key]
-        assert await here.networks.doctor.examine() == []
+        assert await here.networks.doctor.run_checks() == []
         in_namespace(here.host.inside, "wg", "set", device, "peer", key, "remove")
-        (missing,) = await here.networks.doctor.examine(repair=True)
+        (missing,) = await here.networks.doctor.run_checks(repair=True)
         assert (missing.text, missing.repaired) == (
-            f"peer {key} of {device} is missing: it should be allowed {keys.address(key)}",
+            f"peer {key} of {device} is missing: it should be allowed {keys.tunnel_address(key)}",
             True,
         )
         assert in_namespace(here.host.inside, "wg", "show", device, "peers").split() == [key]
-        process = uapi.owner(device)
+        process = uapi.server_pid(device)
         await here.restart([sandbox.container_id])
         for known in (peers, []):
-            await here.networks.reach(known)
-            assert uapi.owner(device) == process
-        assert entries(here, network) == set()
+            await here.networks.set_peers(known)
+            assert uapi.server_pid(device) == process
+        assert tunnel_entries(here, network) == set()
         assert in_namespace(here.host.inside, "wg", "show", device, "peers") == ""
         await here.networks.close(sandbox.container_id)
-        await here.networks.forget_idle(set)
+        await here.networks.remove_unused(set)
         await eventually(lambda: here.leftovers() == [])
-        assert not uapi.owner(device)
+        assert not uapi.server_pid(device)
         assert "_wg" not in here.rules()
 
 
-async def test_where_encryption_cannot_be_had_nothing_starts(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_sandbox_is_rejected_if_wireguard_is_unavailable(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(userspace, "PROGRAM", "there-is-no-such-program")
-    async with world() as here:
-        here.plane.networks["app"] = overlay(encrypted="")
-        here.plane.place = Here("me", here.host.address)
-        await here.networks.reach([])
+    async with network_testbed() as here:
+        here.plane.networks["app"] = make_overlay(encrypted="")
+        here.plane.place = LocalNodeInfo("me", here.host.address)
+        await here.networks.set_peers([])
         with pytest.raises(Unsupported, match="cannot be on encrypted networks"):
-            await here.open("c", at("app"))
-        await here.networks.forget_idle(set)
+            await here.open("c", static_attachment("app"))
+        await here.networks.remove_unused(set)
         assert here.leftovers() == []

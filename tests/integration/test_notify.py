@@ -8,40 +8,42 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.cluster import Team, team
+from tests.harness.cluster import DaemonCluster, daemon_cluster
 from tests.harness.daemon import REPO, Daemon
-from tests.harness.letterbox import Letterbox
-from tests.harness.traces import holding
+from tests.harness.letterbox import NotificationSink
+from tests.harness.traces import files_containing
 from tests.harness.wait import until
 
 PATH = "/shoal/v1/cluster/receivers"
 
 
 @pytest.fixture(scope="module")
-def cluster() -> Iterator[Team]:
-    with team(3) as made:
+def cluster() -> Iterator[DaemonCluster]:
+    with daemon_cluster(3) as made:
         yield made
 
 
 @pytest.fixture
-def letterbox(cluster: Team, tmp_path: Path) -> Iterator[tuple[Letterbox, int, int]]:
+def letterbox(cluster: DaemonCluster, tmp_path: Path) -> Iterator[tuple[NotificationSink, int, int]]:
     """With its ports for web requests and for mail, on the cluster's loopback."""
     command = cluster[0].inside(sys.executable, "-m", "tests.harness.letterbox", str(tmp_path))
     with subprocess.Popen(command, cwd=REPO) as server:
         until((tmp_path / "ports").exists, "the server listens")
         web, mail = json.loads((tmp_path / "ports").read_text())
-        yield Letterbox(tmp_path), web, mail
+        yield NotificationSink(tmp_path), web, mail
         server.terminate()
 
 
-def status(daemon: Daemon) -> dict[str, str]:
+def receiver_statuses(daemon: Daemon) -> dict[str, str]:
     return {
         one["Name"]: one["Status"]
         for one in map(json.loads, daemon.shoal("notify", "ls", "--json").stdout.splitlines())
     }
 
 
-def test_a_fault_is_told_once_and_so_is_its_end(cluster: Team, letterbox: tuple[Letterbox, int, int]) -> None:
+def test_alert_and_its_resolution_are_each_sent_once(
+    cluster: DaemonCluster, letterbox: tuple[NotificationSink, int, int]
+) -> None:
     (box, web, mail), leader = letterbox, cluster.leader(cluster[0])
     address = f"http://127.0.0.1:{web}/the-secret-path"
     hook = leader.shoal("notify", "add", "ops", "-", "--after", "1s", "--only", "services", stdin=address)
@@ -55,16 +57,16 @@ def test_a_fault_is_told_once_and_so_is_its_end(cluster: Team, letterbox: tuple[
     assert (failed.returncode, "503 Service Unavailable: closed for /***" in failed.stderr) == (1, True)
     spec = {"ContainerSpec": {"Image": "localhost:1/nosuch"}, "RestartPolicy": {"Condition": "none"}}
     leader.ask("/services/create", "POST", body={"Name": "web", "TaskTemplate": spec})
-    until(lambda: "failing since" in status(leader)["ops"], "what does not arrive is noticed", every=0.2)
+    until(lambda: "failing since" in receiver_statuses(leader)["ops"], "what does not arrive is noticed", every=0.2)
     assert "messages do not reach ops since" in leader.shoal("doctor").stdout
     (box.folder / "away").unlink()
 
-    def told(name: str) -> list[str]:
+    def webhook_values(name: str) -> list[str]:
         return [kept["body"][name] for kept in box.messages() if "body" in kept]
 
-    until(lambda: told("Type") == ["fault"], "it is told when the server is back", every=0.1)
-    assert told("Title")[0].startswith("Shoal: service web runs 0 of 1 tasks: ")
-    until(lambda: status(leader)["ops"] == "ok", "it is noted that it arrived", every=0.2)
+    until(lambda: webhook_values("Type") == ["fault"], "it is told when the server is back", every=0.1)
+    assert webhook_values("Title")[0].startswith("Shoal: service web runs 0 of 1 tasks: ")
+    until(lambda: receiver_statuses(leader)["ops"] == "ok", "it is noted that it arrived", every=0.2)
 
     leader.kill()
     other = next(one for one in cluster.daemons if one is not leader)
@@ -72,12 +74,12 @@ def test_a_fault_is_told_once_and_so_is_its_end(cluster: Team, letterbox: tuple[
     until(lambda: len(box.messages()) == 3, "the node that is down is told", every=0.1)
     assert "is down" in box.messages()[-1]["subject"]
     other.ask("/services/web", "DELETE")
-    until(lambda: len(told("Type")) > 1, "the end is told", every=0.1)
-    assert told("Type") == ["fault", "healed"]
-    assert told("Title")[1] == "Shoal: service web was removed"
+    until(lambda: len(webhook_values("Type")) > 1, "the end is told", every=0.1)
+    assert webhook_values("Type") == ["fault", "healed"]
+    assert webhook_values("Title")[1] == "Shoal: service web was removed"
     leader.start()
     until(lambda: box.messages()[-1].get("subject", "").endswith(" is back"), "and so is the node", every=0.1)
-    assert not [file for one in cluster.daemons for file in holding(one.folder, b"the-secret-path")]
+    assert not [file for one in cluster.daemons for file in files_containing(one.folder, b"the-secret-path")]
     before = {one: newest_snapshot(one) for one in cluster.daemons}
     assert other.shoal("notify", "rm", "ops", "anna").returncode == 0
     until(  # an earlier release, which knows no receivers, could go on

@@ -3,12 +3,12 @@
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from tests.harness.cluster import PATIENT, team
+from tests.harness.cluster import LONG_HEARTBEAT_FLAGS, daemon_cluster
 from tests.harness.daemon import Daemon
 from tests.harness.wait import until
 
 # The daemons live in one network namespace, where they would take the bridge of an overlay network from one another.
-FILE = """
+COMPOSE_TEMPLATE = """
 networks: {{default: {{external: true, name: host}}}}
 services:
   init:
@@ -26,31 +26,31 @@ services:
 """
 
 
-def tasks(daemon: Daemon) -> list[str]:
+def task_states(daemon: Daemon) -> list[str]:
     """The state of each, and what is wrong with it."""
     found = [task["Status"] for task in daemon.ask("/tasks", filters={"service": ["shop_web"]})]
     return [f"{status['State']} {status.get('Err', '')}" for status in found]
 
 
-def test_what_waits_starts_when_another_manager_leads(tmp_path: Path) -> None:
+def test_waiting_tasks_start_after_leader_change(tmp_path: Path) -> None:
     gate = tmp_path / "gate"
     gate.mkdir()
-    (tmp_path / "compose.yaml").write_text(FILE.format(gate=gate))
-    with ThreadPoolExecutor() as beside, team(3, 0, *PATIENT) as cluster:
+    (tmp_path / "compose.yaml").write_text(COMPOSE_TEMPLATE.format(gate=gate))
+    with ThreadPoolExecutor() as beside, daemon_cluster(3, 0, *LONG_HEARTBEAT_FLAGS) as cluster:
         cluster.load()
         leader = cluster.leader(cluster[0])
         waiting = beside.submit(leader.shoal, "up", "-d", "-p", "shop", "-f", str(tmp_path / "compose.yaml"))
         waits = "waits for init to complete"
-        until(lambda: [waits in task for task in tasks(leader)] == [True] * 3, "all wait", every=0.1)
+        until(lambda: [waits in task for task in task_states(leader)] == [True] * 3, "all wait", every=0.1)
         assert not waiting.done(), "it returns once all containers have started"
         leader.kill()
         other = next(daemon for daemon in cluster.daemons if daemon is not leader)
         until(lambda: cluster.leader(other) is not leader, "another manager leads", every=0.1)
-        assert [waits in task for task in tasks(other)] == [True] * 3
+        assert [waits in task for task in task_states(other)] == [True] * 3
         (gate / "open").touch()
         leader.start()
         until(
-            lambda: [task.startswith("running") for task in tasks(other)] == [True] * 3,
-            lambda: f"they run, none has failed: {tasks(other)}",
+            lambda: [task.startswith("running") for task in task_states(other)] == [True] * 3,
+            lambda: f"they run, none has failed: {task_states(other)}",
             every=0.1,
         )

@@ -8,13 +8,13 @@ import pytest
 
 from examples.lab.host import Host
 from examples.lab.layout import LabError
-from tests.harness.lab import Formed, ask, containers
+from tests.harness.lab import ClusterLab, call_host_api, service_containers
 from tests.harness.lab import lab as make
 
 WEB = ("sh", "-c", "mkdir /www; hostname >/www/index.html; exec httpd -f -p 80 -h /www")
-PLACED = "{{.Service.Name}}-{{.Node.Hostname}}-{{.Task.Slot}}"
+HOSTNAME_TEMPLATE = "{{.Service.Name}}-{{.Node.Hostname}}-{{.Task.Slot}}"
 # Asks for a name's addresses by nslookup, as a static busybox's other applets do not resolve.
-FETCH = """
+FETCH_SCRIPT = """
 for target; do
     case $target in
     *[0-9] | *]*) ;;
@@ -26,25 +26,25 @@ done
 
 
 @pytest.fixture(scope="module")
-def lab() -> Iterator[Formed]:
+def lab() -> Iterator[ClusterLab]:
     with make(managers=1, workers=2) as made:
         yield made
 
 
 @contextmanager
-def service(lab: Formed, name: str, count: int, *flags: str) -> Iterator[None]:
-    words = ("service", "create", "--detach", "--no-resolve-image", "--name", name, "--hostname", PLACED)
+def service(lab: ClusterLab, name: str, count: int, *flags: str) -> Iterator[None]:
+    words = ("service", "create", "--detach", "--no-resolve-image", "--name", name, "--hostname", HOSTNAME_TEMPLATE)
     lab.cluster.ask(*words, "--stop-grace-period", "1s", *flags, "busybox", *WEB)
     try:
         lab.cluster.until_running(name, count)
         yield
     finally:
         lab.cluster.ask("service", "rm", name)
-        lab.cluster.until(lambda: all(not containers(host, name) for host in lab.hosts), f"{name} is gone")
+        lab.cluster.until(lambda: all(not service_containers(host, name) for host in lab.hosts), f"{name} is gone")
 
 
 @contextmanager
-def network(lab: Formed, name: str, *flags: str) -> Iterator[None]:
+def network(lab: ClusterLab, name: str, *flags: str) -> Iterator[None]:
     lab.cluster.ask("network", "create", "-d", "overlay", *flags, name)
     try:
         yield
@@ -53,21 +53,21 @@ def network(lab: Formed, name: str, *flags: str) -> Iterator[None]:
         lab.cluster.until(lambda: not any(overlay_links(lab, host) for host in lab.hosts), "no device of it is left")
 
 
-def overlay_links(lab: Formed, host: Host, *, ingress: bool = False) -> list[str]:
+def overlay_links(lab: ClusterLab, host: Host, *, ingress: bool = False) -> list[str]:
     """Bridges and tunnels of the cluster's networks, without those of the ingress network."""
-    ids = [] if ingress else [ask(lab.managers[0], "/networks/ingress")["Id"][:12]]
+    ids = [] if ingress else [call_host_api(lab.managers[0], "/networks/ingress")["Id"][:12]]
     names = [link.name for link in (host.root / "sys/class/net").iterdir()]
     return [n for n in names if n.startswith(("br-", "vx-")) and n[3:] not in ids]
 
 
 def fetch(host: Host, container: str, target: str) -> str:
     """By address, or by a name that the container's resolver knows."""
-    return host.docker("exec", container, "sh", "-c", FETCH, "fetch", target).strip()
+    return host.docker("exec", container, "sh", "-c", FETCH_SCRIPT, "fetch", target).strip()
 
 
-def fetches(host: Host, container: str, *targets: str) -> list[str]:
+def fetch_each(host: Host, container: str, *targets: str) -> list[str]:
     """One after another, each by a connection of its own; all must answer."""
-    found = host.docker("exec", container, "sh", "-c", FETCH, "fetch", *targets).splitlines()
+    found = host.docker("exec", container, "sh", "-c", FETCH_SCRIPT, "fetch", *targets).splitlines()
     assert len(found) == len(targets)
     return found
 
@@ -77,12 +77,12 @@ def resolve(host: Host, container: str, name: str) -> list[str]:
     return [line.split()[1] for line in said.splitlines() if line.startswith("Address")]
 
 
-def visit(lab: Formed, host: Host, port: int) -> str:
+def fetch_published(lab: ClusterLab, host: Host, port: int) -> str:
     """From outside of all hosts."""
-    return visits(lab, host, port, 1)[0]
+    return fetch_published_many(lab, host, port, 1)[0]
 
 
-def visits(lab: Formed, host: Host, port: int, count: int) -> list[str]:
+def fetch_published_many(lab: ClusterLab, host: Host, port: int, count: int) -> list[str]:
     """One after another, each by a connection of its own; all must be answered."""
     curl = ("curl", "-sS", "--fail", "--fail-early", "--max-time", "3", "-H", "Connection: close")
     found = lab.outside(*curl, *[f"http://{host.ip}:{port}/"] * count).splitlines()
@@ -90,30 +90,32 @@ def visits(lab: Formed, host: Host, port: int, count: int) -> list[str]:
     return found
 
 
-def addresses(host: Host, container: str, network: str) -> str:
-    found: str = ask(host, f"/containers/{container}/json")["NetworkSettings"]["Networks"][network]["IPAddress"]
+def container_address(host: Host, container: str, network: str) -> str:
+    found: str = call_host_api(host, f"/containers/{container}/json")["NetworkSettings"]["Networks"][network][
+        "IPAddress"
+    ]
     return found
 
 
-def test_every_container_reaches_every_container(lab: Formed) -> None:
+def test_every_container_reaches_every_container(lab: ClusterLab) -> None:
     for host in lab.hosts:
         host.run("conntrack", "-F")  # only this test's traffic counts
     with network(lab, "app"), service(lab, "web", 6, "--replicas", "6", "--network", "app"):
-        there = {(h.name, c): h for h in lab.hosts for c in containers(h, "web")}
+        there = {(h.name, c): h for h in lab.hosts for c in service_containers(h, "web")}
         assert len({name for name, _ in there}) == 3
-        at = {key: addresses(host, key[1], "app") for key, host in there.items()}
+        at = {key: container_address(host, key[1], "app") for key, host in there.items()}
         names, slots = {f"web-{host.name}" for host in lab.hosts}, [f"{slot}.web" for slot in range(1, 7)]
         for (_, container), host in there.items():
-            assert {answer.rpartition("-")[0] for answer in fetches(host, container, *at.values())} == names
-            found = Counter(fetches(host, container, *["web"] * 12))
+            assert {answer.rpartition("-")[0] for answer in fetch_each(host, container, *at.values())} == names
+            found = Counter(fetch_each(host, container, *["web"] * 12))
             assert len(found) == 6, "the service's address leads to every task in turn"
             assert set(resolve(host, container, "tasks.web")) == set(at.values())
-            assert [answer.rpartition("-")[2] for answer in fetches(host, container, *slots)] == list("123456")
+            assert [answer.rpartition("-")[2] for answer in fetch_each(host, container, *slots)] == list("123456")
         for host in lab.hosts:
             assert not host.run("conntrack", "-L", "-p", "udp", "--dport", "4789"), "tunnels are no connections"
 
 
-def test_devices_are_there_while_they_are_needed(lab: Formed) -> None:
+def test_overlay_devices_exist_only_while_tasks_need_them(lab: ClusterLab) -> None:
     with network(lab, "app"):
         assert not any(overlay_links(lab, host) for host in lab.hosts)
         manager, one, two = lab.hosts
@@ -128,7 +130,7 @@ def test_devices_are_there_while_they_are_needed(lab: Formed) -> None:
         )
 
 
-def test_users_containers_meet_on_attachable_networks(lab: Formed) -> None:
+def test_standalone_containers_communicate_on_attachable_networks(lab: ClusterLab) -> None:
     one, two = lab.workers
     with network(lab, "shared", "--attachable", "--ipv6"):
         for host in (one, two):
@@ -136,7 +138,7 @@ def test_users_containers_meet_on_attachable_networks(lab: Formed) -> None:
         try:
             for here, there in ((one, two), (two, one)):
                 name, other = f"at-{here.name}", f"at-{there.name}"
-                v4 = addresses(there, other, "shared")
+                v4 = container_address(there, other, "shared")
                 v6 = there.docker(
                     "inspect", "-f", '{{(index .NetworkSettings.Networks "shared").GlobalIPv6Address}}', other
                 ).strip()
@@ -151,13 +153,13 @@ def test_users_containers_meet_on_attachable_networks(lab: Formed) -> None:
                 host.docker("rm", "-f", f"at-{host.name}")
 
 
-def neighbours(host: Host, container: str, network: str) -> dict[str, str]:
+def neighbor_table(host: Host, container: str, network: str) -> dict[str, str]:
     """IP address → MAC address, as a container there knows them."""
     lines = host.docker("exec", container, "ip", "neigh").splitlines()
     return {words[0]: words[4] for words in map(str.split, lines) if "lladdr" in words}
 
 
-def test_a_chosen_mac_address_is_reached_from_everywhere(lab: Formed) -> None:
+def test_custom_mac_address_is_reachable_from_every_node(lab: ClusterLab) -> None:
     """Also once the container is on another node: whoever spoke with it finds it there."""
     one, two = lab.workers
     mac, ips = "02:00:00:00:00:07", ("10.77.0.9", "fd00:77::9")
@@ -173,13 +175,13 @@ def test_a_chosen_mac_address_is_reached_from_everywhere(lab: Formed) -> None:
                 for host in (one, two):
                     for ip in (ips[0], f"[{ips[1]}]"):
                         lab.cluster.until(lambda: fetch(host, "other", ip), f"{host.name} reaches {ip}")  # noqa: B023
-                    target = addresses(host, "other", "shared")
+                    target = container_address(host, "other", "shared")
                     lab.cluster.until(lambda: fetch(here, "chosen", target), "it reaches others")  # noqa: B023
-                assert set(neighbours(here, "other", "shared").items()) >= {(ip, mac) for ip in ips}
+                assert set(neighbor_table(here, "other", "shared").items()) >= {(ip, mac) for ip in ips}
                 lab.cluster.until(lambda: lab.managers[0].shoal("network", "doctor"), "the doctor finds nothing")
                 here.docker("rm", "-f", "chosen")
                 usual = {(ips[0], "02:42:0a:4d:00:09"), (ips[1], "02:42:0a:4d:00:09")}
-                assert set(neighbours(here, "other", "shared").items()) >= usual, "they forget the MAC address"
+                assert set(neighbor_table(here, "other", "shared").items()) >= usual, "they forget the MAC address"
             with pytest.raises(LabError, match=r"it belongs to 10\.77\.0\.5"):
                 one.docker(
                     "run", "--rm", "--network", "shared", "--mac-address", "02:42:0a:4d:00:05", "busybox", "true"
@@ -189,7 +191,7 @@ def test_a_chosen_mac_address_is_reached_from_everywhere(lab: Formed) -> None:
                 host.docker("rm", "-f", "other", "chosen")
 
 
-def test_a_container_that_is_to_restart_waits_for_the_managers(lab: Formed) -> None:
+def test_restarting_attached_container_waits_for_managers(lab: ClusterLab) -> None:
     """As after a power cut of all, where the managers are the last to come back."""
     [manager], host = lab.managers, lab.workers[0]
     with network(lab, "shared", "--attachable"):
@@ -208,13 +210,13 @@ def test_a_container_that_is_to_restart_waits_for_the_managers(lab: Formed) -> N
     lab.cluster.until_ready()
 
 
-def test_a_published_port_answers_on_every_node(lab: Formed) -> None:
+def test_published_port_is_reachable_on_every_node(lab: ClusterLab) -> None:
     manager, one, two = lab.hosts
     flags = ("--publish", "8080:80", "--constraint", f"node.hostname!={two.name}")
     with service(lab, "web", 4, "--replicas", "4", "--replicas-max-per-node", "2", *flags):
         for host in lab.hosts:
-            lab.cluster.until(lambda: visit(lab, host, 8080), f"{host.name} answers")  # noqa: B023
-            found = Counter(visits(lab, host, 8080, 20))
+            lab.cluster.until(lambda: fetch_published(lab, host, 8080), f"{host.name} answers")  # noqa: B023
+            found = Counter(fetch_published_many(lab, host, 8080, 20))
             assert sorted(found.values()) == [5, 5, 5, 5], found
             assert "web-" in host.run("curl", "-sS", "--max-time", "3", "http://127.0.0.1:8080/")
         assert overlay_links(lab, two, ingress=True), "a node without a task has the ingress network"
@@ -224,7 +226,7 @@ def test_a_published_port_answers_on_every_node(lab: Formed) -> None:
     )
 
 
-def test_a_lost_host_is_forgotten_and_its_tasks_move(lab: Formed) -> None:
+def test_lost_host_gets_no_traffic_and_its_tasks_are_rescheduled(lab: ClusterLab) -> None:
     manager, one, two = lab.hosts
     flags = ("--publish", "8081:80", "--network", "app", "--constraint", "node.role==worker")
     with (
@@ -232,30 +234,32 @@ def test_a_lost_host_is_forgotten_and_its_tasks_move(lab: Formed) -> None:
         service(lab, "web", 2, "--replicas", "2", *flags),
         service(lab, "client", 1, "--network", "app", "--constraint", "node.role==manager"),
     ):
-        client = containers(manager, "client")[0]
+        client = service_containers(manager, "client")[0]
         lab.cluster.until(
-            lambda: {answer.split("-")[1] for answer in fetches(manager, client, *["web"] * 4)} == {one.name, two.name},
+            lambda: (
+                {answer.split("-")[1] for answer in fetch_each(manager, client, *["web"] * 4)} == {one.name, two.name}
+            ),
             "both",
         )
         two.kill()
         lab.cluster.until_running("web", 2, without=[two])
         try:
-            for answer in visits(lab, manager, 8081, 20) + fetches(manager, client, *["web"] * 20):
+            for answer in fetch_published_many(lab, manager, 8081, 20) + fetch_each(manager, client, *["web"] * 20):
                 assert f"-{one.name}-" in answer
         finally:
             two.start()
             lab.cluster.until_ready()
-        lab.cluster.until(lambda: visit(lab, two, 8081), "the host is back, and reaches the tasks that moved")
-        for answer in visits(lab, two, 8081, 20):
+        lab.cluster.until(lambda: fetch_published(lab, two, 8081), "the host is back, and reaches the tasks that moved")
+        for answer in fetch_published_many(lab, two, 8081, 20):
             assert f"-{one.name}-" in answer
 
 
-def test_a_daemon_that_starts_repairs_what_is_wrong(lab: Formed) -> None:
+def test_daemon_repairs_tunnel_entries_on_start(lab: ClusterLab) -> None:
     manager, one, _ = lab.hosts
     flags = ("--network", "app", "--mode", "global")
     with network(lab, "app"), service(lab, "web", 3, *flags):
-        here, there = containers(manager, "web")[0], containers(one, "web")[0]
-        target = addresses(one, there, "app")
+        here, there = service_containers(manager, "web")[0], service_containers(one, "web")[0]
+        target = container_address(one, there, "app")
         lab.cluster.until(lambda: fetch(manager, here, target), "they reach one another")
         tunnel = next(name for name in overlay_links(lab, manager) if name.startswith("vx-"))
         pid = manager.docker("inspect", "-f", "{{.State.Pid}}", here).strip()
@@ -274,29 +278,31 @@ def test_a_daemon_that_starts_repairs_what_is_wrong(lab: Formed) -> None:
         assert "192.0.2.1" not in manager.run("ip", "neigh", "show", "dev", tunnel)
 
 
-def test_the_mtu_is_what_fits(lab: Formed) -> None:
+def test_mtu_is_underlay_minus_overhead_unless_configured(lab: ClusterLab) -> None:
     manager, one, _ = lab.hosts
     web = service(lab, "web", 3, "--network", "app", "--network", "small", "--mode", "global")
     with network(lab, "app"), network(lab, "small", "--opt", "mtu=1300"), web:
         if True:
-            here, there = containers(manager, "web")[0], containers(one, "web")[0]
+            here, there = service_containers(manager, "web")[0], service_containers(one, "web")[0]
             sizes = [int(word) for line in manager.docker("exec", here, "ip", "-o", "link").splitlines() if "eth" in line
                      for before, word in zip(line.split(), line.split()[1:], strict=False) if before == "mtu"]  # fmt: skip
             underlay = int(manager.run("cat", "/sys/class/net/eth0/mtu"))
             assert sorted(sizes) == [1300, underlay - 50]
-            target, largest = addresses(one, there, "app"), str(underlay - 50 - 28)
+            target, largest = container_address(one, there, "app"), str(underlay - 50 - 28)
             manager.docker("exec", here, "ping", "-c", "1", "-W", "2", "-s", largest, target)
 
 
-def test_nothing_of_a_network_leaves_a_host_for_nobody(lab: Formed) -> None:
+def test_traffic_to_unknown_addresses_is_not_flooded(lab: ClusterLab) -> None:
     """No flooding, no learning: what no node told of is not asked for elsewhere."""
     manager, one, _ = lab.hosts
     with network(lab, "app"), service(lab, "web", 3, "--network", "app", "--mode", "global"):
-        here = containers(manager, "web")[0]
-        lab.cluster.until(lambda: fetch(manager, here, addresses(one, containers(one, "web")[0], "app")), "reach")
+        here = service_containers(manager, "web")[0]
+        lab.cluster.until(
+            lambda: fetch(manager, here, container_address(one, service_containers(one, "web")[0], "app")), "reach"
+        )
         tunnel = next(name for name in overlay_links(lab, manager) if name.startswith("vx-"))
         sent = int(manager.run("cat", f"/sys/class/net/{tunnel}/statistics/tx_packets"))
-        subnet = addresses(manager, here, "app").rpartition(".")[0]
+        subnet = container_address(manager, here, "app").rpartition(".")[0]
         with pytest.raises(LabError):
             manager.docker("exec", here, "ping", "-c", "2", "-W", "1", f"{subnet}.250")
         after = int(manager.run("cat", f"/sys/class/net/{tunnel}/statistics/tx_packets"))

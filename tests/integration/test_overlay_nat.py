@@ -8,12 +8,12 @@ from itertools import permutations
 import pytest
 
 from examples.lab.host import Host
-from tests.harness.lab import Formed, containers, lab
+from tests.harness.lab import ClusterLab, lab, service_containers
 from tests.harness.netns import in_namespace, socket_in
-from tests.harness.networks import world
-from tests.integration.test_network_tunnels import overlay, peer
-from tests.integration.test_overlay import addresses, fetch, network, service
-from worker.network.base import Here
+from tests.harness.networks import network_testbed
+from tests.integration.test_network_tunnels import make_overlay, make_peer
+from tests.integration.test_overlay import container_address, fetch, network, service
+from worker.network.base import LocalNodeInfo
 
 PUBLIC_ADDRESS = "203.0.113.7"
 NAT_RULES = """
@@ -47,7 +47,7 @@ def move_behind_nat(host: Host, subnet_prefix: str) -> None:
 
 
 @pytest.fixture
-def cluster_behind_nat() -> Iterator[Formed]:
+def cluster_behind_nat() -> Iterator[ClusterLab]:
     with lab(managers=1, workers=1, form=False) as made:
         for number, host in enumerate(made.hosts):
             move_behind_nat(host, f"192.168.{number + 201}")
@@ -60,13 +60,13 @@ def reaches_both_tasks(client: Host, server: Host) -> bool:
     return len(set(client.run("curl", "-fsS", "--fail-early", "-m", "3", *urls).split())) == 2
 
 
-def test_overlay_and_ingress_carry_traffic_behind_nat(cluster_behind_nat: Formed) -> None:
+def test_overlay_and_ingress_carry_traffic_behind_nat(cluster_behind_nat: ClusterLab) -> None:
     made = cluster_behind_nat
     flags = ("--mode", "global", "--network", "app", "--publish", "8080:80")
     with network(made, "app"), service(made, "web", 2, *flags):
-        tasks = {host: containers(host, "web")[0] for host in made.hosts}
+        tasks = {host: service_containers(host, "web")[0] for host in made.hosts}
         for source, target in permutations(made.hosts):
-            address = addresses(target, tasks[target], "app")
+            address = container_address(target, tasks[target], "app")
             made.cluster.until(partial(fetch, source, tasks[source], address), f"{source.name} reaches {target.name}")
             target.docker(
                 "exec", tasks[target], "sh", "-c", "yes x | head -n 100000 >/www/index.html; hostname >/www/name"
@@ -82,36 +82,36 @@ def test_overlay_and_ingress_carry_traffic_behind_nat(cluster_behind_nat: Formed
 @pytest.mark.parametrize("repaired_by", ["restart", "doctor"])
 async def test_tunnel_with_unassigned_source_address_is_replaced(repaired_by: str) -> None:
     """Earlier releases always used the advertised address as the source, and their devices survive an upgrade."""
-    async with world() as node:
-        app = node.plane.networks["app"] = overlay()
-        node.plane.place = Here("me", PUBLIC_ADDRESS)
-        peers = [peer(app, node.host.outside_address, "10.50.0.5")]
+    async with network_testbed() as node:
+        app = node.plane.networks["app"] = make_overlay()
+        node.plane.place = LocalNodeInfo("me", PUBLIC_ADDRESS)
+        peers = [make_peer(app, node.host.outside_address, "10.50.0.5")]
         show_tunnel = ("ip", "-d", "link", "show", f"vx-{app.id[:12]}")
         in_namespace(node.host.inside, "ip", "addr", "add", PUBLIC_ADDRESS, "dev", "eth0")
         sandbox = await node.open("server", "app")
-        await node.networks.reach(peers)
+        await node.networks.set_peers(peers)
         in_namespace(node.host.inside, "ip", "addr", "del", f"{PUBLIC_ADDRESS}/32", "dev", "eth0")
         assert f" local {PUBLIC_ADDRESS} " in in_namespace(node.host.inside, *show_tunnel)
 
         if repaired_by == "restart":
             await node.restart([sandbox.container_id])
-            await node.networks.reach(peers)
+            await node.networks.set_peers(peers)
         else:
-            (difference,) = await node.networks.doctor.examine(repair=True)
+            (difference,) = await node.networks.doctor.run_checks(repair=True)
             assert f"from {PUBLIC_ADDRESS}" in difference.text
         assert PUBLIC_ADDRESS not in in_namespace(node.host.inside, *show_tunnel)
-        assert await node.networks.doctor.examine() == []
+        assert await node.networks.doctor.run_checks() == []
 
 
 @pytest.mark.parametrize("destination", ["private address", "gateway"])
 async def test_container_cannot_reach_vxlan_port_of_its_node(destination: str) -> None:
-    async with world() as node:
-        node.plane.networks["app"] = overlay()
-        node.plane.place = Here("me", PUBLIC_ADDRESS)
+    async with network_testbed() as node:
+        node.plane.networks["app"] = make_overlay()
+        node.plane.place = LocalNodeInfo("me", PUBLIC_ADDRESS)
         sandbox = await node.open("client", "app")
         # The peer is on another network, so no VXLAN device exists and the test can listen on the port.
-        remote = peer(overlay("other"), node.host.outside_address, "10.50.0.5")
-        await node.networks.reach([remote])
+        remote = make_peer(make_overlay("other"), node.host.outside_address, "10.50.0.5")
+        await node.networks.set_peers([remote])
         address = "10.50.0.1" if destination == "gateway" else node.host.address
         with (
             socket_in(node.host.inside, f"0.0.0.0:{remote.port}", udp=True) as vxlan_port,

@@ -15,10 +15,10 @@ from worker.projects import file
 from worker.projects.reading import read_project
 
 
-async def read(folder: Path, keys: str, encoding: str = "utf-8") -> Deployment:
+async def read_confined(folder: Path, keys: str, encoding: str = "utf-8") -> Deployment:
     folder.chmod(0o755)
-    (folder / file.NAME).write_text(f"services: {{web: {{image: busybox, {keys}}}}}\n", encoding=encoding)
-    return await file.read(folder, file.NAME, "shop")
+    (folder / file.COMPOSE_FILE_NAME).write_text(f"services: {{web: {{image: busybox, {keys}}}}}\n", encoding=encoding)
+    return await file.load_compose_file(folder, file.COMPOSE_FILE_NAME, "shop")
 
 
 @pytest.mark.parametrize(
@@ -30,17 +30,17 @@ async def read(folder: Path, keys: str, encoding: str = "utf-8") -> Deployment:
         ("command: echo Grüße", "utf-16"),
     ],
 )
-async def test_it_reads_what_a_free_process_reads(tmp_path, keys, encoding):
-    confined = await read(tmp_path, keys, encoding)
-    assert confined == read_project(str(tmp_path / file.NAME), "shop")
+async def test_confined_reader_matches_unconfined_reader(tmp_path, keys, encoding):
+    confined = await read_confined(tmp_path, keys, encoding)
+    assert confined == read_project(str(tmp_path / file.COMPOSE_FILE_NAME), "shop")
 
 
-async def test_it_says_what_was_meant(tmp_path):
+async def test_confined_reader_suggests_corrections_for_typos(tmp_path):
     with pytest.raises(InvalidArgument, match="did you mean 'command'"):
-        await read(tmp_path, "comand: sleep 1")
+        await read_confined(tmp_path, "comand: sleep 1")
 
 
-def late_imports(module: str) -> Iterator[str]:
+def lazy_imports(module: str) -> Iterator[str]:
     """What the module's functions import."""
     tree = ast.parse(Path(find_spec(module).origin).read_text())
     for function in (node for node in ast.walk(tree) if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)):
@@ -51,9 +51,9 @@ def late_imports(module: str) -> Iterator[str]:
                 yield node.module
 
 
-def test_it_has_all_that_functions_import_late():
+def test_confined_reader_preloads_all_lazy_imports():
     code = "import sys, worker.projects.reading; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout.split()
-    late = {name for module in loaded if module.startswith(("common.", "worker.")) for name in late_imports(module)}
+    late = {name for module in loaded if module.startswith(("common.", "worker.")) for name in lazy_imports(module)}
     assert "yaml" in late
     assert late - {*loaded} == set()

@@ -19,84 +19,84 @@ from common.errors import Forbidden, InvalidArgument, NotFound, ShoalError, Unav
 from common.filters import Filters
 from common.reference import parse_reference
 from common.settings import Settings
-from tests.harness.image_store import image_store, leftovers, sweep
+from tests.harness.image_store import image_store, leftover_temp_files, unmount_and_remove
 from tests.harness.images import layer
 from tests.harness.ports import free_port
-from tests.harness.registry import IDENTITY_TOKEN, OCI, Registry
+from tests.harness.registry import IDENTITY_TOKEN, OCI, FakeRegistry
 from worker.distribution import distribution
-from worker.distribution.confined import asked_for
+from worker.distribution.confined import task_confinement
 from worker.distribution.credentials import Credentials
 from worker.distribution.distribution import Distribution
-from worker.distribution.platforms import own
+from worker.distribution.platforms import host_platform
 from worker.images.base import Image
 from worker.images.store import LocalImages
 
-ME = Credentials(username="me", password="right")
+USER_CREDENTIALS = Credentials(username="me", password="right")
 
 
-def tar(name: str, size: int = 300_000) -> bytes:
+def random_layer(name: str, size: int = 300_000) -> bytes:
     """A layer with one file of random bytes, which no compression makes small."""
     return layer({name: os.urandom(size)})
 
 
 @asynccontextmanager
-async def world(**settings: Any) -> AsyncIterator[tuple[Registry, LocalImages, Distribution]]:
-    registry = Registry()
+async def registry_and_client(**settings: Any) -> AsyncIterator[tuple[FakeRegistry, LocalImages, Distribution]]:
+    registry = FakeRegistry()
     async with registry.serve(), image_store() as store:
         yield registry, store, Distribution(Settings(root=Path("/nowhere"), **settings), store)
-        check(store)
+        assert_store_consistent(store)
 
 
-def check(store: LocalImages) -> None:
+def assert_store_consistent(store: LocalImages) -> None:
     """What must hold at any time: each blob is what its name says, and nothing half is left."""
-    for blob in store.parts.layout.blobs.iterdir():
+    for blob in store.components.layout.blobs.iterdir():
         assert hashlib.sha256(blob.read_bytes()).hexdigest() == blob.name
-    assert not list(leftovers(store))
+    assert not list(leftover_temp_files(store))
 
 
 async def pull(
-    registry: Registry, store: LocalImages, client: Distribution, name: str = "app:1", **options: Any
+    registry: FakeRegistry, store: LocalImages, client: Distribution, name: str = "app:1", **options: Any
 ) -> Image:
     reference = parse_reference(f"{registry.host}/{name}")
-    await client.ensure(reference, options.pop("account", Credentials()), **options)
+    await client.pull_quietly(reference, options.pop("account", Credentials()), **options)
     return store.resolve(str(reference))
 
 
-def parts(store: LocalImages) -> list[Path]:
-    return list(store.parts.layout.parts.iterdir())
+def partial_downloads(store: LocalImages) -> list[Path]:
+    return list(store.components.layout.partial_blobs.iterdir())
 
 
 @pytest.mark.parametrize("pack", ["gzip", "zstd", ""])
-async def test_layers_of_each_compression_are_kept_as_they_came(pack: str) -> None:
-    async with world() as (registry, store, client):
-        described = registry.image("1", [tar("a"), tar("b")], pack=pack)
+async def test_layers_are_stored_with_their_original_compression(pack: str) -> None:
+    async with registry_and_client() as (registry, store, client):
+        described = registry.image("1", [random_layer("a"), random_layer("b")], pack=pack)
         image = await pull(registry, store, client)
         assert image.digests == (f"{registry.host}/app@{described['digest']}",)
         for digest in registry.layers("1"):
-            assert store.parts.blobs.read(digest) == registry.blobs[digest]
-        assert not parts(store)
-        assert not store.parts.garbage.leases.names()
+            assert store.components.blobs.read(digest) == registry.blobs[digest]
+        assert not partial_downloads(store)
+        assert not store.components.garbage.leases.leased_digests()
         assert (await pull(registry, store, client, f"app@{described['digest']}")).id == image.id
 
 
-async def test_a_blob_that_is_not_its_digests_is_refused_and_nothing_stays() -> None:
-    async with world() as (registry, store, client):
-        registry.image("1", [tar("a")])
+async def test_blob_with_wrong_digest_is_rejected_and_removed() -> None:
+    async with registry_and_client() as (registry, store, client):
+        registry.image("1", [random_layer("a")])
         digest = registry.layers("1")[0]
         registry.blobs[digest] = registry.blobs[digest][:-1] + b"x"
         with pytest.raises(InvalidArgument, match=r"verification failed|damaged"):
             await pull(registry, store, client)
         with pytest.raises(NotFound):
             store.resolve(f"{registry.host}/app:1")
-        await store.parts.garbage.collect()
-        assert not parts(store)
-        assert not store.parts.layers.all()
+        await store.components.garbage.collect()
+        assert not partial_downloads(store)
+        assert not store.components.layers.all()
 
 
-async def test_a_layer_that_is_not_its_diff_id_is_refused() -> None:
-    async with world() as (registry, store, client):
-        registry.image("1", [tar("a")])
-        registry.image("2", [tar("b")])
+async def test_layer_with_wrong_diff_id_is_rejected() -> None:
+    async with registry_and_client() as (registry, store, client):
+        registry.image("1", [random_layer("a")])
+        registry.image("2", [random_layer("b")])
         (kind, one), (_, two) = registry.manifests["1"], registry.manifests["2"]
         mixed = two.replace(registry.layers("2")[0].encode(), registry.layers("1")[0].encode())
         mixed = mixed.replace(*(f'"size": {len(registry.blobs[registry.layers(t)[0]])}'.encode() for t in ("2", "1")))
@@ -106,9 +106,9 @@ async def test_a_layer_that_is_not_its_diff_id_is_refused() -> None:
         assert one
 
 
-async def test_a_wrong_manifest_and_a_wrong_config_are_refused() -> None:
-    async with world() as (registry, store, client):
-        described = registry.image("1", [tar("a")])
+async def test_corrupt_manifest_and_config_are_rejected() -> None:
+    async with registry_and_client() as (registry, store, client):
+        described = registry.image("1", [random_layer("a")])
         kind, data = registry.manifests["1"]
         registry.manifests[described["digest"]] = (kind, data + b" ")
         with pytest.raises(InvalidArgument, match="manifest verification failed"):
@@ -119,11 +119,11 @@ async def test_a_wrong_manifest_and_a_wrong_config_are_refused() -> None:
             await pull(registry, store, client)
 
 
-async def test_a_body_that_breaks_off_goes_on_where_it_ended() -> None:
-    async with world() as (registry, store, client):
-        registry.image("1", [tar("a", 3_000_000)])
+async def test_truncated_download_resumes_with_range_requests() -> None:
+    async with registry_and_client() as (registry, store, client):
+        registry.image("1", [random_layer("a", 3_000_000)])
         digest = registry.layers("1")[0]
-        registry.faults.append(_cut_short(digest, times=3))
+        registry.faults.append(_truncating_fault(digest, times=3))
         await pull(registry, store, client)
         ranges = [headers.get("Range", "") for headers in registry.gets(digest)]
         assert ranges[0] == ""
@@ -131,7 +131,7 @@ async def test_a_body_that_breaks_off_goes_on_where_it_ended() -> None:
         assert all(text.startswith("bytes=") for text in ranges[1:])
 
 
-def _cut_short(digest: str, times: int) -> Any:
+def _truncating_fault(digest: str, times: int) -> Any:
     """Sends half of what is asked for and ends."""
     left = [times]
 
@@ -147,9 +147,9 @@ def _cut_short(digest: str, times: int) -> Any:
     return fault
 
 
-async def test_a_registry_without_ranges_is_read_from_its_beginning() -> None:
-    async with world() as (registry, store, client):
-        registry.image("1", [tar("a", 3_000_000)])
+async def test_download_restarts_if_registry_ignores_ranges() -> None:
+    async with registry_and_client() as (registry, store, client):
+        registry.image("1", [random_layer("a", 3_000_000)])
         digest = registry.layers("1")[0]
         seen: list[int] = []
 
@@ -164,9 +164,9 @@ async def test_a_registry_without_ranges_is_read_from_its_beginning() -> None:
         assert len(seen) == 2
 
 
-async def test_too_many_requests_are_waited_for_and_failures_tried_again() -> None:
-    async with world() as (registry, store, client):
-        registry.image("1", [tar("a")])
+async def test_retry_after_is_honored_and_server_errors_are_retried() -> None:
+    async with registry_and_client() as (registry, store, client):
+        registry.image("1", [random_layer("a")])
         digest = registry.layers("1")[0]
         moments: list[float] = []
 
@@ -184,9 +184,9 @@ async def test_too_many_requests_are_waited_for_and_failures_tried_again() -> No
         assert moments[1] - moments[0] >= 0.99
 
 
-async def test_a_quota_that_is_used_up_for_hours_is_told_at_once() -> None:
-    async with world() as (registry, store, client):
-        registry.image("1", [tar("a")])
+async def test_long_retry_after_fails_immediately() -> None:
+    async with registry_and_client() as (registry, store, client):
+        registry.image("1", [random_layer("a")])
         digest, asked = registry.layers("1")[0], list[str]()
 
         def fault(request: web.Request, _: bytes) -> web.StreamResponse | None:
@@ -201,9 +201,9 @@ async def test_a_quota_that_is_used_up_for_hours_is_told_at_once() -> None:
         assert len(asked) == 1
 
 
-async def test_a_digest_that_is_here_by_another_repositorys_name_must_be_in_its_own() -> None:
-    async with world() as (registry, store, client):
-        digest = registry.image("1", [tar("a")])["digest"]
+async def test_local_digest_must_also_exist_in_the_requested_repository() -> None:
+    async with registry_and_client() as (registry, store, client):
+        digest = registry.image("1", [random_layer("a")])["digest"]
         await pull(registry, store, client)
         assert (await pull(registry, store, client, f"same@{digest}")).digests
         registry.manifests.clear()
@@ -212,93 +212,95 @@ async def test_a_digest_that_is_here_by_another_repositorys_name_must_be_in_its_
         assert await pull(registry, store, client, f"app@{digest}")
 
 
-async def test_users_of_stacks_get_no_digest_of_the_clusters_registry_by_another_name() -> None:
+async def test_stack_users_cannot_get_cluster_registry_digest_by_another_name() -> None:
     """Nor while the registry that they name is away."""
-    async with world(insecure_registries=["127.0.0.0/8"]) as (registry, store, client):
-        digest = registry.image("1", [tar("a")])["digest"]
+    async with registry_and_client(insecure_registries=["127.0.0.0/8"]) as (registry, store, client):
+        digest = registry.image("1", [random_layer("a")])["digest"]
         await pull(registry, store, client)
         registry.host = f"127.0.0.1:{free_port()}"
         for kept in (True, False):
             cluster = Mock(serves=Mock(return_value=False), keeps=AsyncMock(return_value=kept))
             client = Distribution(client._transport.settings, store, own=cluster)
-            with asked_for(confined=True), pytest.raises(Unavailable) if kept else nullcontext():
+            with task_confinement(confined=True), pytest.raises(Unavailable) if kept else nullcontext():
                 await pull(registry, store, client, f"other@{digest}")
 
 
-async def test_users_of_stacks_reach_only_those_registries_of_the_node_that_admins_name() -> None:
-    async with world() as (registry, store, client):
-        registry.image("1", [tar("a")])
+async def test_stack_users_reach_only_configured_node_local_registries() -> None:
+    async with registry_and_client() as (registry, store, client):
+        registry.image("1", [random_layer("a")])
         port, by_number = registry.host.rpartition(":")[2], registry.host
         for host in (by_number, f"localhost:{port}", f"[::ffff:7f00:1]:{port}"):
             registry.host = host
-            with asked_for(confined=True), pytest.raises(Forbidden, match="only admins name"):
+            with task_confinement(confined=True), pytest.raises(Forbidden, match="only admins name"):
                 await pull(registry, store, client)
-        caller.enter(Caller("vera", "view"))
+        caller.set_caller(Caller("vera", "view"))
         with pytest.raises(ShoalError):
             await client.search(f"{by_number}/web", Credentials(), Filters(), 0)
-        caller.enter(caller.DAEMON)
+        caller.set_caller(caller.DAEMON)
         assert not registry.requests
         registry.host = by_number
         await pull(registry, store, client)
-    async with world(insecure_registries=["127.0.0.0/8"]) as (registry, store, client):
-        registry.image("1", [tar("a")])
-        with asked_for(confined=True):
+    async with registry_and_client(insecure_registries=["127.0.0.0/8"]) as (registry, store, client):
+        registry.image("1", [random_layer("a")])
+        with task_confinement(confined=True):
             await pull(registry, store, client)
 
 
 async def test_a_redirect_is_followed_without_the_credentials() -> None:
-    other = Registry()
-    async with world() as (registry, store, client), other.serve() as elsewhere:
+    other = FakeRegistry()
+    async with registry_and_client() as (registry, store, client), other.serve() as elsewhere:
         registry.token = "good"
-        registry.image("1", [tar("a")])
+        registry.image("1", [random_layer("a")])
         other.blobs = registry.blobs
 
         def fault(request: web.Request, _: bytes) -> web.StreamResponse:
             return web.Response(status=307, headers={"Location": f"http://{elsewhere}{request.path}"})
 
         registry.faults.append(fault)
-        await pull(registry, store, client, account=ME)
+        await pull(registry, store, client, account=USER_CREDENTIALS)
         assert other.requests
         assert all("Authorization" not in headers for _, _, headers in other.requests)
 
 
-async def test_a_token_is_fetched_for_the_account_and_refused_without() -> None:
-    async with world() as (registry, store, client):
+async def test_pull_gets_a_token_with_credentials_and_is_denied_without() -> None:
+    async with registry_and_client() as (registry, store, client):
         registry.token = "good"
-        registry.image("1", [tar("a")])
+        registry.image("1", [random_layer("a")])
         with pytest.raises(NotFound, match=r"pull access denied for .*/app, repository does not exist or may require"):
             await pull(registry, store, client)
-        assert (await pull(registry, store, client, account=ME)).tags
+        assert (await pull(registry, store, client, account=USER_CREDENTIALS)).tags
         scopes = [path for _, path, _ in registry.requests if path == "/token"]
         assert len(scopes) == 2
 
 
-async def test_an_identity_token_stands_for_the_password() -> None:
-    async with world() as (registry, store, client):
-        registry.image("1", [tar("a")])
+async def test_identity_token_replaces_the_password() -> None:
+    async with registry_and_client() as (registry, store, client):
+        registry.image("1", [random_layer("a")])
         registry.token = "good"
         with pytest.raises(ShoalError, match="no token"):
             await pull(registry, store, client, account=Credentials(identity_token="another"))
         await pull(registry, store, client, account=Credentials(identity_token=IDENTITY_TOKEN))
-        assert not any(store.parts.blobs.is_public(f"sha256:{f.name}") for f in store.parts.layout.blobs.iterdir())
+        assert not any(
+            store.components.blobs.is_public(f"sha256:{f.name}") for f in store.components.layout.blobs.iterdir()
+        )
 
 
-async def test_a_token_that_has_expired_is_asked_for_anew() -> None:
-    async with world() as (registry, store, client):
-        registry.image("1", [tar("a"), tar("b"), tar("c")])
+async def test_expired_token_is_refreshed_during_pull() -> None:
+    async with registry_and_client() as (registry, store, client):
+        registry.image("1", [random_layer("a"), random_layer("b"), random_layer("c")])
         registry.token = "first"
 
         def expire(request: web.Request, data: bytes) -> None:
             registry.token = "second"
 
         registry.faults.append(expire)
-        await pull(registry, store, client, account=ME)
+        await pull(registry, store, client, account=USER_CREDENTIALS)
         assert len([path for _, path, _ in registry.requests if path == "/token"]) == 2
 
 
-async def test_a_token_that_expires_while_an_image_is_pushed_is_asked_for_anew() -> None:
-    async with world() as (registry, store, client):
-        registry.image("1", [tar("a"), tar("b")])
+async def test_expired_token_is_refreshed_during_push() -> None:
+    async with registry_and_client() as (registry, store, client):
+        registry.image("1", [random_layer("a"), random_layer("b")])
         await pull(registry, store, client)
         pushed = registry.layers("1")
         registry.blobs.clear()
@@ -311,21 +313,21 @@ async def test_a_token_that_expires_while_an_image_is_pushed_is_asked_for_anew()
         registry.faults.append(expire)
         await push(registry, client)
         assert {*pushed} < {*registry.blobs}
-        check(store)
+        assert_store_consistent(store)
 
 
-async def push(registry: Registry, client: Distribution) -> None:
-    async with aclosing(client.push(parse_reference(f"{registry.host}/app:1"), ME)) as messages:
+async def push(registry: FakeRegistry, client: Distribution) -> None:
+    async with aclosing(client.push(parse_reference(f"{registry.host}/app:1"), USER_CREDENTIALS)) as messages:
         async for _ in messages:
             pass
 
 
 @pytest.mark.parametrize("whole", [True, False])
-async def test_an_upload_follows_the_registry_to_another_host_without_the_credentials(whole: bool) -> None:
+async def test_upload_redirected_to_another_host_omits_credentials(whole: bool) -> None:
     """By a redirect of the request that begins it, or by naming a place there."""
-    other = Registry()
-    async with world() as (registry, store, client), other.serve() as elsewhere:
-        registry.image("1", [tar("a")])
+    other = FakeRegistry()
+    async with registry_and_client() as (registry, store, client), other.serve() as elsewhere:
+        registry.image("1", [random_layer("a")])
         await pull(registry, store, client)
         pushed = registry.layers("1")
         registry.blobs.clear()
@@ -343,9 +345,9 @@ async def test_an_upload_follows_the_registry_to_another_host_without_the_creden
         assert all("Authorization" not in headers for _, _, headers in other.requests)
 
 
-async def test_a_redirect_that_loses_the_upload_is_no_success() -> None:
-    async with world() as (registry, store, client):
-        registry.image("1", [tar("a")])
+async def test_push_fails_on_301_redirect_of_post() -> None:
+    async with registry_and_client() as (registry, store, client):
+        registry.image("1", [random_layer("a")])
         await pull(registry, store, client)
         registry.blobs.clear()
 
@@ -357,9 +359,9 @@ async def test_a_redirect_that_loses_the_upload_is_no_success() -> None:
             await push(registry, client)
 
 
-async def test_a_blob_whose_answer_was_lost_is_sent_once() -> None:
-    async with world() as (registry, store, client):
-        registry.image("1", [tar("a")])
+async def test_blob_is_not_resent_if_upload_response_was_lost() -> None:
+    async with registry_and_client() as (registry, store, client):
+        registry.image("1", [random_layer("a")])
         await pull(registry, store, client)
         registry.blobs.clear()
 
@@ -372,33 +374,38 @@ async def test_a_blob_whose_answer_was_lost_is_sent_once() -> None:
         assert len(sent) == len(registry.blobs) == 2
 
 
-async def test_nothing_is_asked_for_in_a_compressed_form() -> None:
-    async with world() as (registry, store, client):
-        registry.image("1", [tar("a")])
+async def test_requests_accept_only_identity_encoding() -> None:
+    async with registry_and_client() as (registry, store, client):
+        registry.image("1", [random_layer("a")])
         await pull(registry, store, client)
         assert {headers["Accept-Encoding"] for _, _, headers in registry.requests} == {"identity"}
 
 
-async def test_a_registry_that_knows_no_head_is_read() -> None:
-    async with world() as (registry, store, client):
-        registry.image("1", [tar("a")])
+async def test_pull_works_if_registry_rejects_head() -> None:
+    async with registry_and_client() as (registry, store, client):
+        registry.image("1", [random_layer("a")])
         registry.refuses_heads = True
         first = await pull(registry, store, client)
         assert (await pull(registry, store, client)).id == first.id
         assert any(method == "HEAD" for method, _, _ in registry.requests)
 
 
-async def test_what_nobody_had_to_log_in_for_is_public() -> None:
-    async with world() as (registry, store, client):
-        registry.image("1", [tar("a")])
-        await pull(registry, store, client, account=ME)
-        assert all(store.parts.blobs.is_public(f"sha256:{f.name}") for f in store.parts.layout.blobs.iterdir())
+async def test_blobs_pulled_without_authentication_are_public() -> None:
+    async with registry_and_client() as (registry, store, client):
+        registry.image("1", [random_layer("a")])
+        await pull(registry, store, client, account=USER_CREDENTIALS)
+        assert all(
+            store.components.blobs.is_public(f"sha256:{f.name}") for f in store.components.layout.blobs.iterdir()
+        )
 
 
-async def test_the_image_of_the_platform_is_chosen_from_an_index() -> None:
-    async with world() as (registry, store, client):
+async def test_platform_selects_the_image_from_an_index() -> None:
+    async with registry_and_client() as (registry, store, client):
         entries = [
-            {**registry.image(name, [tar(name)], architecture=name), "platform": {"os": "linux", "architecture": name}}
+            {
+                **registry.image(name, [random_layer(name)], architecture=name),
+                "platform": {"os": "linux", "architecture": name},
+            }
             for name in ("arm64", "amd64")
         ]
         index = registry.manifest("1", f"{OCI}index.v1+json", {"manifests": entries})
@@ -410,33 +417,33 @@ async def test_the_image_of_the_platform_is_chosen_from_an_index() -> None:
             await pull(registry, store, client, platform="linux/s390x")
         for other in ("linux/arm64", "linux/amd64"):
             await pull(registry, store, client, platform=other)
-            assert (await pull(registry, store, client)).architecture == own().architecture
+            assert (await pull(registry, store, client)).architecture == host_platform().architecture
 
 
-async def test_an_image_without_files() -> None:
-    async with world() as (registry, store, client):
+async def test_image_without_layers_can_be_pulled() -> None:
+    async with registry_and_client() as (registry, store, client):
         registry.image("1", [])
         assert store.find((await pull(registry, store, client)).id).chains == []
 
 
-async def test_what_is_here_already_is_asked_for_by_head_alone() -> None:
-    async with world() as (registry, store, client):
-        registry.image("1", [tar("a")])
+async def test_unchanged_image_needs_only_a_head_request() -> None:
+    async with registry_and_client() as (registry, store, client):
+        registry.image("1", [random_layer("a")])
         await pull(registry, store, client)
         registry.requests.clear()
         await pull(registry, store, client)
         assert [method for method, path, _ in registry.requests if "manifests" in path] == ["HEAD"]
-        registry.image("1", [tar("b")])
+        registry.image("1", [random_layer("b")])
         assert (await pull(registry, store, client)).id != ""
         assert [m for m, path, _ in registry.requests if "manifests" in path] == ["HEAD", "HEAD", "GET"]
 
 
-async def test_pulls_of_the_same_layers_at_once_fetch_each_once() -> None:
-    async with world() as (registry, store, client):
-        shared = tar("shared", 2_000_000)
-        registry.image("1", [shared, tar("one")])
-        registry.image("2", [shared, tar("two")])
-        registry.image("3", [tar("below"), shared])  # the same blob in another chain
+async def test_concurrent_pulls_fetch_each_layer_once() -> None:
+    async with registry_and_client() as (registry, store, client):
+        shared = random_layer("shared", 2_000_000)
+        registry.image("1", [shared, random_layer("one")])
+        registry.image("2", [shared, random_layer("two")])
+        registry.image("3", [random_layer("below"), shared])  # the same blob in another chain
         names = ["app:1", "app:2", "app:3", "app:1"]
         async with asyncio.TaskGroup() as group:
             for name in names:
@@ -445,42 +452,42 @@ async def test_pulls_of_the_same_layers_at_once_fetch_each_once() -> None:
             assert len(registry.gets(digest)) == 1
 
 
-async def _give_up(registry: Registry, store: LocalImages, client: Distribution, gate: asyncio.Event) -> str:
+async def _abort_pull(registry: FakeRegistry, store: LocalImages, client: Distribution, gate: asyncio.Event) -> str:
     """Pull as far as the second layer's half; its digest."""
-    registry.image("1", [tar("first"), tar("second", 4_000_000)])
+    registry.image("1", [random_layer("first"), random_layer("second", 4_000_000)])
     digest = registry.layers("1")[1]
-    registry.faults.append(_stalling(digest, gate))
+    registry.faults.append(_stalling_fault(digest, gate))
     async with aclosing(client.pull(parse_reference(f"{registry.host}/app:1"))) as messages:
         async for message in messages:
             if message["status"] == "Downloading" and message["id"] == digest[7:19]:
                 break
-    assert digest.removeprefix("sha256:") in [part.name for part in parts(store)]
+    assert digest.removeprefix("sha256:") in [part.name for part in partial_downloads(store)]
     return digest
 
 
-async def test_a_pull_that_is_given_up_goes_on_later_from_where_it_was() -> None:
-    async with world() as (registry, store, client):
-        digest = await _give_up(registry, store, client, gate := asyncio.Event())
-        await store.parts.garbage.collect()
-        assert parts(store), "a lease keeps what came"
+async def test_aborted_pull_resumes_later() -> None:
+    async with registry_and_client() as (registry, store, client):
+        digest = await _abort_pull(registry, store, client, gate := asyncio.Event())
+        await store.components.garbage.collect()
+        assert partial_downloads(store), "a lease keeps what came"
         gate.set()
         await pull(registry, store, client)
         assert registry.gets(digest)[-1]["Range"].startswith("bytes=")
 
 
-async def test_what_a_pull_left_goes_when_nobody_tries_again_for_a_day() -> None:
-    async with world() as (registry, store, client):
-        await _give_up(registry, store, client, asyncio.Event())
-        await store.parts.garbage.trim()
-        assert parts(store)
-        for lease in store.parts.layout.leases.iterdir():
+async def test_aborted_pull_data_is_removed_after_a_day() -> None:
+    async with registry_and_client() as (registry, store, client):
+        await _abort_pull(registry, store, client, asyncio.Event())
+        await store.components.garbage.trim()
+        assert partial_downloads(store)
+        for lease in store.components.layout.leases.iterdir():
             os.utime(lease, (yesterday := time.time() - 25 * 3600, yesterday))
-        await store.parts.garbage.trim()
-        assert not parts(store)
-        assert not store.parts.layers.all()
+        await store.components.garbage.trim()
+        assert not partial_downloads(store)
+        assert not store.components.layers.all()
 
 
-def _stalling(digest: str, gate: asyncio.Event) -> Any:
+def _stalling_fault(digest: str, gate: asyncio.Event) -> Any:
     """Sends a half and then nothing, until the gate opens: from then on all is well."""
 
     def fault(request: web.Request, data: bytes) -> web.StreamResponse | None:
@@ -496,21 +503,21 @@ def _stalling(digest: str, gate: asyncio.Event) -> Any:
     return fault
 
 
-async def test_a_part_that_a_crash_damaged_is_fetched_anew() -> None:
-    async with world() as (registry, store, client):
-        registry.image("1", [tar("a", 2_000_000)])
+async def test_corrupt_partial_download_is_fetched_again() -> None:
+    async with registry_and_client() as (registry, store, client):
+        registry.image("1", [random_layer("a", 2_000_000)])
         digest = registry.layers("1")[0]
-        store.parts.layout.part(digest).write_bytes(bytes(1_000_000))
+        store.components.layout.partial_blob(digest).write_bytes(bytes(1_000_000))
         await pull(registry, store, client)
         assert len(registry.gets(digest)) == 2
 
 
 async def test_a_lease_outlives_a_restart_and_prune_drops_it() -> None:
     root = Path("/dev/shm") / f"shoal-store-{os.urandom(4).hex()}"
-    registry = Registry()
+    registry = FakeRegistry()
     try:
         async with registry.serve():
-            registry.image("1", [tar("a"), tar("b")])
+            registry.image("1", [random_layer("a"), random_layer("b")])
             second = registry.layers("1")[1]
             registry.faults.append(lambda r, _: web.Response(status=500) if r.path.endswith(second) else None)
             async with image_store(root) as store:
@@ -518,28 +525,28 @@ async def test_a_lease_outlives_a_restart_and_prune_drops_it() -> None:
                     await pull(registry, store, Distribution(Settings(), store))
             registry.faults.clear()
             async with image_store(root) as store:
-                assert len(store.parts.layers.all()) == 1
+                assert len(store.components.layers.all()) == 1
                 await store.removal.prune(iter(()))
-                assert not store.parts.layers.all()
+                assert not store.components.layers.all()
                 await pull(registry, store, Distribution(Settings(), store))
-                check(store)
+                assert_store_consistent(store)
     finally:
-        sweep(root)
+        unmount_and_remove(root)
 
 
-async def test_a_mirror_is_asked_first_and_left_when_it_lacks_the_image() -> None:
-    mirror = Registry()
-    async with world() as (registry, store, _), mirror.serve() as place:
+async def test_mirror_is_tried_first_with_fallback_to_the_registry() -> None:
+    mirror = FakeRegistry()
+    async with registry_and_client() as (registry, store, _), mirror.serve() as place:
         client = Distribution(Settings(registry_mirrors=[f"{registry.host}=http://{place}"]), store)
-        mirror.image("1", [tar("a")])
-        registry.image("2", [tar("b")])
+        mirror.image("1", [random_layer("a")])
+        registry.image("2", [random_layer("b")])
         await pull(registry, store, client, "app:1")
         assert not registry.requests
         await pull(registry, store, client, "app:2")
 
 
-async def test_what_is_no_image_is_refused_with_a_sentence() -> None:
-    async with world() as (registry, store, client):
+async def test_unsupported_manifests_are_rejected_with_clear_errors() -> None:
+    async with registry_and_client() as (registry, store, client):
         registry.manifests["old"] = ("application/vnd.docker.distribution.manifest.v1+prettyjws", b"{}")
         registry.manifest(
             "chart", f"{OCI}manifest.v1+json", {"config": {"mediaType": "x/y", **registry.put(b"{}")}, "layers": []}
@@ -552,8 +559,8 @@ async def test_what_is_no_image_is_refused_with_a_sentence() -> None:
             await pull(registry, store, client, "app:none")
 
 
-async def test_a_registry_that_is_away_is_said() -> None:
-    async with world() as (registry, store, client):
+async def test_unreachable_registry_is_reported() -> None:
+    async with registry_and_client() as (registry, store, client):
         registry.host = "127.0.0.1:9"
         with pytest.raises(Unavailable, match=r"registry 127\.0\.0\.1:9 cannot be reached"):
             await pull(registry, store, client)
@@ -561,18 +568,18 @@ async def test_a_registry_that_is_away_is_said() -> None:
             await client.describe(parse_reference("127.0.0.1:9/app"), Credentials())
 
 
-async def test_a_slow_answer_costs_a_moment_and_the_clusters_own_registry_has_time(
+async def test_slow_registry_is_skipped_briefly_except_the_cluster_registry(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    async with world() as (registry, store, client):
-        described = registry.image("1", [tar("a")])
+    async with registry_and_client() as (registry, store, client):
+        described = registry.image("1", [random_layer("a")])
         await pull(registry, store, client)
         reference = parse_reference(f"{registry.host}/app:1")
         own = Distribution(client._transport.settings, store, own=Mock(serves=lambda domain: domain == registry.host))
         clock = Mock(monotonic=lambda: 100.0)
         monkeypatch.setattr(distribution, "time", clock)
         with monkeypatch.context() as hurry:
-            hurry.setattr(distribution, "_PATIENCE", 0)
+            hurry.setattr(distribution, "_DESCRIBE_TIMEOUT", 0)
             assert (await own.describe(reference, Credentials()))["Descriptor"]["digest"] == described["digest"]
             with pytest.raises(Unavailable, match="does not answer in time"):
                 await client.describe(reference, Credentials())
@@ -582,8 +589,8 @@ async def test_a_slow_answer_costs_a_moment_and_the_clusters_own_registry_has_ti
         assert (await client.describe(reference, Credentials()))["Descriptor"]["digest"] == described["digest"]
 
 
-async def test_search_asks_the_registry_that_the_term_names() -> None:
-    async with world() as (registry, _, client):
+async def test_search_queries_the_registry_named_in_the_term() -> None:
+    async with registry_and_client() as (registry, _, client):
         rows = await client.search(f"{registry.host}/web", Credentials(), Filters(), 0)
         assert [row["name"] for row in rows] == ["web-0", "web-1", "web-2"]
         official = Filters({"is-official": ["true"]})
@@ -595,14 +602,14 @@ async def test_search_asks_the_registry_that_the_term_names() -> None:
             await client.search("web", Credentials(), Filters(), 101)
 
 
-async def test_a_proxy_of_the_environment_is_on_the_way(monkeypatch: pytest.MonkeyPatch) -> None:
-    async with world(insecure_registries=["far.invalid"]) as (registry, store, client):
-        registry.image("1", [tar("a")])
+async def test_proxy_environment_variables_are_honored(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with registry_and_client(insecure_registries=["far.invalid"]) as (registry, store, client):
+        registry.image("1", [random_layer("a")])
         for name in ("http_proxy", "https_proxy"):
             monkeypatch.setenv(name, registry.host)
         reference = parse_reference("far.invalid/app:1")
-        await client.ensure(reference)
+        await client.pull_quietly(reference)
         assert store.resolve(str(reference)).tags
         monkeypatch.setenv("no_proxy", "far.invalid")
         with pytest.raises(Unavailable, match=r"registry far\.invalid cannot be reached"):
-            await client.ensure(reference)
+            await client.pull_quietly(reference)

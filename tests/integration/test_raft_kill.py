@@ -13,9 +13,9 @@ from pathlib import Path
 import msgspec
 
 from common.identity import Identity
-from tests.harness.identities import Root
+from tests.harness.identities import RootIssuer
 
-MEMBER = """
+MEMBER_SCRIPT = """
 import asyncio, json, sys
 from pathlib import Path
 import msgspec
@@ -75,9 +75,9 @@ asyncio.run(main())
 """
 
 
-class Managers:
+class ManagerProcesses:
     def __init__(self, folder: Path) -> None:
-        root = Root()
+        root = RootIssuer()
         self._folder = folder
         self._identities: dict[str, Identity] = {id: root.identity(id) for id in ("a", "b", "c")}
         self.addresses: dict[str, str] = {}
@@ -85,7 +85,7 @@ class Managers:
 
     def start(self, id: str, leader: str = "", life: str = "") -> None:
         port = self.addresses.get(id, ":0").rpartition(":")[2]
-        command = [sys.executable, "-c", MEMBER, str(self._folder / id), port, leader, life]
+        command = [sys.executable, "-c", MEMBER_SCRIPT, str(self._folder / id), port, leader, life]
         process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         self.running[id] = process
         self.tell(id, msgspec.json.encode(self._identities[id]).decode())
@@ -117,15 +117,15 @@ class Managers:
 
 
 @contextmanager
-def managers(folder: Path) -> Iterator[Managers]:
-    made = Managers(folder)
+def manager_processes(folder: Path) -> Iterator[ManagerProcesses]:
+    made = ManagerProcesses(folder)
     try:
         yield made
     finally:
         made.kill_all()
 
 
-def live_and_die(group: Managers, life: str) -> set[str]:
+def write_then_kill(group: ManagerProcesses, life: str) -> set[str]:
     """All write until each has told of some hundred entries; then all are killed. Returns what they had told.
 
     They begin together: one that wrote before the others are members would fill its pipe, stand still, and let nobody in.
@@ -143,10 +143,10 @@ def live_and_die(group: Managers, life: str) -> set[str]:
 
 
 async def test_nothing_acknowledged_is_lost_when_all_are_killed_during_snapshots(tmp_path: Path) -> None:
-    with managers(tmp_path) as group:
+    with manager_processes(tmp_path) as group:
         acknowledged: set[str] = set()
         for life in ("1", "2"):
-            acknowledged |= await asyncio.to_thread(live_and_die, group, life)
+            acknowledged |= await asyncio.to_thread(write_then_kill, group, life)
         for id in ("a", "b", "c"):
             group.start(id)
         for id in ("a", "b", "c"):

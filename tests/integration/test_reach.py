@@ -12,7 +12,7 @@ from aiohttp import ClientSession, UnixConnector
 
 from examples.lab.hosts import Host
 from examples.lab.layout import LabError
-from tests.harness.lab import Formed, ask, containers
+from tests.harness.lab import ClusterLab, call_host_api, service_containers
 from tests.harness.lab import lab as make
 from tests.harness.wait import until
 from worker.tunnel import usage
@@ -22,61 +22,64 @@ PROGRAM = ("sh", "-c", "echo started; echo wrong >&2; exec sleep 100000")
 
 
 @pytest.fixture(scope="module")
-def shared_lab() -> Iterator[Formed]:
+def shared_lab() -> Iterator[ClusterLab]:
     with make(1, 1) as made:
         made.cluster.ask(*CREATE, "--name", "web", "busybox", *PROGRAM)
         made.cluster.until_running("web", 1)
-        until(lambda: known(made.host("manager1")), "the manager knows where the worker serves others")
+        until(lambda: has_peer_addresses(made.host("manager1")), "the manager knows where the worker serves others")
         yield made
 
 
-def known(manager: Host) -> bool:
-    return all(node["Description"].get("Peers") for node in ask(manager, "/nodes"))
+def has_peer_addresses(manager: Host) -> bool:
+    return all(node["Description"].get("Peers") for node in call_host_api(manager, "/nodes"))
 
 
 @pytest.fixture
-def lab(shared_lab: Formed) -> Iterator[Formed]:
+def lab(shared_lab: ClusterLab) -> Iterator[ClusterLab]:
     """Provide the lab with `web` as its only service, and remove the test's own services afterwards."""
     yield shared_lab
     manager = shared_lab.host("manager1")
-    for name in {service["Spec"]["Name"] for service in ask(manager, "/services")} - {"web"}:
-        ask(manager, f"/services/{name}", method="DELETE")
-        until(lambda name=name: not any(containers(host, name) for host in shared_lab.hosts), f"{name} has stopped")
+    for name in {service["Spec"]["Name"] for service in call_host_api(manager, "/services")} - {"web"}:
+        call_host_api(manager, f"/services/{name}", method="DELETE")
+        until(
+            lambda name=name: not any(service_containers(host, name) for host in shared_lab.hosts),
+            f"{name} has stopped",
+        )
 
 
 @pytest.fixture
-def manager(lab: Formed) -> Host:
+def manager(lab: ClusterLab) -> Host:
     return lab.host("manager1")
 
 
 @pytest.fixture
-def container(lab: Formed) -> str:
+def container(lab: ClusterLab) -> str:
     return lab.host("worker1").docker("ps", "-q", "--no-trunc", "-f", "name=web.1").strip()
 
 
-def task(lab: Formed) -> str:
+def web_task_id(lab: ClusterLab) -> str:
     [running] = lab.cluster.running("web")
     return running.id
 
 
-def test_a_command_runs_by_each_name(lab: Formed, manager: Host, container: str) -> None:
-    for name in ("web.1", f"web.1.{task(lab)}", container, container[:12]):
+def test_exec_accepts_every_task_and_container_name(lab: ClusterLab, manager: Host, container: str) -> None:
+    for name in ("web.1", f"web.1.{web_task_id(lab)}", container, container[:12]):
         assert manager.docker("exec", name, "hostname").strip() == container[:12]
-    assert manager.shoal("exec", task(lab), "hostname").strip() == container[:12]
-    assert manager.shoal("exec", task(lab)[:12], "hostname").strip() == container[:12]
+    assert manager.shoal("exec", web_task_id(lab), "hostname").strip() == container[:12]
+    assert manager.shoal("exec", web_task_id(lab)[:12], "hostname").strip() == container[:12]
 
 
-def test_commands_one_after_another_share_a_connection(lab: Formed, manager: Host) -> None:
+def test_sequential_execs_reuse_a_connection(lab: ClusterLab, manager: Host) -> None:
     before = set()
     for _ in range(3):
         manager.docker("exec", "web.1", "true")
-        present = {line.split()[-1] for line in connections(lab)}
+        present = {line.split()[-1] for line in peer_port_connections(lab)}
         assert present
         assert present & before or not before, "one of them is still there"
         before = present
 
 
-def test_a_command_gets_its_input_with_its_end_and_gives_its_code(manager: Host) -> None:
+def test_exec_forwards_stdin_and_eof_and_returns_exit_code(manager: Host) -> None:
     text = "line\n" * 100_000
     assert manager.docker("exec", "-i", "web.1", "cat", stdin=text) == text
     assert manager.docker("exec", "-i", "web.1", "sh", "-c", "cat | wc -l", stdin=text).strip() == "100000"
@@ -93,7 +96,7 @@ def test_a_command_gets_its_input_with_its_end_and_gives_its_code(manager: Host)
         assert (enough.returncode, enough.stdout, enough.stderr) == (7, b"line\n", b"")
 
 
-async def test_a_browsers_terminal(lab: Formed, manager: Host, container: str) -> None:
+async def test_dashboard_terminal_reaches_remote_container(lab: ClusterLab, manager: Host, container: str) -> None:
     async with ClientSession(connector=UnixConnector(manager.url.removeprefix("unix://"))) as session:
         wish = {"Cmd": ["hostname"], "Tty": True, "AttachStdout": True}
         async with session.post("http://node/containers/web.1/exec", json=wish) as answer:
@@ -102,27 +105,29 @@ async def test_a_browsers_terminal(lab: Formed, manager: Host, container: str) -
             assert b"".join([message.data async for message in socket]).strip().decode() == container[:12]
 
 
-async def test_what_tasks_use_on_all_nodes(lab: Formed, manager: Host) -> None:
+async def test_usage_stream_covers_all_nodes(lab: ClusterLab, manager: Host) -> None:
     async with (
         ClientSession(connector=UnixConnector(manager.url.removeprefix("unix://"))) as session,
-        session.get(f"http://node{usage.CLUSTER}") as lines,
+        session.get(f"http://node{usage.CLUSTER_USAGE_PATH}") as lines,
     ):
         told: dict[str, dict[str, list[float]]] = {"nodes": {}}
         while len(told["nodes"]) < 2:
             told = json.loads(await lines.content.readline())
-    assert [*told["tasks"]] == [task(lab)]
+    assert [*told["tasks"]] == [web_task_id(lab)]
 
 
-def test_what_reads_a_container(lab: Formed, manager: Host, container: str) -> None:
+def test_inspect_logs_top_and_stats_work_remotely(lab: ClusterLab, manager: Host, container: str) -> None:
     assert manager.docker("inspect", "-f", "{{.Id}}", "web.1").strip() == container
-    assert manager.docker("inspect", "-f", "{{.NodeID}}", task(lab)).strip(), "a task's id still shows the task"
+    assert manager.docker("inspect", "-f", "{{.NodeID}}", web_task_id(lab)).strip(), "a task's id still shows the task"
     logs = subprocess.run(["docker", "-H", manager.url, "logs", "web.1"], capture_output=True, check=True)
     assert (logs.stdout, logs.stderr) == (b"started\n", b"wrong\n")
     assert "sleep 100000" in manager.docker("top", "web.1")
-    assert manager.docker("stats", "--no-stream", "--format", "{{.Name}}", "web.1").strip() == f"web.1.{task(lab)}"
+    assert (
+        manager.docker("stats", "--no-stream", "--format", "{{.Name}}", "web.1").strip() == f"web.1.{web_task_id(lab)}"
+    )
 
 
-def test_files_go_both_ways(manager: Host, tmp_path: Path) -> None:
+def test_cp_works_in_both_directions(manager: Host, tmp_path: Path) -> None:
     data = bytes(range(256)) * 20_000
     (tmp_path / "there").write_bytes(data)
     manager.docker("cp", str(tmp_path / "there"), "web.1:/tmp/there")
@@ -132,7 +137,7 @@ def test_files_go_both_ways(manager: Host, tmp_path: Path) -> None:
         manager.docker("cp", "web.1:/missing", str(tmp_path))
 
 
-def test_who_waits_is_told_of_the_end(lab: Formed, manager: Host) -> None:
+def test_wait_and_attach_return_the_exit_code(lab: ClusterLab, manager: Host) -> None:
     manager.docker(
         *CREATE,
         "--name",
@@ -158,7 +163,7 @@ def test_who_waits_is_told_of_the_end(lab: Formed, manager: Host) -> None:
 
 
 @pytest.mark.parametrize("client", ["docker", "shoal"])
-def test_whoever_is_attached_passes_his_signals_on(lab: Formed, manager: Host, client: str) -> None:
+def test_attach_forwards_signals(lab: ClusterLab, manager: Host, client: str) -> None:
     program = "trap 'exit 4' TERM; while :; do echo on; sleep 0.1; done"
     manager.docker(*CREATE, "--name", client, "--restart-condition", "none", "busybox", "sh", "-c", program)
     lab.cluster.until_running(client, 1)
@@ -173,14 +178,14 @@ def test_whoever_is_attached_passes_his_signals_on(lab: Formed, manager: Host, c
     assert attached.returncode == 4
 
 
-def test_a_task_is_stopped_from_another_node(lab: Formed, manager: Host) -> None:
+def test_a_task_is_stopped_from_another_node(lab: ClusterLab, manager: Host) -> None:
     manager.docker(*CREATE, "--name", "over", "--restart-condition", "none", "busybox", *PROGRAM)
     lab.cluster.until_running("over", 1)
     manager.docker("stop", "-t", "0", "over.1")
     until(lambda: "Running" not in manager.docker("service", "ps", "over"), "the task has ended")
 
 
-def test_nothing_is_left_of_a_client_that_went_away(lab: Formed, manager: Host) -> None:
+def test_connections_close_when_client_is_killed(lab: ClusterLab, manager: Host) -> None:
     """Neither of one that follows a log, nor of one whose command does not read what it is sent."""
     followed = subprocess.Popen(["docker", "-H", manager.url, "logs", "-f", "web.1"], stdout=subprocess.PIPE)
     assert followed.stdout is not None
@@ -190,21 +195,21 @@ def test_nothing_is_left_of_a_client_that_went_away(lab: Formed, manager: Host) 
         ["docker", "-H", manager.url, "exec", "-i", "web.1", "sleep", "99999"], stdin=endless.stdout
     )
     until(lambda: "sleep 99999" in manager.docker("top", "web.1"), "the command runs")
-    until(lambda: connections(lab), "both are connected")
+    until(lambda: peer_port_connections(lab), "both are connected")
     for client in (followed, stuck, endless):
         client.kill()
         client.communicate()
-    until(lambda: not connections(lab), "both connections have ended")
+    until(lambda: not peer_port_connections(lab), "both connections have ended")
 
 
-def connections(lab: Formed) -> list[str]:
+def peer_port_connections(lab: ClusterLab) -> list[str]:
     """Those to the worker's port for other nodes, 7946."""
     tables = (lab.host("worker1").root / "proc/1/net" / name for name in ("tcp", "tcp6"))
     lines = [line.split() for table in tables for line in table.read_text().splitlines()[1:]]
     return [remote for _, local, remote, state, *_ in lines if (local[-5:], state) == (":1F0A", "01")]
 
 
-def test_all_nodes_are_listed_together(lab: Formed, manager: Host, container: str) -> None:
+def test_cluster_listing_includes_tasks_of_all_nodes(lab: ClusterLab, manager: Host, container: str) -> None:
     options = ("--name", "here", "--stop-signal", "KILL", "--constraint", "node.role==manager")
     manager.docker("service", "create", "--detach", *options, "busybox", *PROGRAM)
     lab.cluster.until_running("here", 1)
@@ -224,14 +229,14 @@ def test_all_nodes_are_listed_together(lab: Formed, manager: Host, container: st
         lab.host("worker1").docker("rm", "-f", "own")
 
 
-def test_what_only_its_own_node_does_names_that(manager: Host) -> None:
+def test_node_local_operation_error_names_the_node(manager: Host) -> None:
     with pytest.raises(
         LabError, match=r"No such container: web.1: this task's container is web\.1\.\w+ on node worker1: ask there"
     ):
         manager.docker("rename", "web.1", "other")
 
 
-def test_containers_of_no_task_are_not_reached(lab: Formed, manager: Host) -> None:
+def test_standalone_containers_are_not_reachable_by_default(lab: ClusterLab, manager: Host) -> None:
     own = lab.host("worker1").docker("run", "-d", "--name", "own", "busybox", "sleep", "100000").strip()
     try:
         with pytest.raises(LabError, match="No such container"):
@@ -240,10 +245,10 @@ def test_containers_of_no_task_are_not_reached(lab: Formed, manager: Host) -> No
         lab.host("worker1").docker("rm", "-f", "own")
 
 
-def test_an_owner_may_let_managers_reach_all_containers() -> None:
+def test_managers_reach_all_exposes_standalone_containers() -> None:
     with make(1, 1, "--managers-reach", "all") as made:
         manager, worker = made.host("manager1"), made.host("worker1")
-        until(lambda: known(manager), "the manager knows where the worker serves others")
+        until(lambda: has_peer_addresses(manager), "the manager knows where the worker serves others")
         own = worker.docker("run", "-d", "--name", "own", "busybox", "sleep", "100000").strip()
         assert manager.docker("exec", "own", "hostname").strip() == own[:12]
         assert manager.docker("inspect", "-f", "{{.Id}}", own[:12]).strip() == own
@@ -255,7 +260,7 @@ def test_an_owner_may_let_managers_reach_all_containers() -> None:
         worker.docker("rm", "-f", "own")
 
 
-def test_a_client_hears_of_the_end_of_the_node(lab: Formed, manager: Host) -> None:
+def test_client_exits_when_remote_node_fails(lab: ClusterLab, manager: Host) -> None:
     """Of its daemon, and of the whole host: also one that only waits, and one that goes on sending."""
     worker = lab.host("worker1")
     for end in (worker.kill_daemon, worker.kill):
@@ -280,10 +285,10 @@ def test_a_client_hears_of_the_end_of_the_node(lab: Formed, manager: Host) -> No
         worker.start()
         lab.cluster.until_ready()
         lab.cluster.until_running("web", 1)
-        until(lambda: _answers(manager), "it is reached again")
+        until(lambda: _can_exec(manager), "it is reached again")
 
 
-def _answers(manager: Host) -> bool:
+def _can_exec(manager: Host) -> bool:
     """Until the node has told what became of the task before, that one is asked."""
     with suppress(LabError):
         return manager.docker("exec", "web.1", "echo", "back") == "back\n"

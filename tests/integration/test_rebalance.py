@@ -10,26 +10,26 @@ import pytest
 
 from examples.lab.cluster import Cluster
 from manager.api.balance import PATH as BALANCE
-from tests.harness.cluster import Team, team
-from tests.harness.lab import ask, lab
+from tests.harness.cluster import DaemonCluster, daemon_cluster
+from tests.harness.lab import call_host_api, lab
 from tests.harness.services import SLEEP
 from tests.harness.wait import until
 
 
 @pytest.fixture(scope="module")
-def made() -> Iterator[Team]:
-    with team(1, 1) as formed:
+def made() -> Iterator[DaemonCluster]:
+    with daemon_cluster(1, 1) as formed:
         formed.load()
         yield formed
 
 
-def nodes(made: Team, service: str) -> dict[str, int]:
+def tasks_per_node(made: DaemonCluster, service: str) -> dict[str, int]:
     """How many tasks of the service run on each node."""
     tasks = made[0].ask("/tasks", filters={"service": [service], "desired-state": ["running"]})
     return Counter(task["NodeID"] for task in tasks if task["Status"]["State"] == "running")
 
 
-def test_tasks_move_to_a_node_that_takes_some_again(made: Team) -> None:
+def test_manual_rebalance_moves_tasks_to_a_reactivated_node(made: DaemonCluster) -> None:
     manager, worker = made.daemons
     ids = made.node_id(manager), made.node_id(worker)
     manager.docker("node", "update", "--availability", "pause", ids[1])
@@ -37,7 +37,7 @@ def test_tasks_move_to_a_node_that_takes_some_again(made: Team) -> None:
     manager.docker(*create, "--update-monitor", "100ms", "--name", "web", "busybox", "sleep", "100000")
     mount = "type=volume,source=data,target=/data"
     manager.docker(*create, "--mount", mount, "--name", "db", "busybox", "sleep", "100000")
-    until(lambda: nodes(made, "web") == nodes(made, "db") == {ids[0]: 2}, "all run on one node")
+    until(lambda: tasks_per_node(made, "web") == tasks_per_node(made, "db") == {ids[0]: 2}, "all run on one node")
     assert "All tasks are where they should be" in manager.shoal("node", "rebalance").stdout
 
     manager.docker("node", "update", "--availability", "active", ids[1])
@@ -45,11 +45,11 @@ def test_tasks_move_to_a_node_that_takes_some_again(made: Team) -> None:
         json.loads(line) for line in manager.shoal("node", "rebalance", "--dry-run", "--json").stdout.splitlines()
     ]
     assert [(move["Task"].partition(".")[0], len(move["To"]) > 0) for move in planned] == [("web", True)]
-    assert nodes(made, "web") == {ids[0]: 2}
+    assert tasks_per_node(made, "web") == {ids[0]: 2}
     moved = manager.shoal("node", "rebalance")
     assert (moved.returncode, "web." in moved.stdout) == (0, True), moved.stderr
-    assert nodes(made, "web") == {ids[0]: 1, ids[1]: 1}
-    assert nodes(made, "db") == {ids[0]: 2}, "its data stays"
+    assert tasks_per_node(made, "web") == {ids[0]: 1, ids[1]: 1}
+    assert tasks_per_node(made, "db") == {ids[0]: 2}, "its data stays"
     assert "tasks stay: they have data on their node" in manager.shoal("service", "inspect", "--pretty", "db").stdout
     assert manager.shoal("swarm", "update", "--rebalance").returncode == 0
     assert manager.ask(BALANCE) == {"Always": True, "UnderWay": False}
@@ -58,7 +58,7 @@ def test_tasks_move_to_a_node_that_takes_some_again(made: Team) -> None:
 
 
 @pytest.mark.slow
-def test_tasks_move_by_themselves_to_a_node_that_joins_or_comes_back() -> None:
+def test_automatic_rebalance_moves_tasks_when_a_node_joins_or_returns() -> None:
     with lab(1, 1, form=False, clocks=True) as formed:
         (manager, worker), cluster = formed.hosts, formed.cluster
         Cluster([manager]).form()
@@ -67,21 +67,21 @@ def test_tasks_move_by_themselves_to_a_node_that_joins_or_comes_back() -> None:
         manager.docker(*create, "--update-monitor", "100ms", "--name", "web", "busybox", *SLEEP)
         began = int(time.time())
 
-        def spread(after: int) -> None:
+        def assert_rebalanced(after: int) -> None:
             """The manager's clock leaps over the time for which a node has to be there; any change of the swarm makes it look."""
-            cluster.until(lambda: ask(manager, BALANCE)["UnderWay"], "tasks are about to move")
+            cluster.until(lambda: call_host_api(manager, BALANCE)["UnderWay"], "tasks are about to move")
             manager.set_clock(after)
             manager.docker("swarm", "update", "--task-history-limit", str(after))
-            cluster.until(lambda: not ask(manager, BALANCE)["UnderWay"], "they have moved")
+            cluster.until(lambda: not call_host_api(manager, BALANCE)["UnderWay"], "they have moved")
             assert sorted(task.host for task in cluster.running("web")) == [manager.name, worker.name]
 
         cluster.until_running("web", 2)
         cluster.join(worker)
-        spread(after=60)
+        assert_rebalanced(after=60)
         worker.kill()
         cluster.until_running("web", 2, without=[worker])
         worker.start()
-        spread(after=120)
+        assert_rebalanced(after=120)
 
         events = manager.docker(
             "events", "--since", str(began), "--until", str(int(time.time()) + 120), "--filter", "type=service"

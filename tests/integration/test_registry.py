@@ -14,7 +14,7 @@ from urllib.parse import quote
 import docker
 import pytest
 
-from tests.harness.certificates import Authority
+from tests.harness.certificates import CertificateAuthority
 from tests.harness.daemon import Daemon, daemon
 from tests.harness.images import archive, busybox_archive, layer
 from tests.harness.machine import run
@@ -35,24 +35,24 @@ def registry(shoald: Daemon) -> Iterator[Path]:
 @pytest.fixture
 def clean(shoald: Daemon, registry: Path) -> Iterator[None]:
     """Without images of the registry, before and after."""
-    _remove(shoald)
+    _remove_all_images(shoald)
     yield
-    _remove(shoald)
+    _remove_all_images(shoald)
 
 
-def _remove(shoald: Daemon) -> None:
+def _remove_all_images(shoald: Daemon) -> None:
     for image in shoald.ask("/images/json", all="1"):
         shoald.ask(f"/images/{image['Id']}", "DELETE", force="1")
 
 
-def digests(shoald: Daemon, image: str) -> str:
+def repo_digests(shoald: Daemon, image: str) -> str:
     return shoald.docker("inspect", "-f", '{{join .RepoDigests " "}}', image).strip()
 
 
 def test_push_and_pull_give_the_same_image(shoald: Daemon, clean: None) -> None:
     said = shoald.docker("pull", f"{HOST}/base:1")
     assert f"Status: Downloaded newer image for {HOST}/base:1" in said
-    digest = digests(shoald, f"{HOST}/base:1")
+    digest = repo_digests(shoald, f"{HOST}/base:1")
     assert f"Digest: {digest.split('@')[1]}" in said
     assert f"Image is up to date for {HOST}/base:1" in shoald.docker("pull", f"{HOST}/base:1")
     assert digest.split("@")[1] in shoald.docker("images", "--digests")
@@ -69,7 +69,7 @@ def test_push_and_pull_give_the_same_image(shoald: Daemon, clean: None) -> None:
         assert answer in shoald.curl(f"/images/{HOST}/team/copy/push?tag=2&platform={platform}", "-X", "POST")
 
 
-def test_large_layers_that_are_there_are_not_sent_again(shoald: Daemon, clean: None, tmp_path: Path) -> None:
+def test_existing_large_layers_are_not_pushed_again(shoald: Daemon, clean: None, tmp_path: Path) -> None:
     path = tmp_path / "image.tar"
     path.write_bytes(archive([layer({"x": os.urandom(9 << 20)})], [f"{HOST}/large:1", f"{HOST}/large:2"]))
     shoald.docker("load", "-i", str(path))
@@ -77,12 +77,12 @@ def test_large_layers_that_are_there_are_not_sent_again(shoald: Daemon, clean: N
     assert ": Layer already exists" in shoald.docker("push", f"{HOST}/large:2")
 
 
-def test_run_pulls_what_is_missing_and_all_tags_can_be_pulled(shoald: Daemon, clean: None) -> None:
+def test_run_pulls_missing_image_and_all_tags_can_be_pulled(shoald: Daemon, clean: None) -> None:
     assert shoald.docker("run", "--rm", f"{HOST}/base:1", "echo", "hi") == "hi\n"
     shoald.docker("tag", f"{HOST}/base:1", f"{HOST}/many:1")
     shoald.docker("tag", f"{HOST}/base:1", f"{HOST}/many:2")
     shoald.docker("push", "-a", f"{HOST}/many")
-    _remove(shoald)
+    _remove_all_images(shoald)
     shoald.docker("pull", "-a", f"{HOST}/many")
     assert set(shoald.docker("images", "--format", "{{.Tag}}").split()) == {"1", "2"}
 
@@ -110,7 +110,9 @@ def test_docker_py_pulls_and_pushes(shoald: Daemon, clean: None) -> None:
         (("search", f"{HOST}/base"), "has no search"),
     ],
 )
-def test_refusals(shoald: Daemon, registry: Path, arguments: tuple[str, ...], sentence: str) -> None:
+def test_invalid_commands_fail_with_clear_errors(
+    shoald: Daemon, registry: Path, arguments: tuple[str, ...], sentence: str
+) -> None:
     result = shoald.docker_result(*arguments)
     assert result.returncode == 1
     assert sentence in result.stderr
@@ -138,7 +140,7 @@ def test_a_service_pulls_its_image_by_digest(shoald: Daemon, clean: None) -> Non
         until(lambda: not shoald.ask("/containers/json", all="1"), "its container is gone", timeout=30)
 
 
-def test_an_account_is_needed_where_the_registry_says_so(shoald: Daemon, clean: None, tmp_path: Path) -> None:
+def test_authenticated_registry_requires_login(shoald: Daemon, clean: None, tmp_path: Path) -> None:
     name = "localhost:5001/private:1"
     run("docker", "-H", shoald.url, "load", "-i", str(busybox_archive()))
     shoald.docker("tag", "busybox", name)
@@ -147,31 +149,31 @@ def test_an_account_is_needed_where_the_registry_says_so(shoald: Daemon, clean: 
             refused = shoald.docker_result(command, name)
             assert refused.returncode == 1
             assert "unauthorized: authentication required" in refused.stderr
-        for program in (["docker"], [*_shoal()]):
+        for program in (["docker"], [*_shoal_command()]):
             environment = {**os.environ, "DOCKER_CONFIG": str(tmp_path / program[0][-6:])}
             base = [*program, "-H", shoald.url]
-            _say([*base, "login", "-u", "me", "--password-stdin", "localhost:5001"], environment, "right")
-            _say([*base, "push", name], environment)
+            _run_checked([*base, "login", "-u", "me", "--password-stdin", "localhost:5001"], environment, "right")
+            _run_checked([*base, "push", name], environment)
             shoald.docker("rmi", "-f", name)
-            _say([*base, "pull", name], environment)
-            assert digests(shoald, name)
-            _say([*base, "logout", "localhost:5001"], environment)
+            _run_checked([*base, "pull", name], environment)
+            assert repo_digests(shoald, name)
+            _run_checked([*base, "logout", "localhost:5001"], environment)
 
 
-def _shoal() -> list[str]:
+def _shoal_command() -> list[str]:
     import sys
 
     return [sys.executable, "-m", "shoal"]
 
 
-def _say(command: list[str], environment: dict[str, str], text: str = "") -> str:
+def _run_checked(command: list[str], environment: dict[str, str], text: str = "") -> str:
     result = subprocess.run(command, env=environment, input=text, capture_output=True, text=True, check=False)
     assert result.returncode == 0, result.stderr
     return result.stdout
 
 
-def test_tls_by_an_own_ca_with_certificates_on_both_sides(tmp_path: Path) -> None:
-    authority = Authority(tmp_path / "ca")
+def test_mutual_tls_with_a_private_ca(tmp_path: Path) -> None:
+    authority = CertificateAuthority(tmp_path / "ca")
     certificate = authority.issue("registry", use="server", address="198.18.99.9")
     folder = tmp_path / "certs"
     with daemon("--registry-certs", str(folder)) as shoald:
@@ -181,7 +183,7 @@ def test_tls_by_an_own_ca_with_certificates_on_both_sides(tmp_path: Path) -> Non
             run(*shoald.inside("true"))
             name = "198.18.99.9:5443/app:1"
             shoald.docker("tag", "busybox", name)
-            _forward(shoald)
+            _redirect_to_loopback(shoald)
             assert f"to {folder}/198.18.99.9:5443/ca.crt" in shoald.docker_result("push", name).stderr
             (folder / "198.18.99.9:5443").mkdir(parents=True)
             (folder / "198.18.99.9:5443" / "ca.crt").write_bytes(authority.file.read_bytes())
@@ -194,14 +196,14 @@ def test_tls_by_an_own_ca_with_certificates_on_both_sides(tmp_path: Path) -> Non
             assert "Login Succeeded" in said
 
 
-def _forward(shoald: Daemon) -> None:
+def _redirect_to_loopback(shoald: Daemon) -> None:
     """The registry listens on 127.0.0.1; the address that is not loopback's leads there, too."""
     rule = "add table ip t; add chain ip t o { type nat hook output priority -100; }; "
     rule += "add rule ip t o ip daddr 198.18.99.9 dnat to 127.0.0.1"
     run("ip", "netns", "exec", shoald.netns, "nft", rule)
 
 
-def test_kill_in_the_middle_of_pulls_leaves_nothing_wrong() -> None:
+def test_daemon_kills_during_pulls_corrupt_nothing() -> None:
     seed = random.randrange(1 << 30)
     chance = random.Random(seed)
     layers = [layer({f"f{n}-{m}": os.urandom(200_000) for m in range(30)}) for n in range(4)]

@@ -11,7 +11,7 @@ import pytest
 from common.errors import ShoalError
 from common.parse import parse_header
 from manager.logins import helper
-from tests.harness.cluster import Team, team
+from tests.harness.cluster import DaemonCluster, daemon_cluster
 from tests.harness.daemon import Daemon
 from tests.harness.images import busybox_archive
 from tests.harness.ports import free_port
@@ -22,22 +22,22 @@ PASSWORD = "sesame-open-wide"
 
 
 @pytest.fixture(scope="module")
-def made() -> Iterator[Team]:
-    with team(1, 1) as formed:
+def made() -> Iterator[DaemonCluster]:
+    with daemon_cluster(1, 1) as formed:
         yield formed
 
 
-def runs(manager: Daemon, service: str) -> bool:
+def is_running(manager: Daemon, service: str) -> bool:
     tasks = manager.ask("/tasks", filters={"service": [service], "desired-state": ["running"]})
     return [task["Status"]["State"] for task in tasks] == ["running"]
 
 
-def errors(manager: Daemon, service: str) -> str:
+def task_errors(manager: Daemon, service: str) -> str:
     return manager.docker("service", "ps", "--no-trunc", "--format", "{{.Error}}", service)
 
 
-def test_services_of_all_nodes_need_no_account_of_their_own(
-    made: Team, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+def test_services_pull_with_cluster_credentials_on_any_node(
+    made: DaemonCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     manager, worker = made.daemons
     port = free_port()
@@ -56,7 +56,7 @@ def test_services_of_all_nodes_need_no_account_of_their_own(
             one.docker("rmi", f"{place}/app:1", "busybox:latest")
         monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path / "nobodys"))
         manager.docker(*create, "--name", "without", f"{place}/app:1", "sleep", "100000")
-        until(lambda: "access denied" in errors(manager, "without"), "nobody may pull it")
+        until(lambda: "access denied" in task_errors(manager, "without"), "nobody may pull it")
 
         wrong = manager.shoal("registry", "login", "-u", "me", "--password-stdin", place, stdin="wrong")
         assert (wrong.returncode, "the registry refused the user name or password" in wrong.stderr) == (1, True)
@@ -68,7 +68,7 @@ def test_services_of_all_nodes_need_no_account_of_their_own(
         manager.docker(*create, "--name", "app", f"{place}/app:1", "sleep", "100000")
         assert "@sha256:" in manager.docker("service", "inspect", "app"), "its digest is known"
         for name in ("app", "without"):
-            until(partial(runs, manager, name), "it runs")
+            until(partial(is_running, manager, name), "it runs")
         for one in made.daemons:
             files = [file for file in one.root.rglob("*") if file.is_file()]
             assert not [file for file in files if PASSWORD.encode() in file.read_bytes()]
@@ -77,7 +77,7 @@ def test_services_of_all_nodes_need_no_account_of_their_own(
         manager.docker("service", "rm", "app", "without")
 
 
-async def test_a_helper_has_no_rights_and_sees_only_its_own_variables(
+async def test_credential_helper_runs_unprivileged_with_only_its_own_variables(
     open_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     program = open_path / "docker-credential-cloud"
@@ -92,11 +92,11 @@ async def test_a_helper_has_no_rights_and_sees_only_its_own_variables(
     program.chmod(0o755)
     monkeypatch.setenv("PATH", f"{open_path}:{os.environ['PATH']}")
     monkeypatch.setenv("OTHERS", "hush")
-    account = parse_header(await helper.ask("cloud", "docker.io", {"KEY": "key"}), dict[str, str])
-    user = str(helper.USER)
+    account = parse_header(await helper.fetch_credentials("cloud", "docker.io", {"KEY": "key"}), dict[str, str])
+    user = str(helper.HELPER_UID)
     assert account == {"username": user + user, "password": "key", "serveraddress": "docker.io"}
     with pytest.raises(ShoalError, match="docker-credential-cloud failed: no role"):
-        await helper.ask("cloud", "docker.io", {"KEY": "wrong"})
-    monkeypatch.setattr(helper, "PATIENCE", 0.2)
+        await helper.fetch_credentials("cloud", "docker.io", {"KEY": "wrong"})
+    monkeypatch.setattr(helper, "HELPER_TIMEOUT", 0.2)
     with pytest.raises(ShoalError, match="did not answer within"):
-        await helper.ask("cloud", "docker.io", {"KEY": "silent"})
+        await helper.fetch_credentials("cloud", "docker.io", {"KEY": "silent"})

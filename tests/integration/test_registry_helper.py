@@ -5,15 +5,15 @@ from pathlib import Path
 import pytest
 
 from examples.lab.layout import LabError
-from tests.harness.ecr import KEY, REGISTRY, SECRET, VARIABLES, ecr
-from tests.harness.lab import ask, lab
+from tests.harness.ecr import AWS_ENVIRONMENT, KEY, REGISTRY, SECRET, ecr
+from tests.harness.lab import call_host_api, lab
 from tests.harness.services import SLEEP
 
 IMAGE = f"{REGISTRY}/app:1"
 
 
 @pytest.mark.slow
-def test_tasks_go_on_with_the_next_token(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_tasks_start_after_expired_token_is_refreshed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with lab(1, 1) as made, ecr(made, tmp_path / "ca") as amazon:
         manager, worker = made.hosts
         monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path / "mine"))
@@ -28,7 +28,7 @@ def test_tasks_go_on_with_the_next_token(tmp_path: Path, monkeypatch: pytest.Mon
             "login",
             "--helper",
             "ecr-login",
-            *(f"-e{name}={text}" for name, text in VARIABLES.items()),
+            *(f"-e{name}={text}" for name, text in AWS_ENVIRONMENT.items()),
         )
         amazon.keys.clear()
         with pytest.raises(LabError, match=r"docker-credential-ecr-login failed: .*The security token is invalid"):
@@ -43,6 +43,6 @@ def test_tasks_go_on_with_the_next_token(tmp_path: Path, monkeypatch: pytest.Mon
         made.cluster.until(lambda: any("denied" in task.error for task in made.cluster.tasks("app")), "it is refused")
         manager.kill_daemon("manager")  # a new leader asks the helper at once, else it does every 10 minutes
         made.cluster.until_running("app", 1)
-        assert [account["Trouble"] for account in ask(manager, "/shoal/v1/cluster/accounts")] == [""]
+        assert [account["Trouble"] for account in call_host_api(manager, "/shoal/v1/cluster/accounts")] == [""]
         for host in made.hosts:
             assert not [text for text in (SECRET, amazon.token) if text in host.log.read_text()]

@@ -15,14 +15,14 @@ from aiohttp import web
 from tests.harness.daemon import Daemon
 from tests.harness.netns import socket_in
 
-RIGHT = "Basic " + base64.b64encode(b"me:right").decode()
+VALID_AUTHORIZATION = "Basic " + base64.b64encode(b"me:right").decode()
 ADDRESS = "127.0.0.1:5000"
 
 
 @asynccontextmanager
-async def registry(shoald: Daemon, kind: str) -> AsyncIterator[None]:
+async def fake_registry(shoald: Daemon, kind: str) -> AsyncIterator[None]:
     """Asks for authentication of this `kind`: basic, bearer, oauth (with identity tokens), "" for none or a word that nobody knows."""
-    wanted = {"bearer": "Bearer good", "oauth": "Bearer good", "": None}.get(kind, RIGHT)
+    wanted = {"bearer": "Bearer good", "oauth": "Bearer good", "": None}.get(kind, VALID_AUTHORIZATION)
 
     async def v2(request: web.Request) -> web.Response:
         if wanted in (None, request.headers.get("Authorization")):
@@ -38,7 +38,7 @@ async def registry(shoald: Daemon, kind: str) -> AsyncIterator[None]:
             good = form["refresh_token"] == "long"
             return web.json_response({"access_token": "good"} if good else {}, status=200 if good else 401)
         assert request.query["service"] == "test"
-        if request.headers.get("Authorization") == RIGHT:
+        if request.headers.get("Authorization") == VALID_AUTHORIZATION:
             longer = {"refresh_token": "long"} if kind == "oauth" and request.query["offline_token"] == "true" else {}
             return web.json_response({"token": "good", **longer})
         return web.json_response({"token": "for anonymous users"})
@@ -66,8 +66,8 @@ async def login(
 
 
 @pytest.mark.parametrize("kind", ["basic", "bearer"])
-async def test_the_right_password_is_accepted_and_a_wrong_one_not(shoald: Daemon, tmp_path: Path, kind: str) -> None:
-    async with registry(shoald, kind):
+async def test_login_accepts_correct_password_and_rejects_wrong_one(shoald: Daemon, tmp_path: Path, kind: str) -> None:
+    async with fake_registry(shoald, kind):
         good = await login(shoald, tmp_path, "right")
         assert (good.returncode, good.stdout) == (0, "Login Succeeded\n"), good.stderr
         bad = await login(shoald, tmp_path, "wrong")
@@ -75,13 +75,13 @@ async def test_the_right_password_is_accepted_and_a_wrong_one_not(shoald: Daemon
     assert "the registry refused the user name or password (401 from 127.0.0.1)" in bad.stderr
 
 
-async def test_a_registry_that_asks_for_nothing_accepts_anybody(shoald: Daemon, tmp_path: Path) -> None:
-    async with registry(shoald, ""):
+async def test_registry_without_authentication_accepts_any_login(shoald: Daemon, tmp_path: Path) -> None:
+    async with fake_registry(shoald, ""):
         assert (await login(shoald, tmp_path, "any")).returncode == 0
 
 
-async def test_unknown_schemes_and_dead_registries_are_said(shoald: Daemon, tmp_path: Path) -> None:
-    async with registry(shoald, "Negotiate"):
+async def test_unknown_scheme_and_unreachable_registry_are_reported(shoald: Daemon, tmp_path: Path) -> None:
+    async with fake_registry(shoald, "Negotiate"):
         unknown = await login(shoald, tmp_path, "right")
     assert "asks for authentication of a kind that is not known" in unknown.stderr
     dead = await login(shoald, tmp_path, "right", "127.0.0.1:5001")
@@ -91,8 +91,8 @@ async def test_unknown_schemes_and_dead_registries_are_said(shoald: Daemon, tmp_
     assert "use a user name and a password" in shoald.curl("/auth", *body)
 
 
-async def test_a_registry_may_give_a_token_that_stands_for_the_password(shoald: Daemon, tmp_path: Path) -> None:
-    async with registry(shoald, "oauth"):
+async def test_login_stores_identity_token_from_registry(shoald: Daemon, tmp_path: Path) -> None:
+    async with fake_registry(shoald, "oauth"):
         assert (await login(shoald, tmp_path, "wrong")).returncode == 1
         good = await login(shoald, tmp_path, "right")
         assert good.returncode == 0, good.stderr

@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from tests.harness.certificates import Authority
+from tests.harness.certificates import CertificateAuthority
 from tests.harness.daemon import REPO, Daemon, daemon
 from tests.harness.images import archive, busybox_archive, layer
 from tests.harness.machine import run
@@ -22,25 +22,25 @@ from tests.harness.registry import docker_registry
 from tests.harness.wait import until
 
 HOST, UPSTREAM = "localhost:5000", "localhost:5002"
-BEYOND = 5443
+EXTERNAL_PORT = 5443
 
 
 @pytest.fixture(scope="module")
 def shoald(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
     """With a registry on loopback, and one beyond it for who has an account."""
     folder = tmp_path_factory.mktemp("registry")
-    authority = Authority(folder / "ca")
+    authority = CertificateAuthority(folder / "ca")
     with daemon(start=False) as made:
         certificate, key = authority.issue("registry", use="server", address=made.address)
         (folder / "users").write_text(run("htpasswd", "-nbB", "-C", "4", "me", "secret"))
         made.flags = (
-            *("--registry", HOST, "--registry", f"{made.address}:{BEYOND}"),
+            *("--registry", HOST, "--registry", f"{made.address}:{EXTERNAL_PORT}"),
             *("--registry-cert", str(certificate), "--registry-key", str(key)),
             *("--registry-users", str(folder / "users")),
             *("--registry-caches", f"hub=http://{UPSTREAM}"),
             *("--registry-certs", str(folder / "certs")),
         )
-        trusted = folder / "certs" / f"{made.address}:{BEYOND}"
+        trusted = folder / "certs" / f"{made.address}:{EXTERNAL_PORT}"
         trusted.mkdir(parents=True)
         (trusted / "ca.crt").write_bytes(authority.file.read_bytes())
         made.start()
@@ -48,14 +48,14 @@ def shoald(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
         yield made
 
 
-def ask(shoald: Daemon, path: str, *options: str) -> tuple[int, str]:
+def registry_request(shoald: Daemon, path: str, *options: str) -> tuple[int, str]:
     """Status and body of a request to the registry on loopback."""
     said = run(*shoald.inside("curl", "-sS", "-w", "\n%{http_code}", *options, f"http://{HOST}{path}"))
     body, _, status = said.rpartition("\n")
     return int(status), body
 
 
-def _body(method: str, file: Path) -> tuple[str, ...]:
+def _upload_options(method: str, file: Path) -> tuple[str, ...]:
     return ("-X", method, "-H", "Content-Type: application/octet-stream", "--data-binary", f"@{file}")
 
 
@@ -69,8 +69,8 @@ def fsck(shoald: Daemon) -> dict[str, Any]:
         if len(blob.name) == 64:
             with blob.open("rb") as file:
                 assert hashlib.file_digest(file, "sha256").hexdigest() == blob.name, blob
-    for repository in json.loads(ask(shoald, "/v2/_catalog")[1])["repositories"]:
-        status, listed = ask(shoald, f"/v2/{repository}/tags/list")
+    for repository in json.loads(registry_request(shoald, "/v2/_catalog")[1])["repositories"]:
+        status, listed = registry_request(shoald, f"/v2/{repository}/tags/list")
         assert status == 200
         for tag in json.loads(listed)["tags"]:
             _check_image(shoald, repository, tag)
@@ -80,17 +80,17 @@ def fsck(shoald: Daemon) -> dict[str, Any]:
 
 def _check_image(shoald: Daemon, repository: str, name: str) -> None:
     """With all that it or its index names."""
-    status, manifest = ask(shoald, f"/v2/{repository}/manifests/{name}")
+    status, manifest = registry_request(shoald, f"/v2/{repository}/manifests/{name}")
     assert status == 200, (repository, name, manifest)
     found = json.loads(manifest)
     for one in found.get("manifests", []):
         _check_image(shoald, repository, one["digest"])
     for blob in [found["config"], *found["layers"]] if "config" in found else []:
-        status, _ = ask(shoald, f"/v2/{repository}/blobs/{blob['digest']}", "-o", "/dev/null")
+        status, _ = registry_request(shoald, f"/v2/{repository}/blobs/{blob['digest']}", "-o", "/dev/null")
         assert status == 200, (repository, name, blob)
 
 
-def test_docker_and_our_engine(shoald: Daemon) -> None:
+def test_docker_pushes_pulls_and_runs_images(shoald: Daemon) -> None:
     name = f"{HOST}/team/app"
     for tag in ("1", "2"):
         shoald.docker("tag", "busybox", f"{name}:{tag}")
@@ -107,7 +107,7 @@ def test_docker_and_our_engine(shoald: Daemon) -> None:
     fsck(shoald)
 
 
-def test_a_service_runs_the_digest_that_its_tag_meant(shoald: Daemon) -> None:
+def test_service_image_is_pinned_to_the_tag_digest(shoald: Daemon) -> None:
     shoald.docker("tag", "busybox", f"{HOST}/served:1")
     digest = shoald.docker("push", f"{HOST}/served:1").split("digest: ")[1].split()[0]
     shoald.docker("service", "create", "-d", "--name", "served", f"{HOST}/served:1", "sleep", "1000")
@@ -158,8 +158,8 @@ def test_buildah_pushes_and_pulls_images_and_indexes(shoald: Daemon, tmp_path: P
     assert shoald.docker("run", "--rm", f"{name}:all", "echo", "works") == "works\n"
 
 
-def test_beyond_loopback_there_are_only_accounts(shoald: Daemon, tmp_path: Path) -> None:
-    place = f"{shoald.address}:{BEYOND}"
+def test_external_address_requires_tls_and_credentials(shoald: Daemon, tmp_path: Path) -> None:
+    place = f"{shoald.address}:{EXTERNAL_PORT}"
     assert "000" in run(
         *shoald.inside("curl", "-sS", "-m", "5", "-w", "%{http_code}", f"http://{place}/v2/"), check=False
     )
@@ -191,18 +191,18 @@ def test_beyond_loopback_there_are_only_accounts(shoald: Daemon, tmp_path: Path)
     shoald.docker(*config, "login", "-u", "me", "-p", "secret", place)
     assert "Status: " in shoald.docker(*config, "pull", f"{place}/far:1")
     assert "unauthorized" in shoald.docker_result("pull", f"{place}/far:1").stderr
-    assert json.loads(ask(shoald, "/v2/far/tags/list")[1])["tags"] == ["1"]
+    assert json.loads(registry_request(shoald, "/v2/far/tags/list")[1])["tags"] == ["1"]
 
 
 @pytest.mark.parametrize("text", ["0.0.0.0:5001", "example.com:5000", "nonsense"])
-def test_settings_that_would_open_it_to_anybody_are_refused(text: str) -> None:
+def test_insecure_or_invalid_listen_addresses_are_rejected(text: str) -> None:
     command = [sys.executable, "-m", "shoal", "daemon", "--check", "--registry", text]
     done = subprocess.run(command, capture_output=True, text=True, check=False, cwd=REPO)
     assert done.returncode != 0
     assert "registry" in done.stderr
 
 
-def test_an_upload_goes_on_after_a_crash(shoald: Daemon) -> None:
+def test_upload_resumes_after_a_crash(shoald: Daemon) -> None:
     data = os.urandom(3 << 20)
     digest = "sha256:" + hashlib.sha256(data).hexdigest()
     part, rest = shoald.folder / "part", shoald.folder / "rest"
@@ -210,22 +210,25 @@ def test_an_upload_goes_on_after_a_crash(shoald: Daemon) -> None:
     rest.write_bytes(data[2 << 20 :])
     begun = run(*shoald.inside("curl", "-isS", "-X", "POST", f"http://{HOST}/v2/crash/blobs/uploads/"))
     place = next(line.split()[1] for line in begun.splitlines() if line.lower().startswith("location:"))
-    assert ask(shoald, place, *_body("PATCH", part))[0] == 202
+    assert registry_request(shoald, place, *_upload_options("PATCH", part))[0] == 202
     shoald.kill()
     shoald.start()
-    until(lambda: _up(shoald), "the registry is back")
-    assert ask(shoald, place)[0] == 204
-    assert ask(shoald, f"{place}?digest={urllib.parse.quote(digest)}", *_body("PUT", rest))[0] == 201
-    assert ask(shoald, f"/v2/crash/blobs/{digest}", "-o", str(shoald.folder / "back"))[0] == 200
+    until(lambda: _is_registry_up(shoald), "the registry is back")
+    assert registry_request(shoald, place)[0] == 204
+    assert (
+        registry_request(shoald, f"{place}?digest={urllib.parse.quote(digest)}", *_upload_options("PUT", rest))[0]
+        == 201
+    )
+    assert registry_request(shoald, f"/v2/crash/blobs/{digest}", "-o", str(shoald.folder / "back"))[0] == 200
     assert (shoald.folder / "back").read_bytes() == data
 
 
-def _up(shoald: Daemon) -> bool:
+def _is_registry_up(shoald: Daemon) -> bool:
     done = subprocess.run(shoald.inside("curl", "-sf", f"http://{HOST}/v2/_catalog"), capture_output=True, check=False)
     return done.returncode == 0
 
 
-def test_killed_at_any_time_of_pushes_and_collections(shoald: Daemon, tmp_path: Path) -> None:
+def test_kills_during_push_and_gc_lose_no_acknowledged_data(shoald: Daemon, tmp_path: Path) -> None:
     """What was answered is there and whole afterwards, whatever was under way."""
     seed = int.from_bytes(os.urandom(4))
     rng = random.Random(seed)
@@ -262,51 +265,59 @@ def test_killed_at_any_time_of_pushes_and_collections(shoald: Daemon, tmp_path: 
         if pushing.wait(20) == 0:
             done.add(str(turn))
         shoald.start()
-        until(lambda: _up(shoald), "the registry is back")
+        until(lambda: _is_registry_up(shoald), "the registry is back")
         fsck(shoald)
-        status, listed = ask(shoald, "/v2/kill/tags/list")
+        status, listed = registry_request(shoald, "/v2/kill/tags/list")
         assert done <= (set(json.loads(listed)["tags"]) if status == 200 else set())
     file.write_bytes(archive(blobs, [name]))
     skopeo(shoald, "copy", "--dest-tls-verify=false", f"docker-archive:{file}", f"docker://{name}")
     fsck(shoald)
 
 
-def test_collecting_frees_the_disk(shoald: Daemon) -> None:
+def test_gc_removes_unreferenced_blobs(shoald: Daemon) -> None:
     data = shoald.folder / "loose"
     data.write_bytes(os.urandom(1 << 20))
     digest = hashlib.sha256(data.read_bytes()).hexdigest()
-    assert ask(shoald, f"/v2/loose/blobs/uploads/?digest=sha256:{digest}", *_body("POST", data))[0] == 201
+    assert (
+        registry_request(shoald, f"/v2/loose/blobs/uploads/?digest=sha256:{digest}", *_upload_options("POST", data))[0]
+        == 201
+    )
     blob = shoald.root / "images" / "blobs" / "sha256" / digest
     assert blob.exists()
     assert "Removed" in shoald.shoal("registry", "gc", "-f").stdout
-    assert ask(shoald, f"/v2/loose/blobs/sha256:{digest}")[0] == 404
+    assert registry_request(shoald, f"/v2/loose/blobs/sha256:{digest}")[0] == 404
     assert "Copies: 2" in shoald.shoal("registry", "df").stdout
 
 
-def test_a_full_disk_is_told_and_leaves_nothing() -> None:
+def test_full_disk_returns_507_and_leaves_no_partial_upload() -> None:
     with daemon("--registry", HOST, start=False) as made:
         made.root.mkdir()
         run("mount", "-t", "tmpfs", "-o", "size=40m", "tmpfs", str(made.root))
         try:
             made.start()
-            until(lambda: _up(made), "the registry answers")
+            until(lambda: _is_registry_up(made), "the registry answers")
             file = made.folder / "large"
             file.write_bytes(bytes(60 << 20))
             digest = hashlib.sha256(file.read_bytes()).hexdigest()
             path = f"/v2/full/blobs/uploads/?digest=sha256:{digest}"
-            status, said = ask(made, path, *_body("POST", file))
+            status, said = registry_request(made, path, *_upload_options("POST", file))
             assert status == 507
             assert "no space left on the disk" in json.loads(said)["errors"][0]["message"]
             assert [*(made.root / "registry" / "uploads").iterdir()] == []
             file.write_bytes(b"small")
             digest = hashlib.sha256(b"small").hexdigest()
-            assert ask(made, f"/v2/full/blobs/uploads/?digest=sha256:{digest}", *_body("POST", file))[0] == 201
+            assert (
+                registry_request(
+                    made, f"/v2/full/blobs/uploads/?digest=sha256:{digest}", *_upload_options("POST", file)
+                )[0]
+                == 201
+            )
         finally:
             made.stop()
             run("umount", "-l", str(made.root))
 
 
-def test_another_registry_through_it_also_when_that_is_away(shoald: Daemon, tmp_path: Path) -> None:
+def test_pull_through_cache_serves_images_while_upstream_is_down(shoald: Daemon, tmp_path: Path) -> None:
     name = f"{HOST}/hub/team/app:1"
     file = tmp_path / "image.tar"
     file.write_bytes(archive([layer({"a": os.urandom(2 << 20)}), layer({"b": b"x"})], [f"{UPSTREAM}/team/app:1"]))
@@ -315,7 +326,7 @@ def test_another_registry_through_it_also_when_that_is_away(shoald: Daemon, tmp_
         shoald.docker("push", f"{UPSTREAM}/team/app:1")
         shoald.docker("rmi", f"{UPSTREAM}/team/app:1")
         shoald.docker("pull", name)
-    until(lambda: _kept(shoald, "hub/team/app"), "all of it is kept")
+    until(lambda: _is_fully_cached(shoald, "hub/team/app"), "all of it is kept")
     shoald.docker("rmi", name)
     assert "Downloaded newer image" in shoald.docker("pull", name)
     said = shoald.docker_result("pull", f"{HOST}/hub/team/app:2").stderr
@@ -323,7 +334,7 @@ def test_another_registry_through_it_also_when_that_is_away(shoald: Daemon, tmp_
     assert "denied" in shoald.docker_result("push", name).stderr
 
 
-def _kept(shoald: Daemon, repository: str) -> bool:
+def _is_fully_cached(shoald: Daemon, repository: str) -> bool:
     """Whether this node holds all that the registry is to have of a repository."""
     usage = json.loads(shoald.curl("/shoal/v1/registry/usage"))
     (node,) = usage["nodes"]

@@ -15,75 +15,77 @@ from msgspec.structs import replace
 
 from common.errors import Forbidden, NoSpace, Unavailable
 from common.model import Target
-from common.model.target import NODES
-from common.reach import NodePlace
+from common.model.target import NODES_PREFIX
+from common.reach import NodeLocation
 from common.settings import Settings
 from tests.harness import warm
-from tests.harness.identities import Member, Root
+from tests.harness.identities import FakeMembership, RootIssuer
 from tests.harness.image_store import image_store
-from tests.harness.serving import working
+from tests.harness.serving import background_tasks
 from tests.harness.wait import eventually
 from worker.backups import depot, retention
-from worker.backups.backups import Backups
-from worker.backups.care import Care, level
-from worker.backups.depot import Depot
-from worker.backups.remote import Remote
+from worker.backups.backups import BackupOperations
+from worker.backups.care import RepoSync, sync_repositories
+from worker.backups.depot import RepoStore
+from worker.backups.remote import RepoClient
 from worker.backups.restic import Restic
 from worker.copies import steps
 from worker.membership.membership import Membership
 from worker.node.node import Engine
-from worker.sharing.sharing import Sharing
+from worker.sharing.sharing import BlobSharing
 
 PATH, TAG = "/volumes/data", "cluster-1"
 
 
-async def _nobody(_: object) -> Any:
+async def _reject_container_request(_: object) -> Any:
     raise Unavailable("no containers here")
 
 
-class Node:
-    def __init__(self, id: str, folder: Path, sharing: Sharing) -> None:
+class BackupNode:
+    def __init__(self, id: str, folder: Path, sharing: BlobSharing) -> None:
         self.id = id
         self.folder = folder
         self.sharing = sharing
-        self.depot = Depot(folder, lambda: id)
+        self.depot = RepoStore(folder, lambda: id)
 
     def files(self, kind: str) -> set[str]:
         return {file.name for file in (self.folder / "repositories/spare" / kind).rglob("*") if file.is_file()}
 
 
-class World:
+class BackupCluster:
     """Nodes a and b keep a repository; c saves there, too."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
-        self.root = Root()
+        self.root = RootIssuer()
         self.keepers = "ab"
-        self.nodes: dict[str, Node] = {}
+        self.nodes: dict[str, BackupNode] = {}
 
     async def start(self, stack: AsyncExitStack) -> None:
         for id in ("a", "b", "c"):
             store = await stack.enter_async_context(image_store())
-            member = cast(Membership, Member(self.root, id))
-            sharing = Sharing(Settings(peers_port=0), store.parts, member)
-            node = self.nodes[id] = Node(id, self.folder / id, sharing)
-            await stack.enter_async_context(working(sharing.run(_nobody, node.depot.routes())))
+            member = cast(Membership, FakeMembership(self.root, id))
+            sharing = BlobSharing(Settings(peers_port=0), store.components, member)
+            node = self.nodes[id] = BackupNode(id, self.folder / id, sharing)
+            await stack.enter_async_context(
+                background_tasks(sharing.run(_reject_container_request, node.depot.routes()))
+            )
         await eventually(lambda: all(node.sharing.address for node in self.nodes.values()))
         for node in self.nodes.values():
-            node.depot.want({"spare": self.target()})
+            node.depot.set_desired({"spare": self.target()})
 
     def target(self, away: str = "") -> Target:
         places = [
-            NodePlace(node_id=id, host=id, address="" if id in away else self.nodes[id].sharing.address)
+            NodeLocation(node_id=id, host=id, address="" if id in away else self.nodes[id].sharing.address)
             for id in self.keepers
         ]
-        return Target(name="spare", repository=NODES + ",".join(self.keepers), key="k", places=places)
+        return Target(name="spare", repository=NODES_PREFIX + ",".join(self.keepers), key="k", places=places)
 
-    def care(self, id: str) -> Care:
+    def care(self, id: str) -> RepoSync:
         node = self.nodes[id]
         parts = SimpleNamespace(settings=Settings(root=node.folder, state=node.folder / "state"), sharing=node.sharing)
-        backups = Backups(cast(Engine, parts), lambda: id, lambda: "1")
-        return Care(backups, node.depot, node.sharing.peers, lambda: id)
+        backups = BackupOperations(cast(Engine, parts), lambda: id, lambda: "1")
+        return RepoSync(backups, node.depot, node.sharing.peers, lambda: id)
 
     def restic(self, id: str, away: str = "") -> Restic:
         settings = Settings(root=self.folder / id / "root", state=self.folder / id / "state")
@@ -93,53 +95,53 @@ class World:
         data = self.folder / "data"
         data.mkdir(exist_ok=True)
         (data / "file").write_bytes(os.urandom(100_000))
-        assert [one async for one in restic.documents("backup", "--tag", TAG, PATH, name="data", folder=data)]
+        assert [one async for one in restic.stream_json("backup", "--tag", TAG, PATH, name="data", folder=data)]
 
     async def level(self, by: str = "a") -> frozenset[str]:
         peers = self.nodes[by].sharing.peers
         async with peers.use():
-            return await level([Remote(peers, place, "spare") for place in self.target().places])
+            return await sync_repositories([RepoClient(peers, place, "spare") for place in self.target().places])
 
 
 @pytest.fixture
-async def world() -> AsyncIterator[World]:
+async def world() -> AsyncIterator[BackupCluster]:
     folder = Path(tempfile.mkdtemp(prefix="shoal-kept-", dir="/var/tmp"))
     try:
         async with AsyncExitStack() as stack:
-            with warm.children():
-                made = World(folder)
+            with warm.use_fork_server():
+                made = BackupCluster(folder)
                 await made.start(stack)
-                await made.restic("c").read("init")
+                await made.restic("c").run("init")
                 yield made
     finally:
         shutil.rmtree(folder)
 
 
-async def test_only_the_node_that_looks_after_them_removes_backups(world: World) -> None:
+async def test_only_the_maintaining_node_may_remove_backups(world: BackupCluster) -> None:
     a, b = world.nodes["a"], world.nodes["b"]
     for _ in range(2):
         await world.save(world.restic("c"))
     with pytest.raises(Forbidden):
-        await retention.thin_out(world.restic("c"), PATH, TAG, {"last": 1})
+        await retention.forget_expired(world.restic("c"), PATH, TAG, {"last": 1})
     assert len(a.files("snapshots")) == 2
     with pytest.raises(Unavailable, match="old backups stay while a node is away: b"):
-        await retention.thin_out(world.restic("a", away="b"), PATH, TAG, {"last": 1})
+        await retention.forget_expired(world.restic("a", away="b"), PATH, TAG, {"last": 1})
 
     await world.level()
-    await retention.thin_out(world.restic("a"), PATH, TAG, {"last": 1})
+    await retention.forget_expired(world.restic("a"), PATH, TAG, {"last": 1})
     await retention.prune(world.restic("a"))
     for kind in ("snapshots", "data", "index"):
         assert a.files(kind) == b.files(kind) != set()
     assert (len(a.files("snapshots")), a.files("locks")) == (1, set())
-    assert b"no errors were found" in await world.restic("c").read("check", "--read-data")
+    assert b"no errors were found" in await world.restic("c").run("check", "--read-data")
 
 
-async def test_old_backups_go_as_plans_say(world: World) -> None:
+async def test_retention_policy_removes_old_backups_on_all_nodes(world: BackupCluster) -> None:
     for _ in range(2):
         await world.save(world.restic("c"))
     node, care = world.nodes["a"], world.care("a")
-    care.want({"spare": replace(world.target(), keep={"data": {"last": 1}})})
-    async with working(care.run()):
+    care.set_desired({"spare": replace(world.target(), keep={"data": {"last": 1}})})
+    async with background_tasks(care.run()):
         await eventually(lambda: len(node.files("snapshots")) == 1 and len(node.files("data")) == 2)
         await eventually(lambda: not node.files("locks"))
         assert world.nodes["b"].files("snapshots") == node.files("snapshots")
@@ -148,62 +150,64 @@ async def test_old_backups_go_as_plans_say(world: World) -> None:
     assert [*care.findings()] == []
 
 
-async def test_what_a_node_missed_it_gets_in_both_directions(world: World) -> None:
+async def test_sync_copies_missed_backups_in_both_directions(world: BackupCluster) -> None:
     for away in ("a", "b"):
         restic = world.restic("c", away)
         await world.save(restic)
-        assert [remote.place.host for remote in restic.behind] == [away]
-    found = msgspec.json.decode(await world.restic("c").read("snapshots", "--json"))
+        assert [remote.node.host for remote in restic.failed_nodes] == [away]
+    found = msgspec.json.decode(await world.restic("c").run("snapshots", "--json"))
     assert len(found) == 2, "whoever asks finds all"
     assert len(await world.level()) == 2
     assert world.nodes["a"].files("data") == world.nodes["b"].files("data")
     for away in ("a", "b"):
-        assert b"no errors were found" in await world.restic("c", away).read("check", "--read-data", "--no-lock")
+        assert b"no errors were found" in await world.restic("c", away).run("check", "--read-data", "--no-lock")
 
 
-async def test_a_node_catches_up_while_the_first_one_is_away(world: World) -> None:
+async def test_node_catches_up_while_the_first_node_is_unreachable(world: BackupCluster) -> None:
     b, c = world.nodes["b"], world.nodes["c"]
     await world.save(world.restic("c", away="a"))
     world.keepers = "abc"
-    c.depot.want({"spare": world.target()})
+    c.depot.set_desired({"spare": world.target()})
     care = world.care("b")
-    care.want({"spare": world.target(away="a")})
-    async with working(care.run()):
+    care.set_desired({"spare": world.target(away="a")})
+    async with background_tasks(care.run()):
         await eventually(lambda: c.files("snapshots") == b.files("snapshots") != set())
-    assert b"no errors were found" in await world.restic("c", away="ab").read("check", "--read-data", "--no-lock")
+    assert b"no errors were found" in await world.restic("c", away="ab").run("check", "--read-data", "--no-lock")
 
 
-async def test_what_the_first_node_removed_no_other_one_brings_back(world: World) -> None:
+async def test_other_nodes_do_not_restore_files_removed_from_the_first_node(world: BackupCluster) -> None:
     a, b = world.nodes["a"], world.nodes["b"]
     await world.save(world.restic("c"))
     (snapshot,) = a.files("snapshots")
     async with a.sharing.peers.use():
-        await Remote(a.sharing.peers, world.target().places[0], "spare").remove(f"snapshots/{snapshot}")
+        await RepoClient(a.sharing.peers, world.target().places[0], "spare").remove(f"snapshots/{snapshot}")
     await world.level(by="b")
     assert (a.files("snapshots"), b.files("snapshots")) == (set(), {snapshot})
     await world.level(by="a")  # the removal was interrupted
     assert a.files("snapshots") == {snapshot}
 
 
-async def test_a_full_disk_is_told_and_takes_nothing_away(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_full_disk_is_reported_and_keeps_existing_backups(
+    world: BackupCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     await world.save(world.restic("c"))
 
     def check(place: Path, size: int, what: str) -> None:
-        steps.check_space(place, size + (1 << 60 if size > 50_000 else 0), what)
+        steps.require_free_space(place, size + (1 << 60 if size > 50_000 else 0), what)
 
-    monkeypatch.setattr(depot, "check_space", check)
+    monkeypatch.setattr(depot, "require_free_space", check)
     with pytest.raises(NoSpace, match="too few for a backup: free some space"):
         await world.save(world.restic("c"))
     monkeypatch.undo()
     assert not any(world.nodes[id].files("locks") for id in "ab")
     await retention.prune(world.restic("a"))
-    assert len(msgspec.json.decode(await world.restic("c").read("snapshots", "--json"))) == 1
+    assert len(msgspec.json.decode(await world.restic("c").run("snapshots", "--json"))) == 1
 
 
-async def test_two_repositories_do_not_become_one(world: World) -> None:
+async def test_different_repositories_are_not_merged(world: BackupCluster) -> None:
     shutil.rmtree(world.nodes["b"].folder / "repositories/spare")
     with pytest.raises(Unavailable, match="a part of the backups is on a node that is away"):
-        await world.restic("c", away="a").read("cat", "config", "--no-lock")
+        await world.restic("c", away="a").run("cat", "config", "--no-lock")
     repository = world.nodes["b"].folder / "repositories/spare"
     repository.mkdir()
     (repository / "config").write_bytes(b"another")

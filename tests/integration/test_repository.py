@@ -8,14 +8,14 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from common.compose.names import AS_PROJECT
+from common.compose.names import COMPOSE_MODE_LABEL
 from common.errors import InvalidArgument
-from common.model import Follow
-from common.repository import Found, Wanted
-from tests.harness.repositories import Repository
-from worker.projects.repository import look
+from common.model import GitOpsSource
+from common.repository import FetchProjectRequest, FetchProjectResponse
+from tests.harness.repositories import GitRepository
+from worker.projects.repository import fetch_project
 
-FILE = """
+COMPOSE_FILE = """
 services:
   web:
     image: web:${TAG}
@@ -30,7 +30,7 @@ configs: {conf: {file: ../conf}}
 
 
 # Lets in who has the key, and is a host that is known from the first time on, as a server with ssh does.
-SSH = """#!/bin/sh
+FAKE_SSH_SCRIPT = """#!/bin/sh
 for last; do
     case $last in IdentityFile=*) key=${last#*=};; UserKnownHostsFile=*) hosts=${last#*=};; esac
 done
@@ -41,7 +41,7 @@ exec sh -c "$last"
 """
 
 
-class Served(Repository):
+class HttpRepository(GitRepository):
     """Over HTTP, to who shows `authorization`."""
 
     authorization = ""
@@ -52,24 +52,26 @@ class Served(Repository):
         path = self.folder / ".git" / request.match_info["path"]
         return web.FileResponse(path) if path.is_file() else web.Response(status=404)
 
-    async def look(self, folder: Path, path: str = "deploy/compose.yaml", **wanted: Any) -> Found:
+    async def look(self, folder: Path, path: str = "deploy/compose.yaml", **wanted: Any) -> FetchProjectResponse:
         app = web.Application()
         app.router.add_get("/shop.git/{path:.*}", self.serve)
         async with TestServer(app) as server:
-            follow = Follow(url=str(server.make_url("/shop.git")), branch="main", path=path)
+            follow = GitOpsSource(url=str(server.make_url("/shop.git")), branch="main", path=path)
             place = folder / f"work{len([*folder.iterdir()])}"
             place.mkdir()
-            return await look(Wanted(stack="shop", follow=follow, **wanted), place)
+            return await fetch_project(FetchProjectRequest(stack="shop", follow=follow, **wanted), place)
 
 
 @pytest.fixture
-def repository(tmp_path: Path) -> Served:
-    made = Served(tmp_path / "shop")
-    made.commit({"deploy/compose.yaml": FILE, "deploy/.env": "TAG=1\n", "deploy/web.env": "A=1\n", "conf": "one"})
+def repository(tmp_path: Path) -> HttpRepository:
+    made = HttpRepository(tmp_path / "shop")
+    made.commit(
+        {"deploy/compose.yaml": COMPOSE_FILE, "deploy/.env": "TAG=1\n", "deploy/web.env": "A=1\n", "conf": "one"}
+    )
     return made
 
 
-async def test_the_project_of_a_commit(repository: Served, tmp_path: Path) -> None:
+async def test_project_is_read_from_the_latest_commit(repository: HttpRepository, tmp_path: Path) -> None:
     found = await repository.look(tmp_path)
     assert found.commit == repository.git("rev-parse", "HEAD")
     assert found.deployment is not None
@@ -79,39 +81,43 @@ async def test_the_project_of_a_commit(repository: Served, tmp_path: Path) -> No
             "environment": {"A": "1", "TAG": "1", "HOME": None},
             "secrets": ["key"],
             "configs": ["conf"],
-            "deploy": {"labels": {AS_PROJECT: "true"}, "restart_policy": {"condition": "none"}},
+            "deploy": {"labels": {COMPOSE_MODE_LABEL: "true"}, "restart_policy": {"condition": "none"}},
         }
     }
     assert found.deployment.contents == {"configs.conf": b"one"}
-    assert await repository.look(tmp_path, known=found.commit) == Found(commit=found.commit)
+    assert await repository.look(tmp_path, known=found.commit) == FetchProjectResponse(commit=found.commit)
 
 
 @pytest.mark.parametrize(
     ("key", "authorization"),
     [(b"hush\n", "basic eC1hY2Nlc3MtdG9rZW46aHVzaA=="), (b"deploy:hush\n", "basic ZGVwbG95Omh1c2g=")],
 )
-async def test_a_token_opens_the_repository(repository: Served, tmp_path: Path, key: bytes, authorization: str) -> None:
+async def test_token_authenticates_to_the_repository(
+    repository: HttpRepository, tmp_path: Path, key: bytes, authorization: str
+) -> None:
     repository.authorization = authorization
     with pytest.raises(InvalidArgument, match=r"asking http://.*could not read Username"):
         await repository.look(tmp_path)
     assert (await repository.look(tmp_path, key=key)).deployment
 
 
-async def test_an_ssh_key_opens_the_repository(
-    repository: Served, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+async def test_ssh_key_authenticates_and_host_key_is_pinned(
+    repository: HttpRepository, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     program = tmp_path / "bin" / "ssh"
     program.parent.mkdir()
-    program.write_text(SSH)
+    program.write_text(FAKE_SSH_SCRIPT)
     program.chmod(0o700)
     monkeypatch.setenv("PATH", f"{program.parent}:/usr/bin:/bin")
-    follow = Follow(url=f"git@git.example:{repository.folder}", path="deploy/compose.yaml")
+    follow = GitOpsSource(url=f"git@git.example:{repository.folder}", path="deploy/compose.yaml")
 
-    async def ask(number: int, key: bytes, hosts: str = "") -> Found:
+    async def fetch_with_key(number: int, key: bytes, hosts: str = "") -> FetchProjectResponse:
         (tmp_path / str(number)).mkdir()
-        return await look(Wanted(stack="shop", follow=follow, key=key, hosts=hosts), tmp_path / str(number))
+        return await fetch_project(
+            FetchProjectRequest(stack="shop", follow=follow, key=key, hosts=hosts), tmp_path / str(number)
+        )
 
-    found = await ask(1, b"the key\n")
+    found = await fetch_with_key(1, b"the key\n")
     assert (found.deployment is not None, found.hosts) == (True, "the host\n")
     for number, key, hosts, sentence in (
         (2, b"another", found.hosts, "denied"),
@@ -119,7 +125,7 @@ async def test_an_ssh_key_opens_the_repository(
         (4, b"the key", "another host", "shows another SSH key than at first"),
     ):
         with pytest.raises(InvalidArgument, match=sentence):
-            await ask(number, key, hosts)
+            await fetch_with_key(number, key, hosts)
 
 
 @pytest.mark.parametrize(
@@ -140,7 +146,9 @@ async def test_an_ssh_key_opens_the_repository(
         ("services: [", "c.yaml, line 1: [ or { is not closed"),
     ],
 )
-async def test_what_is_refused(repository: Served, tmp_path: Path, text: str, sentence: str) -> None:
+async def test_invalid_or_unsafe_projects_are_rejected(
+    repository: HttpRepository, tmp_path: Path, text: str, sentence: str
+) -> None:
     """Among it files of the machine, whatever leads there."""
     (repository.folder / "link").symlink_to("/etc/passwd")
     repository.commit({"c.yaml": text})
@@ -149,13 +157,13 @@ async def test_what_is_refused(repository: Served, tmp_path: Path, text: str, se
     assert sentence in caught.value.message
 
 
-async def test_files_in_other_encodings_are_read(repository: Served, tmp_path: Path) -> None:
+async def test_files_in_other_encodings_are_read(repository: HttpRepository, tmp_path: Path) -> None:
     (repository.folder / "wide.yaml").write_bytes("services: {a: {image: x}}".encode("utf-16"))
     repository.commit({})
     assert (await repository.look(tmp_path, "wide.yaml")).deployment
 
 
-async def test_a_branch_that_is_not_there(repository: Served, tmp_path: Path) -> None:
+async def test_missing_branch_is_reported(repository: HttpRepository, tmp_path: Path) -> None:
     await asyncio.to_thread(repository.git, "branch", "-m", "other")
     await asyncio.to_thread(repository.git, "update-server-info")
     with pytest.raises(InvalidArgument, match="has no 'main'"):

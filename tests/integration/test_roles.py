@@ -9,36 +9,38 @@ from aiohttp import web
 
 from common import caller, http
 from manager.api.users import PATH
-from tests.harness.manager import wait
-from tests.harness.users import Door, door
+from tests.harness.manager import endless_response
+from tests.harness.users import UserApi, serve_user_api
 
 
-async def _who(_: web.Request) -> web.Response:
-    return http.answer(caller.present())
+async def _echo_caller(_: web.Request) -> web.Response:
+    return http.json_response(caller.current())
 
 
 @pytest.fixture
 async def at(tmp_path: Path):
-    async with door(tmp_path, lambda _: [web.route("*", "/info", _who), web.get("/events", wait)]) as made:
+    async with serve_user_api(
+        tmp_path, lambda _: [web.route("*", "/info", _echo_caller), web.get("/events", endless_response)]
+    ) as made:
         yield made
 
 
-async def _asked(at: Door, method: str = "GET", **headers: str) -> tuple[int, dict]:
+async def _request_info(at: UserApi, method: str = "GET", **headers: str) -> tuple[int, dict]:
     async with at.session(**headers) as session, session.request(method, "/info") as answer:
         return answer.status, await answer.json()
 
 
-async def test_a_token_says_who_asks(at: Door) -> None:
+async def test_token_identifies_the_caller(at: UserApi) -> None:
     token = await at.token("alice", "admin")
-    status, who = await _asked(at, Authorization=f"Bearer {token}")
+    status, who = await _request_info(at, Authorization=f"Bearer {token}")
     assert (status, who["name"], who["role"], who["address"]) == (200, "alice", "admin", "127.0.0.1")
     for wrong in ("", "shoal_x", token[:-1], token + "0"):
-        status, answer = await _asked(at, Authorization=f"Bearer {wrong}")
+        status, answer = await _request_info(at, Authorization=f"Bearer {wrong}")
         assert status == 401
         assert token not in answer["message"]
 
 
-async def test_certificates_are_the_users_or_roots_or_nobodys(at: Door) -> None:
+async def test_user_and_client_certificates_are_accepted_but_not_node_ones(at: UserApi) -> None:
     """A node's certificate comes from the same authority as a user's, and perhaps as that of who is as good as root."""
     contexts = {
         "alice": await at.certified("alice", "admin"),
@@ -49,16 +51,16 @@ async def test_certificates_are_the_users_or_roots_or_nobodys(at: Door) -> None:
             assert (answer.status, (await answer.json())["name"]) == (200, name)
     node = at.context()
     identity = await at.chief.join("manager")
-    from common.identity.tls import load
+    from common.identity.tls import load_tls_material
 
-    load(node, identity.keys.tls + identity.certificate, identity.roots)
+    load_tls_material(node, identity.keys.tls + identity.certificate, identity.roots)
     by_the_same_root = at.context(at.authority.issue("node", use="both", unit="shoal-worker"))
     for context in (node, by_the_same_root):
         async with at.session(context) as session, session.get("/info") as answer:
             assert answer.status == 401
 
 
-async def test_who_shows_nothing_is_refused_and_cut(at: Door) -> None:
+async def test_anonymous_request_is_rejected_and_disconnected(at: UserApi) -> None:
     async with at.session() as session, session.post("/info", data=b"x" * 1000) as answer:
         assert answer.status == 401
         assert "shoal user create" in (await answer.json())["message"]
@@ -66,7 +68,7 @@ async def test_who_shows_nothing_is_refused_and_cut(at: Door) -> None:
 
 
 @pytest.mark.parametrize("end", ["remove", "renew", "update"])
-async def test_what_a_user_has_open_is_cut_when_his_rights_change(at: Door, end: str) -> None:
+async def test_open_streams_are_closed_when_user_permissions_change(at: UserApi, end: str) -> None:
     token = await at.token("alice", "admin")
     async with at.session(Authorization=f"Bearer {token}") as session, session.get("/events") as answer:
         assert await answer.content.readany() == b"begun"

@@ -10,98 +10,105 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from common.compose.names import NAMESPACE
+from common.compose.names import STACK_LABEL
 from examples.lab.host import SOCKET, Host
-from tests.harness.certificates import Authority
-from tests.harness.lab import Formed, containers, lab
-from tests.harness.strangers import anonymous, missing
+from tests.harness.certificates import CertificateAuthority
+from tests.harness.lab import ClusterLab, lab, service_containers
+from tests.harness.strangers import nonexistent_name, normalize_response
 from tests.harness.wait import until
 
 
 @pytest.fixture(scope="module")
-def cluster() -> Iterator[Formed]:
+def cluster() -> Iterator[ClusterLab]:
     with TemporaryDirectory(dir="/var/tmp") as folder:  # hosts have a /tmp of their own
-        authority = Authority(Path(folder) / "pki")
+        authority = CertificateAuthority(Path(folder) / "pki")
         certificate, key = authority.issue("server", use="server")
         files = ("--tls-ca", str(authority.file), "--tls-cert", str(certificate), "--tls-key", str(key))
         with lab(3, 0, "--hosts", f"unix://{SOCKET}", "--hosts", "tcp://127.0.0.1:2376", "--dashboard", *files) as made:
             yield made
 
 
-def _curl(host: Host, token: str, path: str, *options: str) -> list[str]:
+def _curl_command(host: Host, token: str, path: str, *options: str) -> list[str]:
     options += ("-sSNk", "-H", f"Authorization: Bearer {token}", "-w", "\n%{http_code}", "--max-time", "60")
     return host.command("curl", *options, f"https://127.0.0.1:2376{path}")
 
 
 def _status(host: Host, token: str, path: str = "/info") -> str:
-    done = subprocess.run(_curl(host, token, path), capture_output=True, text=True, check=False)
+    done = subprocess.run(_curl_command(host, token, path), capture_output=True, text=True, check=False)
     return done.stdout.rpartition("\n")[2]
 
 
 @contextmanager
-def _listening(host: Host, token: str) -> Iterator[subprocess.Popen[str]]:
+def _event_stream(host: Host, token: str) -> Iterator[subprocess.Popen[str]]:
     """Somebody who follows the events of a host."""
     before = json.loads(host.docker("info", "-f", "json"))["NEventsListener"]
-    with subprocess.Popen(_curl(host, token, "/events"), stdout=subprocess.PIPE, text=True) as client:
+    with subprocess.Popen(_curl_command(host, token, "/events"), stdout=subprocess.PIPE, text=True) as client:
         until(lambda: json.loads(host.docker("info", "-f", "json"))["NEventsListener"] > before, "it listens")
         yield client
         client.kill()
 
 
-def test_who_is_removed_is_out_on_all_managers(cluster: Formed) -> None:
+def test_removed_user_is_disconnected_from_all_managers(cluster: ClusterLab) -> None:
     first, *others = cluster.managers
     token = first.shoal("user", "create", "anna", "--role", "view", "--token").strip()
     until(lambda: {_status(host, token) for host in cluster.managers} == {"200"}, "all managers know her")
-    with _listening(first, token) as one, _listening(others[0], token) as two, _listening(others[1], token) as three:
+    with (
+        _event_stream(first, token) as one,
+        _event_stream(others[0], token) as two,
+        _event_stream(others[1], token) as three,
+    ):
         first.shoal("user", "rm", "anna")
         for client in (one, two, three):
             client.wait(30)
     assert {_status(host, token) for host in cluster.managers} == {"401"}
 
 
-def test_a_ticket_of_one_manager_is_good_once_on_all_of_them(cluster: Formed) -> None:
+def test_ticket_is_single_use_across_all_managers(cluster: ClusterLab) -> None:
     token = cluster.managers[0].shoal("user", "create", "carl", "--role", "view", "--token").strip()
     until(lambda: {_status(host, token) for host in cluster.managers} == {"200"}, "all managers know him")
     for maker, *others in permutations(cluster.managers):
-        asked = _curl(maker, token, "/dashboard/ticket?for=/info", "-X", "POST")
+        asked = _curl_command(maker, token, "/dashboard/ticket?for=/info", "-X", "POST")
         ticket = json.loads(subprocess.run(asked, capture_output=True, text=True, check=True).stdout.splitlines()[0])
         shown = f"/info?ticket={ticket['ticket']}"
         assert [_status(host, "", shown) for host in (*others, maker)] == ["200", "401", "401"]
 
 
-def test_users_of_stacks_reach_their_containers_on_other_nodes_and_nobody_elses(cluster: Formed) -> None:
+def test_stack_users_reach_only_their_own_containers_on_other_nodes(cluster: ClusterLab) -> None:
     first, other, _ = cluster.managers
     token = first.shoal("user", "create", "dora", "--role", "deploy", "--stack", "shop", "--token").strip()
     create = ("service", "create", "--detach", "--no-resolve-image", "--mode", "global", "--stop-grace-period", "0s")
     for stack in ("shop", "blog"):
-        first.docker(*create, "--name", f"{stack}_web", "-l", f"{NAMESPACE}={stack}", "busybox", "sleep", "1000")
+        first.docker(*create, "--name", f"{stack}_web", "-l", f"{STACK_LABEL}={stack}", "busybox", "sleep", "1000")
         cluster.cluster.until_running(f"{stack}_web", 3)
-    own, theirs = (until(lambda: containers(other, f"{stack}_web"), "it runs")[0] for stack in ("shop", "blog"))  # noqa: B023
+    own, theirs = (until(lambda: service_containers(other, f"{stack}_web"), "it runs")[0] for stack in ("shop", "blog"))  # noqa: B023
 
-    def ask(path: str, body: str = "{}") -> tuple[str, str]:
+    def request_as_dora(path: str, body: str = "{}") -> tuple[str, str]:
         """As she does on the first node."""
         method = ("-H", "Content-Type: application/json", "-d", body) if body else ()
-        done = subprocess.run(_curl(first, token, path, *method), capture_output=True, text=True, check=True)
+        done = subprocess.run(_curl_command(first, token, path, *method), capture_output=True, text=True, check=True)
         text, _, status = done.stdout.rpartition("\n")
         return status, text
 
     wish = '{"Cmd": ["echo", "hello"], "AttachStdout": true, "Tty": true}'
-    made = json.loads(ask(f"/containers/{own}/exec", wish)[1])["Id"]
-    assert "hello" in ask(f"/exec/{made}/start", '{"Tty": true}')[1]
-    assert ask(f"/containers/{own}/json", "")[0] == "200"
-    assert "privileged exec is not for" in ask(f"/containers/{own}/exec", '{"Cmd": ["id"], "Privileged": true}')[1]
+    made = json.loads(request_as_dora(f"/containers/{own}/exec", wish)[1])["Id"]
+    assert "hello" in request_as_dora(f"/exec/{made}/start", '{"Tty": true}')[1]
+    assert request_as_dora(f"/containers/{own}/json", "")[0] == "200"
+    assert (
+        "privileged exec is not for"
+        in request_as_dora(f"/containers/{own}/exec", '{"Cmd": ["id"], "Privileged": true}')[1]
+    )
     for way, body in (("exec", wish), ("resize", "{}"), ("json", ""), ("logs", ""), ("archive", "")):
-        for name in (theirs, missing(theirs)):
-            status, text = ask(f"/containers/{name}/{way}", body)
-            assert (status, anonymous(text, name)) == ("404", '{"message":"No such container: N"}'), way
+        for name in (theirs, nonexistent_name(theirs)):
+            status, text = request_as_dora(f"/containers/{name}/{way}", body)
+            assert (status, normalize_response(text, name)) == ("404", '{"message":"No such container: N"}'), way
     first.docker("service", "rm", "shop_web", "blog_web")
 
 
-def test_a_manager_without_the_others_lets_no_user_in(cluster: Formed) -> None:
+def test_partitioned_manager_rejects_all_users(cluster: ClusterLab) -> None:
     first, _, last = cluster.managers
     token = first.shoal("user", "create", "bert", "--role", "view", "--token").strip()
     until(lambda: _status(last, token) == "200", "it knows him")
-    with _listening(last, token) as client:
+    with _event_stream(last, token) as client:
         cluster.cut(last.name)
         try:
             client.wait(60)

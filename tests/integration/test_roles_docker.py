@@ -17,21 +17,21 @@ import pytest
 from aiohttp import web
 
 from common.caller import DEPLOY, METRICS, VIEW
-from common.rights import MANAGERS, MARKS, ROLES, ROUTES, is_marked
+from common.rights import MANAGERS, RESTRICTED_ROLES, ROUTE_FLAGS, ROUTE_POLICY, has_route_flag
 from common.settings import Settings
 from manager.api.routes import routes as manager_routes
-from manager.backup.endpoints import Backup
-from manager.certificates.endpoints import WebSettings
-from manager.logins.endpoints import Logins
-from manager.migration.endpoints import Migration
-from manager.notices.endpoints import Receivers
-from tests.harness.certificates import Authority
+from manager.backup.endpoints import ClusterBackupEndpoints
+from manager.certificates.endpoints import WebSettingsApi
+from manager.logins.endpoints import RegistryCredentialsApi
+from manager.migration.endpoints import MigrationEndpoints
+from manager.notices.endpoints import ReceiversApi
+from tests.harness.certificates import CertificateAuthority
 from tests.harness.daemon import REPO, Daemon, daemon
 from tests.harness.images import busybox_archive
-from tests.harness.strangers import anonymous, missing
+from tests.harness.strangers import nonexistent_name, normalize_response
 from tests.harness.wait import until
-from worker.api.versions.asked import ENGINE_API, MIN_API
-from worker.daemon import _routes, own_routes
+from worker.api.versions.asked import MAX_API_VERSION, MIN_API_VERSION
+from worker.daemon import _shared_routes, local_only_routes
 
 COMPOSE = """
 services:
@@ -46,7 +46,7 @@ secrets: {key: {file: ./key}}
 """
 
 
-class Site:
+class NodeWithUsers:
     """`folder` has the users' configurations."""
 
     def __init__(self, host: Daemon, folder: Path) -> None:
@@ -99,12 +99,12 @@ class Site:
 
 
 @pytest.fixture(scope="module")
-def shared_site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+def shared_site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeWithUsers]:
     folder = tmp_path_factory.mktemp("site")
     with daemon() as host:
         host.docker("swarm", "init", "--advertise-addr", host.address)
         host.stop()
-        authority = Authority(folder / "registry")
+        authority = CertificateAuthority(folder / "registry")
         certificate, key = authority.issue("registry", use="server", address=host.address)
         registry = ("--registry", "localhost:5000", "--registry", f"{host.address}:5443")
         files = ("--registry-cert", str(certificate), "--registry-key", str(key))
@@ -113,7 +113,7 @@ def shared_site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
         host.docker("load", "-i", str(busybox_archive()))
         (folder / "compose.yaml").write_text(COMPOSE)
         (folder / "key").write_text("secret")
-        made = Site(host, folder)
+        made = NodeWithUsers(host, folder)
         made.user("alice", "deploy", "shop")
         made.user("bob", "deploy", "blog")
         made.user("vera", "view")
@@ -126,7 +126,7 @@ def shared_site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
 
 
 @pytest.fixture
-def site(shared_site: Site) -> Iterator[Site]:
+def site(shared_site: NodeWithUsers) -> Iterator[NodeWithUsers]:
     """Provide the node with bob's stack `blog` running, and remove all other services afterwards."""
     yield shared_site
     host = shared_site.host
@@ -138,7 +138,7 @@ def site(shared_site: Site) -> Iterator[Site]:
     )
 
 
-def test_an_imported_context_deploys_and_manages_its_stack(site: Site) -> None:
+def test_an_imported_context_deploys_and_manages_its_stack(site: NodeWithUsers) -> None:
     site.docker("alice", "stack", "deploy", "--detach=false", "-c", "compose.yaml", "shop")
     assert site.docker("alice", "stack", "ls", "--format", "{{.Name}}").split() == ["shop"]
     assert site.docker("alice", "service", "ls", "--format", "{{.Name}}").split() == ["shop_web"]
@@ -194,11 +194,13 @@ def test_an_imported_context_deploys_and_manages_its_stack(site: Site) -> None:
         ("stack deploy -c compose.yaml blog", "blog"),
     ],
 )
-def test_what_deploy_may_not_do_is_refused_with_a_sentence(site: Site, command: str, sentence: str) -> None:
+def test_deploy_role_is_denied_forbidden_commands_with_clear_errors(
+    site: NodeWithUsers, command: str, sentence: str
+) -> None:
     assert sentence in site.refused("alice", *command.split())
 
 
-def test_view_reads_without_secrets(site: Site) -> None:
+def test_view_role_is_read_only_and_sees_redacted_secrets(site: NodeWithUsers) -> None:
     flags = ("-e", "PASSWORD=hunter2", "--stop-signal", "KILL")
     site.host.docker("service", "create", "--detach", "--name", "seen", *flags, "busybox", "sleep", "1000")
     try:
@@ -214,7 +216,7 @@ def test_view_reads_without_secrets(site: Site) -> None:
         site.host.docker("service", "rm", "seen")
 
 
-def test_what_an_admin_gave_more_is_closed(site: Site) -> None:
+def test_deploy_role_cannot_exec_in_container_with_admin_only_mount(site: NodeWithUsers) -> None:
     """An exec that an admin made there, too."""
     flags = (
         "-l",
@@ -236,7 +238,7 @@ def test_what_an_admin_gave_more_is_closed(site: Site) -> None:
     site.host.docker("service", "rm", "shop_more")
 
 
-def test_a_user_has_several_tokens_and_a_revoked_one_is_out(site: Site) -> None:
+def test_revoking_one_token_keeps_the_others_valid(site: NodeWithUsers) -> None:
     first = site.shoal("user", "create", "nina", "--role", "view", "--token").strip()
     second = site.shoal("user", "tokens", "nina", "--add", "night run", "--expires", "24h").strip()
 
@@ -254,36 +256,36 @@ def test_a_user_has_several_tokens_and_a_revoked_one_is_out(site: Site) -> None:
     assert status(first) == "200"
 
 
-def test_a_token_is_a_password_at_the_registry(site: Site) -> None:
+def test_user_token_works_as_registry_password(site: NodeWithUsers) -> None:
     for repository in ("shop/web", "blog/web", "shop-eu-web", "base"):
         site.host.docker("tag", "busybox", f"localhost:5000/{repository}")
         site.host.docker("push", f"localhost:5000/{repository}")
     site.shoal("user", "create", "eva", "--role", "deploy", "--stack", "shop-eu")
     tokens = {name: site.shoal("user", "renew", name, "--token").strip() for name in ("alice", "vera")}
 
-    def ask(user: str, path: str, method: str = "GET", password: str = "") -> tuple[str, str]:
+    def registry_request(user: str, path: str, method: str = "GET", password: str = "") -> tuple[str, str]:
         address = f"https://{site.host.address}:5443/v2/{path}"
         account = ("-u", f"{user}:{password or tokens[user]}", "--cacert", str(site.folder / "registry" / "ca.pem"))
         done = site.run("curl", "-sS", "-X", method, *account, "-w", "\n%{http_code}", address)
         text, _, status = done.stdout.rpartition("\n")
         return status, text
 
-    assert ask("alice", "")[0] == ask("vera", "")[0] == "200"
-    assert ask("alice", "", password=tokens["vera"])[0] == "401"
-    assert json.loads(ask("alice", "_catalog")[1]) == {"repositories": ["base", "shop/web"]}
-    assert len(json.loads(ask("vera", "_catalog")[1])["repositories"]) == 4
-    assert ask("alice", "shop/web/manifests/latest")[0] == "200"
-    assert "its stacks' repositories only" in ask("alice", "blog/web/manifests/latest")[1]
+    assert registry_request("alice", "")[0] == registry_request("vera", "")[0] == "200"
+    assert registry_request("alice", "", password=tokens["vera"])[0] == "401"
+    assert json.loads(registry_request("alice", "_catalog")[1]) == {"repositories": ["base", "shop/web"]}
+    assert len(json.loads(registry_request("vera", "_catalog")[1])["repositories"]) == 4
+    assert registry_request("alice", "shop/web/manifests/latest")[0] == "200"
+    assert "its stacks' repositories only" in registry_request("alice", "blog/web/manifests/latest")[1]
     for way in ("manifests/latest", "tags/list", f"blobs/sha256:{'0' * 64}", "referrers/sha256:x"):
-        there, nothing = (ask("alice", f"{name}/{way}") for name in ("shop-eu-web", "shop-eu-w3b"))
+        there, nothing = (registry_request("alice", f"{name}/{way}") for name in ("shop-eu-web", "shop-eu-w3b"))
         assert there == (nothing[0], nothing[1].replace("w3b", "web")), way
-    assert ask("alice", "shop-eu-web/manifests/latest")[0] == "404"
-    assert ask("alice", "shop/web/blobs/uploads/", "POST")[0] == "202"
-    assert ask("alice", "blog/web/blobs/uploads/", "POST")[0] == "403"
-    assert "pulling only" in ask("vera", "shop/web/blobs/uploads/", "POST")[1]
+    assert registry_request("alice", "shop-eu-web/manifests/latest")[0] == "404"
+    assert registry_request("alice", "shop/web/blobs/uploads/", "POST")[0] == "202"
+    assert registry_request("alice", "blog/web/blobs/uploads/", "POST")[0] == "403"
+    assert "pulling only" in registry_request("vera", "shop/web/blobs/uploads/", "POST")[1]
     site.shoal("user", "rm", "eva")
 
-    def described(image: str) -> tuple[str, str]:
+    def inspect_distribution(image: str) -> tuple[str, str]:
         """By the Engine API, whose node asks the registry on its loopback."""
         account = ("-k", "-g", "-H", f"Authorization: Bearer {tokens['alice']}")
         done = site.run(
@@ -292,14 +294,14 @@ def test_a_token_is_a_password_at_the_registry(site: Site) -> None:
         text, _, status = done.stdout.rpartition("\n")
         return status, text
 
-    assert described("localhost:5000/shop/web")[0] == described("localhost:5000/base")[0] == "200"
-    status, text = described("localhost:5000/blog/web")
+    assert inspect_distribution("localhost:5000/shop/web")[0] == inspect_distribution("localhost:5000/base")[0] == "200"
+    status, text = inspect_distribution("localhost:5000/blog/web")
     assert (status[0], "sha256" in text) == ("4", False)
-    assert "only admins name" in described("[0:0:0:0:0:0:0:1]:5000/blog/web")[1]
+    assert "only admins name" in inspect_distribution("[0:0:0:0:0:0:0:1]:5000/blog/web")[1]
 
 
-_ENDLESS = ("/events", "/shoal/v1/cluster/watch", "/shoal/v1/cluster/usage", "/{cluster_path}")
-_WALK = """
+_STREAMING_PATHS = ("/events", "/shoal/v1/cluster/watch", "/shoal/v1/cluster/usage", "/{cluster_path}")
+_REQUEST_ROUTES_SCRIPT = """
 import asyncio, json, ssl, sys
 import aiohttp
 
@@ -318,23 +320,23 @@ asyncio.run(main(*json.load(sys.stdin)))
 """
 
 
-def _token(site: Site, name: str, role: str, *more: str) -> str:
+def _create_user_header(site: NodeWithUsers, name: str, role: str, *more: str) -> str:
     """A new user's header."""
     return f"Bearer {site.shoal('user', 'create', name, '--role', role, *more, '--token').strip()}"
 
 
-def _walk(site: Site, tokens: dict[str, str], asked: list[Any]) -> dict[str, tuple[int, str]]:
+def _request_routes(site: NodeWithUsers, tokens: dict[str, str], asked: list[Any]) -> dict[str, tuple[int, str]]:
     """`asked`: methods and paths, maybe with bodies. The answers' status and text are by "ROLE METHOD PATH"."""
     authority = site.folder / "ca.pem"
     authority.write_text(site.run("tar", "xOf", "alice.dockercontext", "tls/docker/ca.pem").stdout)
     wish = json.dumps(["https://127.0.0.1:2376", str(authority), tokens, asked])
-    done = site.run(sys.executable, "-c", _WALK, stdin=wish)
+    done = site.run(sys.executable, "-c", _REQUEST_ROUTES_SCRIPT, stdin=wish)
     assert done.returncode == 0, done.stderr
     found: dict[str, tuple[int, str]] = json.loads(done.stdout)
     return found
 
 
-def test_no_way_leads_to_another_stacks_containers_and_networks(site: Site) -> None:
+def test_no_route_exposes_containers_or_networks_of_another_stack(site: NodeWithUsers) -> None:
     """What the node itself answers, in the oldest and the newest version of the API; the managers' part is walked by unit tests."""
     for user, stack in (("alice", "shop"), ("bob", "blog")):
         site.docker(user, "stack", "deploy", "--detach=true", "-c", "compose.yaml", stack)
@@ -354,27 +356,35 @@ def test_no_way_leads_to_another_stacks_containers_and_networks(site: Site) -> N
         "stacks": ["blog"],
         "distribution": ["localhost:5000/blog/web"],
     }
-    routes = [route.split() for route, marks in ROUTES.items() if DEPLOY in marks and MANAGERS not in marks]
+    routes = [route.split() for route, marks in ROUTE_POLICY.items() if DEPLOY in marks and MANAGERS not in marks]
     ways = [
         (method, f"/v{version}{re.sub('{.*?}', 'NAME', path)}?stdout=1&path=/&stream=0", name)
-        for version, most in ((MIN_API, 1), (ENGINE_API, None))
+        for version, most in ((MIN_API_VERSION, 1), (MAX_API_VERSION, None))
         for method, path in routes
         if "/{" in path and method != "*"
         for name in names[path.partition("/{")[0].rpartition("/")[2]][:most]
     ]
-    token = {DEPLOY: _token(site, "w-shop", DEPLOY, "--stack", "shop")}
-    asked = [(method, path.replace("NAME", one), run) for method, path, name in ways for one in (name, missing(name))]
-    answers = _walk(site, token, asked)
+    token = {DEPLOY: _create_user_header(site, "w-shop", DEPLOY, "--stack", "shop")}
+    asked = [
+        (method, path.replace("NAME", one), run)
+        for method, path, name in ways
+        for one in (name, nonexistent_name(name))
+    ]
+    answers = _request_routes(site, token, asked)
     for method, path, name in ways:
         found, nothing = (
-            (status, anonymous(text, one))
-            for one in (name, missing(name))
+            (status, normalize_response(text, one))
+            for one in (name, nonexistent_name(name))
             for status, text in [answers[f"{DEPLOY} {method} {path.replace('NAME', one)}"]]
         )
         assert found == nothing, (method, path, name)
         assert found[0] >= 400, (method, path, name)
-    lists = [(method, path) for method, path in routes if method == "GET" and "{" not in path and path not in _ENDLESS]
-    for way, (status, text) in _walk(site, token, lists).items():
+    lists = [
+        (method, path)
+        for method, path in routes
+        if method == "GET" and "{" not in path and path not in _STREAMING_PATHS
+    ]
+    for way, (status, text) in _request_routes(site, token, lists).items():
         assert status == 200, (way, text)
         assert not re.search(f"blog|{container[:12]}|{task}", text), way
     reads = [
@@ -382,18 +392,20 @@ def test_no_way_leads_to_another_stacks_containers_and_networks(site: Site) -> N
         for method, path in routes
         if "/containers/{" in path
     ]
-    for way, (status, text) in _walk(
+    for way, (status, text) in _request_routes(
         site, token, [one for one in reads if one[0] == "GET" and "/ws" not in one[1]]
     ).items():
         assert status == 200, (way, text)
 
 
-def test_every_route_is_for_the_roles_that_the_table_says(site: Site) -> None:
+def test_every_route_enforces_the_role_table(site: NodeWithUsers) -> None:
     """Without what would follow: each name is one that nothing has, and endless answers are left out."""
-    tokens = {role: _token(site, f"w-{role}", role) for role in (VIEW, METRICS)}
-    tokens |= {DEPLOY: _token(site, "w-deploy", DEPLOY, "--stack", "none"), "": ""}
-    routes = {route: re.sub(r"{\w+}", "none", route) for route in ROUTES if route.split()[1] not in _ENDLESS}
-    answers = _walk(site, tokens, [path.split() for path in routes.values()])
+    tokens = {role: _create_user_header(site, f"w-{role}", role) for role in (VIEW, METRICS)}
+    tokens |= {DEPLOY: _create_user_header(site, "w-deploy", DEPLOY, "--stack", "none"), "": ""}
+    routes = {
+        route: re.sub(r"{\w+}", "none", route) for route in ROUTE_POLICY if route.split()[1] not in _STREAMING_PATHS
+    }
+    answers = _request_routes(site, tokens, [path.split() for path in routes.values()])
     for role in tokens:
         for route, asked in routes.items():
             status, text = answers[f"{role} {asked}"]
@@ -401,30 +413,30 @@ def test_every_route_is_for_the_roles_that_the_table_says(site: Site) -> None:
                 assert status == 401, (route, status, text)
                 continue
             refused = status == 403 and (f"has the role {role}" in text or asked.startswith("HEAD"))
-            assert refused is (role not in ROUTES[route]), (role, route, status, text)
+            assert refused is (role not in ROUTE_POLICY[route]), (role, route, status, text)
 
 
-def test_the_table_has_every_route() -> None:
+def test_role_table_lists_every_route() -> None:
     """One that is missing would be for admins alone, without anybody having thought of it."""
     parts = [MagicMock() for _ in range(8)]
-    node = _names([*own_routes(*parts), *_routes(*parts[:3])])
+    node = _route_keys([*local_only_routes(*parts), *_shared_routes(*parts[:3])])
     manager = [
         *manager_routes(MagicMock()),
-        *Migration(MagicMock(), Settings(), "").routes(),
-        *Backup(*[MagicMock()] * 4).routes(),
-        *Receivers(MagicMock()).routes(),
-        *WebSettings(MagicMock()).routes(),
-        *Logins(MagicMock(), MagicMock()).routes(),
+        *MigrationEndpoints(MagicMock(), Settings(), "").routes(),
+        *ClusterBackupEndpoints(*[MagicMock()] * 4).routes(),
+        *ReceiversApi(MagicMock()).routes(),
+        *WebSettingsApi(MagicMock()).routes(),
+        *RegistryCredentialsApi(MagicMock(), MagicMock()).routes(),
     ]
-    clients = _names(
+    clients = _route_keys(
         route
         for route in manager
         if not route.path.startswith("/shoal/v1/") or route.path.startswith("/shoal/v1/cluster/")
     )
-    assert node | clients == ROUTES.keys()
-    assert clients - node == {route for route in ROUTES if is_marked(route, MANAGERS)}
-    assert set().union(*ROUTES.values()) == {*ROLES, *MARKS}
+    assert node | clients == ROUTE_POLICY.keys()
+    assert clients - node == {route for route in ROUTE_POLICY if has_route_flag(route, MANAGERS)}
+    assert set().union(*ROUTE_POLICY.values()) == {*RESTRICTED_ROLES, *ROUTE_FLAGS}
 
 
-def _names(routes: Iterable[web.RouteDef]) -> set[str]:
+def _route_keys(routes: Iterable[web.RouteDef]) -> set[str]:
     return {f"{route.method} {re.sub(r':.+}', '}', route.path)}" for route in routes}

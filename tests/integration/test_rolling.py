@@ -5,25 +5,25 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.harness.lab import Formed
+from tests.harness.lab import ClusterLab
 from tests.harness.lab import lab as make
 from tests.harness.load import load
-from tests.harness.rolling import PORT, rolling, web
+from tests.harness.rolling import PORT, run_rolling_updates, web_service
 
 
 @pytest.fixture(scope="module")
-def lab() -> Iterator[Formed]:
+def lab() -> Iterator[ClusterLab]:
     with make(managers=1, workers=2) as made:
         yield made
 
 
-def test_a_task_waits_for_nodes_that_hear_late(lab: Formed) -> None:
+def test_task_drain_waits_for_nodes_with_delayed_updates(lab: ClusterLab) -> None:
     """One node hears of everything a third of a second after the tasks' node, by when a task that is stopped is gone."""
     flags = ("--constraint", "node.hostname==worker1")  # the way to the tasks is not slow
     offsets = {host: host.log.stat().st_size for host in lab.hosts}  # losing a host logs the same warning
     lab.delay("manager1", "worker2", 300)
     try:
-        answers = rolling(lab, "stop-first", 500, *flags, updates=1, replicas=3)
+        answers = run_rolling_updates(lab, "stop-first", 500, *flags, updates=1, replicas=3)
     finally:
         lab.heal()
     failed = {text: count for text, count in answers.items() if not text.startswith("ok")}
@@ -31,10 +31,10 @@ def test_a_task_waits_for_nodes_that_hear_late(lab: Formed) -> None:
     assert (failed, late) == ({}, [])
 
 
-def test_a_lost_host_fails_requests_only_until_it_is_known_to_be_lost(lab: Formed) -> None:
+def test_lost_host_fails_requests_only_until_marked_down(lab: ClusterLab) -> None:
     """Of those to the others. Known it is after 5 seconds of silence, and a little later everywhere."""
     survivors, lost = lab.hosts[:2], lab.host("worker2")
-    with web(lab, 3, "--replicas-max-per-node", "2", "--constraint", "node.role==worker"):
+    with web_service(lab, 3, "--replicas-max-per-node", "2", "--constraint", "node.role==worker"):
         with load(lab, PORT, patience=3, hosts=[host.ip for host in survivors]) as running:
             running.until(200)
             killed = time.time()
@@ -52,16 +52,16 @@ def test_a_lost_host_fails_requests_only_until_it_is_known_to_be_lost(lab: Forme
     assert sum(count for text, count in running.answers.items() if text.startswith("ok")) >= 400
 
 
-def test_nobody_outside_notices_a_restart(lab: Formed) -> None:
-    with web(lab, 3), load(lab, PORT) as running:
+def test_service_restart_drops_no_requests(lab: ClusterLab) -> None:
+    with web_service(lab, 3), load(lab, PORT) as running:
         lab.managers[0].shoal("restart", "web")
         running.until(running.count + 100)
     assert running.failures == {}
 
 
 @pytest.mark.parametrize("order", ["stop-first", "start-first"])
-def test_nobody_outside_notices_a_rolling_update(lab: Formed, order: str) -> None:
-    answers = rolling(lab, order, 1500, updates=1, replicas=3)
+def test_rolling_update_drops_no_requests(lab: ClusterLab, order: str) -> None:
+    answers = run_rolling_updates(lab, order, 1500, updates=1, replicas=3)
     assert {text: count for text, count in answers.items() if not text.startswith("ok")} == {}
     assert {"ok 1", "ok 2"} <= answers.keys()
     assert sum(answers.values()) >= 1500

@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.machine import within
+from tests.harness.machine import run_in_netns
 from tests.harness.netns import Host, host
 from tests.harness.wait import until
 from worker.network.kernel import links
 
-ROUTES = Path("/proc/thread-self/net/ipv6_route")
+IPV6_ROUTE_TABLE = Path("/proc/thread-self/net/ipv6_route")
 
 
 @pytest.fixture
@@ -22,7 +22,7 @@ def here() -> Iterator[Host]:
         yield made
 
 
-def advertise(here: Host) -> None:
+def send_router_advertisement(here: Host) -> None:
     """What a router sends to all nodes: its lifetime is 1,800 seconds."""
     message = struct.pack(">BBHBBHII", 134, 0, 0, 64, 0, 1800, 0, 0)
 
@@ -32,20 +32,22 @@ def advertise(here: Host) -> None:
             router.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_HOPS, 255)
             router.sendto(message, ("ff02::1", 0, 0, socket.if_nametoindex("eth0")))
 
-    within(here.outside, send)
+    run_in_netns(here.outside, send)
 
 
-def routes() -> list[str]:
+def advertised_route_interfaces() -> list[str]:
     return [
-        line.split()[-1] for line in ROUTES.read_text().splitlines() if int(line.split()[-2], 16) & 0x50000 == 0x50000
+        line.split()[-1]
+        for line in IPV6_ROUTE_TABLE.read_text().splitlines()
+        if int(line.split()[-2], 16) & 0x50000 == 0x50000
     ]
 
 
-def test_the_default_route_stays(here: Host) -> None:
+def test_advertised_default_route_survives_enabling_forwarding(here: Host) -> None:
     def is_learned() -> bool:
-        advertise(here)
-        return routes() == ["eth0"]
+        send_router_advertisement(here)
+        return advertised_route_interfaces() == ["eth0"]
 
     until(is_learned, "the route is learned")
-    links.prepare_host(ipv6=True)
-    assert routes() == ["eth0"]
+    links.enable_forwarding(ipv6=True)
+    assert advertised_route_interfaces() == ["eth0"]

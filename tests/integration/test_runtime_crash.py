@@ -14,9 +14,9 @@ from pathlib import Path
 import pytest
 
 from tests.harness import warm
-from tests.harness.bundles import Workshop, workshop
-from worker.runtime.base import Exit
-from worker.runtime.cgroups import hierarchies
+from tests.harness.bundles import RuntimeHarness, runtime_harness
+from worker.runtime.base import ExitStatus
+from worker.runtime.cgroups import cgroup_hierarchies
 from worker.runtime.conmon import ConmonRuntime
 
 SEED = int(os.environ.get("SEED", "0")) or random.SystemRandom().randrange(1 << 30)
@@ -25,12 +25,12 @@ REPO = Path(__file__).resolve().parents[2]
 
 
 @pytest.fixture
-async def shop() -> AsyncIterator[Workshop]:
-    async with workshop() as made:
+async def shop() -> AsyncIterator[RuntimeHarness]:
+    async with runtime_harness() as made:
         yield made
 
 
-def processes(folder: Path) -> list[str]:
+def processes_mentioning(folder: Path) -> list[str]:
     """Command lines that name `folder`."""
     found = []
     for path in Path("/proc").glob("[0-9]*/cmdline"):
@@ -43,7 +43,7 @@ def processes(folder: Path) -> list[str]:
     return found
 
 
-def work_and_die(shop: Workshop, delay: float) -> None:
+def run_child_and_kill(shop: RuntimeHarness, delay: float) -> None:
     """Let a victim work for `delay` seconds, then kill it."""
     argv = [sys.executable, "-m", "tests.harness.runtime_child", str(shop.folder), shop.settings.runtime]
     with warm.Popen(argv, cwd=REPO, stdout=subprocess.PIPE) as victim:
@@ -53,7 +53,7 @@ def work_and_die(shop: Workshop, delay: float) -> None:
         victim.send_signal(signal.SIGKILL)
 
 
-async def recover(shop: Workshop) -> None:
+async def recover_and_delete(shop: RuntimeHarness) -> None:
     """What the next daemon does."""
     runtime = ConmonRuntime(shop.settings)
     await runtime.start_up()
@@ -62,35 +62,37 @@ async def recover(shop: Workshop) -> None:
         if isinstance(seen, int):
             await runtime.kill("c", signal.SIGKILL)
             assert (await runtime.wait("c")).code == 137
-        elif isinstance(seen, Exit):
+        elif isinstance(seen, ExitStatus):
             assert seen.code == 137
         await runtime.delete("c", force=True)
     await runtime.close()
 
 
 @pytest.mark.slow
-async def test_nothing_is_left_whenever_the_daemon_is_killed(shop: Workshop) -> None:
+async def test_daemon_killed_at_any_point_leaks_nothing(shop: RuntimeHarness) -> None:
     print(f"seed {SEED}")  # noqa: T201 - to repeat a failure
     rng = random.Random(SEED)
     bundle = shop.bundle("c")
     bundle.mkdir(parents=True)
     (bundle / "config.json").write_text(json.dumps(shop.config("c", ["sleep", "1000"])))
     for _ in range(TRIES):
-        await asyncio.to_thread(work_and_die, shop, rng.random() * 0.15)
-        await recover(shop)
+        await asyncio.to_thread(run_child_and_kill, shop, rng.random() * 0.15)
+        await recover_and_delete(shop)
         assert list(shop.runtime.oci.root.iterdir()) == []
-        assert not any((mount / shop.settings.cgroup_root[1:]).exists() for mount in hierarchies().mounts())
+        assert not any(
+            (mount / shop.settings.cgroup_root[1:]).exists() for mount in cgroup_hierarchies().mount_points()
+        )
         left = {path.name for path in bundle.iterdir() if not path.name.startswith("log")}
         assert left <= {"config.json", "exit", "persist", "execs"}
         deadline = time.monotonic() + 10
-        while found := processes(shop.folder):
+        while found := processes_mentioning(shop.folder):
             assert time.monotonic() < deadline, found
             await asyncio.sleep(0.01)
 
 
-async def test_a_half_written_launch_file_is_no_run(shop: Workshop) -> None:
+async def test_recovery_discards_partially_written_launch_file(shop: RuntimeHarness) -> None:
     bundle = shop.bundle("c")
     bundle.mkdir(parents=True)
     (bundle / "launch.new").write_text('{"id": "c')
-    await recover(shop)
+    await recover_and_delete(shop)
     assert list(bundle.iterdir()) == []

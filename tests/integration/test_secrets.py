@@ -12,33 +12,33 @@ from urllib.parse import quote
 
 import pytest
 
-from manager.ca.roots import make_root
-from tests.harness.certificates import Authority
+from manager.ca.roots import generate_root
+from tests.harness.certificates import CertificateAuthority
 from tests.harness.daemon import REPO, Daemon, daemon
 from tests.harness.images import busybox_archive
 from tests.harness.machine import run
 from tests.harness.services import Services
-from tests.harness.traces import files
+from tests.harness.traces import unique_files
 from tests.harness.wait import until
 
-PLACES = (
+SECRET_SOURCES = (
     *("service", "build", "login", "wrong-login", "cache", "file", "passphrase"),
     *("git", "git-token", "add", "import", "context", "proxy", "stack", "stack-file"),
 )
-SERVER = "mkdir /srv; echo x >/srv/file; cd /srv; echo FROM busybox >Dockerfile; tar -cf x.tar *; exec httpd -f -p 127.0.0.1:8099 -h /srv"
-ANSWERS = (
+FILE_SERVER_SCRIPT = "mkdir /srv; echo x >/srv/file; cd /srv; echo FROM busybox >Dockerfile; tar -cf x.tar *; exec httpd -f -p 127.0.0.1:8099 -h /srv"
+SCANNED_API_PATHS = (
     *("info", "version", "events?since=0&until=1", "system/df", "images/json?all=1", "containers/json?all=1"),
     *("networks", "volumes", "services", "tasks", "nodes", "secrets", "configs", "shoal/v1/registry/usage", "metrics"),
     *("shoal/v1/cluster/stacks", "shoal/v1/cluster/stacks/shop"),
 )
 
 
-def mark(place: str) -> str:
+def secret_marker(place: str) -> str:
     """A value that is nowhere by chance."""
     return f"mark{place.replace('-', '')}0f5b1c7e"
 
 
-def forms(value: str) -> Iterator[str]:
+def encoded_forms(value: str) -> Iterator[str]:
     """The value as it is, and within whatever was encoded by Base64."""
     yield value
     for before in range(3):
@@ -50,11 +50,11 @@ def forms(value: str) -> Iterator[str]:
 def shoald(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
     """With a registry for who has an account, and a cache of one that is away."""
     folder = tmp_path_factory.mktemp("registry")
-    authority = Authority(folder / "ca")
+    authority = CertificateAuthority(folder / "ca")
     with daemon(start=False) as made:
         place = f"{made.address}:5443"
         certificate, key = authority.issue("registry", use="server", address=made.address)
-        (folder / "users").write_text(run("htpasswd", "-nbB", "-C", "4", "me", mark("login")))
+        (folder / "users").write_text(run("htpasswd", "-nbB", "-C", "4", "me", secret_marker("login")))
         (folder / "certs" / place).mkdir(parents=True)
         (folder / "certs" / place / "ca.crt").write_bytes(authority.file.read_bytes())
         made.flags = (
@@ -67,7 +67,7 @@ def shoald(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
                 "--registry-users",
                 str(folder / "users"),
             ),
-            *("--registry-caches", f"corp=http://me:{mark('cache')}@127.0.0.1:1"),
+            *("--registry-caches", f"corp=http://me:{secret_marker('cache')}@127.0.0.1:1"),
             *("--registry-certs", str(folder / "certs"), "--log-level", "debug"),
         )
         made.start()
@@ -75,10 +75,12 @@ def shoald(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
         yield made
 
 
-def test_no_secret_is_seen_again(shoald: Daemon, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_secrets_never_leak_to_disk_logs_or_api(
+    shoald: Daemon, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("DOCKER_CONFIG", f"{tmp_path}/docker")
     said = [shoald.shoal("swarm", "init", "--autolock", "--advertise-addr", shoald.address).stderr]
-    root, key = make_root()
+    root, key = generate_root()
     (tmp_path / "ca.pem").write_text(root)
     (tmp_path / "key.pem").write_text(key)
     rotated = shoald.shoal("swarm", "ca", "--rotate", f"--ca-cert={tmp_path}/ca.pem", f"--ca-key={tmp_path}/key.pem")
@@ -87,20 +89,28 @@ def test_no_secret_is_seen_again(shoald: Daemon, tmp_path: Path, monkeypatch: py
     swarm = json.loads(shoald.curl("/swarm"))
     tokens = [token.rpartition("-")[2] for token in swarm["JoinTokens"].values()]
     unlock = json.loads(shoald.curl("/swarm/unlockkey"))["UnlockKey"]
-    values = [*map(mark, PLACES), *tokens, unlock, unlock.removeprefix("SWMKEY-1-"), key.splitlines()[1]]
+    values = [
+        *map(secret_marker, SECRET_SOURCES),
+        *tokens,
+        unlock,
+        unlock.removeprefix("SWMKEY-1-"),
+        key.splitlines()[1],
+    ]
 
     with closing(Services(shoald)) as services:
-        said += _use(shoald, services, tmp_path) + _fetch(shoald, tmp_path)
-        said += _deploy(shoald, services, tmp_path)
-        said.append(_join(shoald, swarm["JoinTokens"]["Worker"], values))
-        shown = {path: shoald.curl(f"/{path}") for path in ANSWERS}
+        said += _use_secrets(shoald, services, tmp_path) + _fetch_with_credentials(shoald, tmp_path)
+        said += _deploy_with_secrets(shoald, services, tmp_path)
+        said.append(_join_and_check_node(shoald, swarm["JoinTokens"]["Worker"], values))
+        shown = {path: shoald.curl(f"/{path}") for path in SCANNED_API_PATHS}
         for kind, found in (("services", services.api.services()), ("tasks", services.api.tasks())):
             shown |= {f"{kind}/{one['ID']}": shoald.curl(f"/{kind}/{one['ID']}") for one in found}
         shown |= {c["Id"]: shoald.curl(f"/containers/{c['Id']}/json") for c in services.api.containers(all=True)}
         shown |= {"errors": "\n".join(said), "log": shoald.log.read_text(), "processes": run("ps", "-eo", "args")}
         shown["check"] = run(*shoald.inside("python", "-m", "shoal", "daemon", "--check", *shoald.flags), check=False)
         assert '"registry-caches"' in shown["check"]
-        (tmp_path / "shoald.toml").write_text(f'registry-caches = ["corp=http://me:{mark("file")}@127.0.0.1:1"]\n')
+        (tmp_path / "shoald.toml").write_text(
+            f'registry-caches = ["corp=http://me:{secret_marker("file")}@127.0.0.1:1"]\n'
+        )
         read = shoald.inside("python", "-m", "shoal", "daemon", "--check", "--config", str(tmp_path / "shoald.toml"))
         shown["file"] = run(*read)
         assert "127.0.0.1:1" in shown["file"]
@@ -109,56 +119,58 @@ def test_no_secret_is_seen_again(shoald: Daemon, tmp_path: Path, monkeypatch: py
             for name in ("built", "imported")
             for what in ("json", "history")
         }
-        (tmp_path / "passphrase").write_text(mark("passphrase"))
+        (tmp_path / "passphrase").write_text(secret_marker("passphrase"))
         (tmp_path / "backup").mkdir()
         kept = shoald.shoal(
             "cluster", "backup", "--passphrase-file", f"{tmp_path}/passphrase", f"{tmp_path}/backup/one"
         )
         assert kept.returncode == 0, kept.stderr
         patterns = tmp_path / "patterns"
-        patterns.write_text("\n".join(form for value in values for form in forms(value)))
+        patterns.write_text("\n".join(form for value in values for form in encoded_forms(value)))
         for name, text in shown.items():
             assert [value for value in patterns.read_text().split() if value in text] == [], name
-        assert _holds(tmp_path, patterns), "it finds what is there"
-        assert not _holds(shoald.root, patterns)
-        assert not _holds(tmp_path / "backup", patterns)
+        assert _grep_patterns(tmp_path, patterns), "it finds what is there"
+        assert not _grep_patterns(shoald.root, patterns)
+        assert not _grep_patterns(tmp_path / "backup", patterns)
         services.remove_all()
 
 
-def _holds(place: Path, patterns: Path) -> str:
+def _grep_patterns(place: Path, patterns: Path) -> str:
     """Where in the file, or below the folder, one of the patterns is."""
-    found = files(place) if place.is_dir() else [place]
+    found = unique_files(place) if place.is_dir() else [place]
     return run("grep", "-aoFHf", str(patterns), os.devnull, *map(str, found), check=False)
 
 
-def test_a_build_secret_lies_in_memory_while_it_is_used(shoald: Daemon, tmp_path: Path) -> None:
+def test_build_secret_stays_in_memory_while_in_use(shoald: Daemon, tmp_path: Path) -> None:
     context = tmp_path / "context"
     context.mkdir()
     (context / "Dockerfile").write_text("FROM busybox\nRUN --mount=type=secret,id=a,env=A sleep 98765\n")
-    (tmp_path / "value").write_text(mark("build"))
+    (tmp_path / "value").write_text(secret_marker("build"))
     command = [sys.executable, "-m", "shoal", "-H", shoald.url, "build", "--secret", f"id=a,src={tmp_path}/value"]
     with subprocess.Popen([*command, str(context)], cwd=REPO, stderr=subprocess.DEVNULL) as building:
         try:
             until(lambda: "\nsleep 98765\n" in run("ps", "-eo", "args"), "the step runs")
-            assert _holds(shoald.state, tmp_path / "value")
-            assert not _holds(shoald.root, tmp_path / "value")
-            assert mark("build") not in run("ps", "-eo", "args")
+            assert _grep_patterns(shoald.state, tmp_path / "value")
+            assert not _grep_patterns(shoald.root, tmp_path / "value")
+            assert secret_marker("build") not in run("ps", "-eo", "args")
         finally:
             building.terminate()
     until(lambda: "\nsleep 98765\n" not in run("ps", "-eo", "args"), "the step has ended")
 
 
-def _use(shoald: Daemon, services: Services, folder: Path) -> list[str]:
+def _use_secrets(shoald: Daemon, services: Services, folder: Path) -> list[str]:
     """Put a secret wherever one may be given, and work with it. What was said meanwhile."""
     place, own = f"{shoald.address}:5443", ("--config", str(folder / "docker"))
     image = f"{place}/app:1"
-    said = [shoald.docker(*own, "login", "-u", "me", "--password-stdin", place, stdin=mark("login"))]
+    said = [shoald.docker(*own, "login", "-u", "me", "--password-stdin", place, stdin=secret_marker("login"))]
     shoald.docker("tag", "busybox", image)
     said.append(shoald.docker(*own, "push", image))
-    wrong = shoald.docker_result("--config", str(folder / "x"), "login", "-u", "me", "-p", mark("wrong-login"), place)
+    wrong = shoald.docker_result(
+        "--config", str(folder / "x"), "login", "-u", "me", "-p", secret_marker("wrong-login"), place
+    )
     assert wrong.returncode == 1
 
-    shoald.docker("secret", "create", "own", "-", stdin=mark("service"))
+    shoald.docker("secret", "create", "own", "-", stdin=secret_marker("service"))
     create = (
         "service",
         "create",
@@ -176,56 +188,59 @@ def _use(shoald: Daemon, services: Services, folder: Path) -> list[str]:
     )
     said.append(shoald.docker(*own, *create))
     (task,) = services.until_running("web", 1)
-    assert services.exec(task, "cat", "/run/secrets/own") == mark("service")
+    assert services.exec(task, "cat", "/run/secrets/own") == secret_marker("service")
 
     script = '[ -n "$A" ] && [ "$(cat /run/secrets/a)" = "$A" ]'
     (folder / "Dockerfile").write_text(
         f"FROM busybox\nRUN --mount=type=secret,id=a,env=A --mount=type=secret,id=a {script}\n"
         "RUN --mount=type=secret,id=a,env=A exit 3\n"
     )
-    (folder / "value").write_text(mark("build"))
+    (folder / "value").write_text(secret_marker("build"))
     failed = shoald.shoal("build", "--secret", f"id=a,src={folder}/value", str(folder))
     assert "3" in failed.stderr
-    (folder / "Dockerfile").write_text(f"FROM busybox\nADD http://me:{mark('git')}@127.0.0.1:1/x.git /x\n")
+    (folder / "Dockerfile").write_text(f"FROM busybox\nADD http://me:{secret_marker('git')}@127.0.0.1:1/x.git /x\n")
     lost = shoald.shoal("build", str(folder))
     away = shoald.docker_result("pull", "localhost:5000/corp/app:1")
     assert 0 not in (failed.returncode, lost.returncode, away.returncode)
     return [*said, wrong.stderr, failed.stderr, failed.stdout, lost.stderr, away.stderr]
 
 
-def _fetch(shoald: Daemon, folder: Path) -> list[str]:
+def _fetch_with_credentials(shoald: Daemon, folder: Path) -> list[str]:
     """Let the daemon fetch what lies behind addresses with accounts, by a proxy with an account, and from git with a token."""
 
-    def address(place: str, port: int = 8099) -> str:
-        return f"http://me:{mark(place)}@127.0.0.1:{port}"
+    def url_with_credentials(place: str, port: int = 8099) -> str:
+        return f"http://me:{secret_marker(place)}@127.0.0.1:{port}"
 
-    shoald.docker("run", "-d", "--name", "server", "--network", "host", "busybox", "sh", "-c", SERVER)
+    shoald.docker("run", "-d", "--name", "server", "--network", "host", "busybox", "sh", "-c", FILE_SERVER_SCRIPT)
     until(lambda: run(*shoald.inside("curl", "-s", "http://127.0.0.1:8099/file"), check=False) == "x\n", "it serves")
-    proxy = ("--build-arg", f"HTTP_PROXY={address('proxy')}")
-    (folder / "Dockerfile").write_text(f'FROM busybox\nADD {address("add")}/file /file\nRUN [ -n "$HTTP_PROXY" ]\n')
+    proxy = ("--build-arg", f"HTTP_PROXY={url_with_credentials('proxy')}")
+    (folder / "Dockerfile").write_text(
+        f'FROM busybox\nADD {url_with_credentials("add")}/file /file\nRUN [ -n "$HTTP_PROXY" ]\n'
+    )
     built = shoald.shoal("build", "--no-cache", *proxy, "-t", "built", str(folder))
     assert built.returncode == 0, built.stderr
-    (folder / "token").write_text(mark("git-token"))
+    (folder / "token").write_text(secret_marker("git-token"))
     (folder / "Dockerfile").write_text("FROM busybox\nADD http://127.0.0.1:8099/x.git /x\n")
     lost = shoald.shoal("build", "--secret", f"id=GIT_AUTH_TOKEN,src={folder}/token", str(folder))
     assert "fetching http://127.0.0.1:8099/x.git failed" in lost.stderr
-    imported = shoald.docker("import", f"{address('import')}/x.tar", "imported")
-    away = shoald.docker_result("import", f"{address('import', 1)}/x.tar")
+    imported = shoald.docker("import", f"{url_with_credentials('import')}/x.tar", "imported")
+    away = shoald.docker_result("import", f"{url_with_credentials('import', 1)}/x.tar")
     assert away.returncode == 1
     remote = [
-        shoald.curl(f"/build?remote={quote(address('context', port) + '/x.tar')}", "-X", "POST") for port in (8099, 1)
+        shoald.curl(f"/build?remote={quote(url_with_credentials('context', port) + '/x.tar')}", "-X", "POST")
+        for port in (8099, 1)
     ]
     assert ["Successfully built" in one for one in remote] == [True, False], remote
     shoald.docker("rm", "-f", "server")
     return [*(one.stdout + one.stderr for one in (built, lost, away)), imported, *remote]
 
 
-def _deploy(shoald: Daemon, services: Services, folder: Path) -> list[str]:
+def _deploy_with_secrets(shoald: Daemon, services: Services, folder: Path) -> list[str]:
     """A compose project with secrets from its variables and from a file, twice: so it has revisions."""
     project = folder / "shop"
     project.mkdir()
-    (project / ".env").write_text(f"VALUE={mark('stack')}\n")
-    (project / "file").write_text(mark("stack-file"))
+    (project / ".env").write_text(f"VALUE={secret_marker('stack')}\n")
+    (project / "file").write_text(secret_marker("stack-file"))
     (project / "compose.yaml").write_text(
         f"services: {{app: {{image: '{shoald.address}:5443/app:1', command: sleep 98763, stop_signal: KILL, secrets: [one, two]}}}}\n"
         "secrets: {one: {environment: VALUE}, two: {file: ./file}}\n"
@@ -234,27 +249,29 @@ def _deploy(shoald: Daemon, services: Services, folder: Path) -> list[str]:
     assert [one.returncode for one in done] == [0, 0], done
     (task,) = services.until_running("shop_app", 1)
     assert "@sha256:" in task["Spec"]["ContainerSpec"]["Image"], "the node asked the registry with my account"
-    assert services.exec(task, "cat", "/run/secrets/one", "/run/secrets/two") == mark("stack") + mark("stack-file")
+    assert services.exec(task, "cat", "/run/secrets/one", "/run/secrets/two") == secret_marker("stack") + secret_marker(
+        "stack-file"
+    )
     return [one.stdout + one.stderr for one in done]
 
 
-def _join(shoald: Daemon, token: str, values: list[str]) -> str:
+def _join_and_check_node(shoald: Daemon, token: str, values: list[str]) -> str:
     """Another node joins, and forgets by what."""
     with daemon(beside=shoald) as other:
         said = other.docker("swarm", "join", "--token", token, f"{shoald.address}:2377")
         node = other.docker("info", "-f", "{{.Swarm.NodeID}}").strip()
         patterns = other.folder / "patterns"
-        patterns.write_text("\n".join(form for value in values for form in forms(value)))
-        assert not _holds(other.root, patterns)
-        assert not _holds(other.log, patterns)
+        patterns.write_text("\n".join(form for value in values for form in encoded_forms(value)))
+        assert not _grep_patterns(other.root, patterns)
+        assert not _grep_patterns(other.log, patterns)
         patterns.unlink()
         other.docker("swarm", "leave")
     until(lambda: shoald.docker_result("node", "rm", "--force", node).returncode == 0, "the node is removed")
     return said
 
 
-def test_the_environment_of_containers_is_not_in_the_process_list(shoald: Daemon) -> None:
-    value = mark("environment")
+def test_container_environment_is_not_in_process_list(shoald: Daemon) -> None:
+    value = secret_marker("environment")
     shoald.docker("run", "-d", "--name", "web", "-e", f"A={value}", "busybox", "sleep", "98765")
     shoald.docker("exec", "-d", "-e", f"B={value}", "web", "sleep", "98764")
     until(lambda: "\nsleep 98764\n" in run("ps", "-eo", "args"), "both run")
@@ -262,8 +279,8 @@ def test_the_environment_of_containers_is_not_in_the_process_list(shoald: Daemon
     shoald.docker("rm", "-f", "web")
 
 
-def test_another_key_of_the_cluster_takes_over(shoald: Daemon) -> None:
-    def known() -> tuple[str, list[str]]:
+def test_cluster_key_rotation_keeps_secrets_and_join_tokens(shoald: Daemon) -> None:
+    def stored_keys() -> tuple[str, list[str]]:
         """The cluster's key and the others that the node holds, as they lie on its disk."""
         keys = json.loads((shoald.root / "swarm" / "identity.json").read_bytes())["keys"]
         return keys["cluster"], keys.get("others", [])
@@ -272,7 +289,7 @@ def test_another_key_of_the_cluster_takes_over(shoald: Daemon) -> None:
     shoald.docker("swarm", "update", "--autolock=false")
     until(lambda: json.loads((shoald.root / "swarm" / "identity.json").read_bytes()).get("keys"), "nothing is locked")
     shoald.docker("secret", "create", "kept", "-", stdin="hush")
-    before, _ = known()
+    before, _ = stored_keys()
     tokens = json.loads(shoald.curl("/swarm"))["JoinTokens"]
     rotated = shoald.shoal("swarm", "rotate-key")
     assert rotated.returncode == 0, rotated.stderr
@@ -284,6 +301,6 @@ def test_another_key_of_the_cluster_takes_over(shoald: Daemon) -> None:
         (task,) = services.until_running("after", 1)
         assert services.exec(task, "cat", "/run/secrets/kept") == "hush"
         services.remove_all()
-    after, others = known()
+    after, others = stored_keys()
     assert before in (after, *others)
     assert len({after, *others}) == 2

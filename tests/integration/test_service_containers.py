@@ -6,7 +6,7 @@ from tests.harness.services import WEB, Services
 from tests.harness.wait import until
 
 
-def test_a_container_has_what_its_service_asks_for(services: Services) -> None:
+def test_extended_service_options_reach_container(services: Services) -> None:
     asked = {
         "UTSMode": "host",
         "Runtime": "runc",
@@ -27,7 +27,7 @@ def test_a_container_has_what_its_service_asks_for(services: Services) -> None:
     assert (host["Annotations"], host["DeviceCgroupRules"]) == ({"org.example": "1"}, ["c 1:3 mr"])
 
 
-def test_a_chosen_name_goes_from_task_to_task_and_leads_there(services: Services) -> None:
+def test_container_name_resolves_and_passes_to_replacement_task(services: Services) -> None:
     services.daemon.docker("network", "create", "-d", "overlay", "--internal", "inner")
     inner = {"Networks": [{"Target": "inner"}]}
     services.create_of({"ContainerName": "my-db"}, Name="db", TaskTemplate=inner)
@@ -51,7 +51,7 @@ def test_a_chosen_name_goes_from_task_to_task_and_leads_there(services: Services
     services.daemon.docker("network", "rm", "inner")
 
 
-def test_a_port_at_one_address_is_open_there_alone(services: Services) -> None:
+def test_port_with_host_ip_listens_only_on_that_address(services: Services) -> None:
     port = {"TargetPort": 80, "PublishedPort": 8085, "PublishMode": "host", "HostIP": "127.0.0.1"}
     services.create_of({"Command": [*WEB]}, Name="web", EndpointSpec={"Ports": [port]})
     services.until_running("web", 1)
@@ -59,7 +59,7 @@ def test_a_port_at_one_address_is_open_there_alone(services: Services) -> None:
     assert services.fetch(8085, services.daemon.address) == ""
 
 
-def test_a_service_waits_until_another_one_is_healthy(services: Services) -> None:
+def test_service_waits_for_healthy_dependency(services: Services) -> None:
     needs = [{"Service": "db", "Condition": "healthy"}]
     services.create_of({}, Name="web", DependsOn=needs)
     check = {"Test": ["CMD", "test", "-e", "/tmp/up"], "Interval": 100_000_000, "Retries": 1000}
@@ -71,7 +71,7 @@ def test_a_service_waits_until_another_one_is_healthy(services: Services) -> Non
     services.until_running("web", 1)
 
 
-def test_commands_run_after_the_start_and_before_the_stop(services: Services) -> None:
+def test_post_start_and_pre_stop_hooks_run(services: Services) -> None:
     services.daemon.docker("volume", "create", "diary")
     asked = {
         "Mounts": [{"Type": "volume", "Source": "diary", "Target": "/diary"}],
@@ -94,7 +94,7 @@ def test_commands_run_after_the_start_and_before_the_stop(services: Services) ->
     services.daemon.docker("volume", "rm", "diary")
 
 
-def test_a_task_fails_with_a_command_after_its_start(services: Services) -> None:
+def test_failed_post_start_hook_fails_task(services: Services) -> None:
     services.create_of({"PostStart": [{"Command": ["sh", "-c", "echo no licence; exit 3"]}]}, Name="app")
     task = until(lambda: next((t for t in services.tasks("app") if t["Status"]["State"] == "failed"), None), "it fails")
     assert task is not None
@@ -109,7 +109,7 @@ def test_a_task_fails_with_a_command_after_its_start(services: Services) -> None
     )
 
 
-def test_commands_run_with_a_restart(services: Services) -> None:
+def test_hooks_run_on_container_restart(services: Services) -> None:
     asked = {
         "PostStart": [{"Command": ["sh", "-c", "echo started >>/log"]}],
         "PreStop": [{"Command": ["sh", "-c", "test ! -e /busy && echo stopping >>/log"]}],
@@ -132,7 +132,7 @@ def test_commands_run_with_a_restart(services: Services) -> None:
     assert "`shoal start app`" in services.daemon.docker_result("start", id).stderr
 
 
-def test_a_failed_command_before_the_stop_puts_it_off(services: Services) -> None:
+def test_failed_pre_stop_hook_postpones_stop(services: Services) -> None:
     asked = {"PreStop": [{"Command": ["rm", "/tmp/idle"]}]}
     services.create_of(asked, Name="app")
     [task] = services.until_running("app", 1)
@@ -144,7 +144,7 @@ def test_a_failed_command_before_the_stop_puts_it_off(services: Services) -> Non
     until(lambda: not services.containers("app", all=True), "it is stopped by the next try")
 
 
-def test_a_daemon_that_ends_meanwhile_gives_the_task_up(services: Services) -> None:
+def test_daemon_crash_during_post_start_hook_fails_task(services: Services) -> None:
     services.create_of({"PostStart": [{"Command": ["sleep", "1000"]}]}, Name="app")
     [container] = until(lambda: services.containers("app"), "the container runs")
     services.daemon.kill()

@@ -14,7 +14,7 @@ from tests.harness.wait import until
 SEED = 20240501
 
 
-def test_a_manager_that_dies_is_started_again_and_touches_no_task(services: Services) -> None:
+def test_killed_manager_restarts_without_disturbing_running_tasks(services: Services) -> None:
     services.create("web", "--replicas", "3")
     before = services.until_running("web", 3)
     killed = services.daemon.manager()
@@ -28,7 +28,7 @@ def test_a_manager_that_dies_is_started_again_and_touches_no_task(services: Serv
 
 
 @pytest.mark.slow
-def test_a_daemon_killed_at_any_moment_of_scaling_converges_and_leaks_nothing(services: Services) -> None:
+def test_daemon_killed_while_scaling_converges_without_leaks(services: Services) -> None:
     dice = random.Random(SEED)
     services.create("web", "--replicas", "1")
     for _ in range(8):
@@ -41,7 +41,7 @@ def test_a_daemon_killed_at_any_moment_of_scaling_converges_and_leaks_nothing(se
     until(lambda: len(services.containers("web")) == replicas, "as many containers as replicas")
 
 
-def test_a_service_removed_while_no_daemon_ran_to_end_it(services: Services) -> None:
+def test_service_removal_completes_after_daemon_crash(services: Services) -> None:
     services.create("web", "--replicas", "3")
     services.until_running("web", 3)
     services.daemon.docker("service", "rm", "web")
@@ -50,7 +50,7 @@ def test_a_service_removed_while_no_daemon_ran_to_end_it(services: Services) -> 
     until(lambda: not services.containers("web", all=True), "the containers are gone")
 
 
-def test_a_drained_node_gives_its_tasks_up_and_takes_them_back(services: Services) -> None:
+def test_drained_node_stops_tasks_and_runs_them_when_reactivated(services: Services) -> None:
     node = services.api.nodes()[0]["ID"]
     services.create("web", "--replicas", "2")
     services.until_running("web", 2)
@@ -60,7 +60,7 @@ def test_a_drained_node_gives_its_tasks_up_and_takes_them_back(services: Service
     services.until_running("web", 2)
 
 
-def test_a_task_that_ignores_its_signal_is_killed_after_its_grace_period(services: Services) -> None:
+def test_task_ignoring_stop_signal_is_killed_after_grace_period(services: Services) -> None:
     stubborn = ("sh", "-c", "trap '' TERM; while true; do sleep 1; done")
     services.create("web", "--stop-signal", "TERM", "--stop-grace-period", "1s", command=stubborn)
     [task] = services.until_running("web", 1)
@@ -70,7 +70,7 @@ def test_a_task_that_ignores_its_signal_is_killed_after_its_grace_period(service
     )
 
 
-def test_a_crash_loop_waits_its_delay_between_tries(services: Services) -> None:
+def test_crash_loop_runs_one_attempt_at_a_time(services: Services) -> None:
     services.create("bad", "--restart-delay", "400ms", command=("false",))
     until(lambda: len(services.tasks("bad")) >= 3, "three tries")
     ends = sorted(task["Status"]["Timestamp"] for task in services.tasks("bad") if task["Status"]["State"] == "failed")
@@ -78,7 +78,7 @@ def test_a_crash_loop_waits_its_delay_between_tries(services: Services) -> None:
     assert len(begins) - len(ends) <= 1
 
 
-def test_a_command_that_does_not_exist_fails_with_a_sentence(services: Services) -> None:
+def test_missing_command_fails_task_with_clear_error(services: Services) -> None:
     services.create("bad", "--restart-condition", "none", command=("/no/such/program",))
     task = until(
         lambda: next((t for t in services.tasks("bad") if t["Status"]["State"] == "failed"), None), "it failed"
@@ -87,7 +87,7 @@ def test_a_command_that_does_not_exist_fails_with_a_sentence(services: Services)
     assert "/no/such/program" in task["Status"]["Err"]
 
 
-def test_a_task_over_its_memory_limit_says_so(services: Services) -> None:
+def test_task_over_memory_limit_reports_out_of_memory(services: Services) -> None:
     eat = ("sh", "-c", "tail /dev/zero")
     services.create("fat", "--limit-memory", "16m", "--restart-condition", "none", command=eat)
     task = until(
@@ -96,7 +96,7 @@ def test_a_task_over_its_memory_limit_says_so(services: Services) -> None:
     assert task["Status"]["Err"] == "task: non-zero exit (137): out of memory"
 
 
-def test_force_replaces_every_task(services: Services) -> None:
+def test_forced_update_replaces_every_task(services: Services) -> None:
     services.create("web", "--replicas", "2", "--update-parallelism", "0", "--update-monitor", "100ms")
     before = services.until_running("web", 2)
     services.update("web", "--force")
@@ -104,7 +104,7 @@ def test_force_replaces_every_task(services: Services) -> None:
     services.until_running("web", 2, lambda task: task["ID"] not in old)
 
 
-def test_an_update_of_an_old_version_is_refused(services: Services) -> None:
+def test_update_with_stale_version_is_rejected(services: Services) -> None:
     services.create("web")
     services.until_running("web", 1)
     shown = services.inspect("web")
@@ -125,7 +125,7 @@ def test_a_named_volume_outlives_its_tasks(services: Services) -> None:
     services.daemon.docker("volume", "rm", "data")
 
 
-def test_logs_are_followed_over_replacements(services: Services) -> None:
+def test_log_follow_continues_with_replacement_task(services: Services) -> None:
     services.create("talk", command=("sh", "-c", "echo hello; exec sleep 100000"))
     [first] = services.until_running("talk", 1)
     with services.client("service", "logs", "--follow", "--raw", "talk") as shown:

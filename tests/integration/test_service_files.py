@@ -30,7 +30,7 @@ def test_secrets_and_configs_are_files_with_owner_and_mode(services: Services) -
     docker("config", "rm", "settings")
 
 
-def test_a_secret_is_rotated_by_a_new_one_under_the_old_name(services: Services) -> None:
+def test_secret_is_rotated_by_mounting_new_one_at_same_target(services: Services) -> None:
     docker = services.daemon.docker
     docker("secret", "create", "key.1", "-", stdin="one")
     docker("secret", "create", "key.2", "-", stdin="two")
@@ -45,7 +45,7 @@ def test_a_secret_is_rotated_by_a_new_one_under_the_old_name(services: Services)
     docker("secret", "rm", "key.2")
 
 
-def test_secrets_never_lie_on_the_disk_and_never_leave_by_the_api(services: Services) -> None:
+def test_secrets_are_not_written_to_disk_or_returned_by_api(services: Services) -> None:
     docker = services.daemon.docker
     docker("secret", "create", "deep", "-", stdin="do-not-write-me")
     with services.service("app", "--secret", "deep"):
@@ -60,7 +60,7 @@ def test_secrets_never_lie_on_the_disk_and_never_leave_by_the_api(services: Serv
     docker("secret", "rm", "deep")
 
 
-def test_templates_in_configs(services: Services) -> None:
+def test_config_templates_are_expanded(services: Services) -> None:
     docker = services.daemon.docker
     text = 'name={{.Service.Name}} slot={{.Task.Slot}} level={{env "LEVEL"}}'
     docker("config", "create", "--template-driver", "golang", "templated", "-", stdin=text)
@@ -70,7 +70,7 @@ def test_templates_in_configs(services: Services) -> None:
     docker("config", "rm", "templated")
 
 
-def test_secrets_survive_a_daemon_that_dies(services: Services) -> None:
+def test_secrets_survive_daemon_crash(services: Services) -> None:
     docker = services.daemon.docker
     docker("secret", "create", "stay", "-", stdin="still here")
     with services.service("app", "--secret", "stay"):

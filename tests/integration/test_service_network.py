@@ -4,16 +4,16 @@ import subprocess
 from collections import Counter
 
 from tests.harness.services import WEB, Services
-from tests.harness.visitor import visitor
+from tests.harness.visitor import continuous_requests
 from tests.harness.wait import until
 
 # Answers with its version; told to stop, it first finishes what has come in.
-PATIENT_WEB = (
+GRACEFUL_WEB_COMMAND = (
     "sh", "-c", 'trap "sleep .3; exit" TERM; mkdir /www; echo $V >/www/index.html; httpd -f -p 80 -h /www & wait; wait',
 )  # fmt: skip
 
 
-def answers(services: Services, port: int, count: int, host: str = "127.0.0.1") -> Counter[str]:
+def count_responses(services: Services, port: int, count: int, host: str = "127.0.0.1") -> Counter[str]:
     return Counter(services.fetch(port, host).strip() for _ in range(count))
 
 
@@ -23,14 +23,14 @@ def test_a_published_port_is_balanced_over_all_tasks(services: Services) -> None
     ):
         tasks = services.until_running("web", 3)
         names = {f"web-{task['Slot']}" for task in tasks}
-        until(lambda: set(answers(services, 8081, 6)) == names, "all three tasks answer, and nobody else")
-        by_address = answers(services, 8081, 30, services.daemon.address)
+        until(lambda: set(count_responses(services, 8081, 6)) == names, "all three tasks answer, and nobody else")
+        by_address = count_responses(services, 8081, 30, services.daemon.address)
         assert set(by_address) == names
         assert min(by_address.values()) >= 3
         assert services.inspect("web")["Endpoint"]["Ports"][0]["PublishedPort"] == 8081
 
 
-def test_a_published_port_answers_from_outside(services: Services) -> None:
+def test_published_port_is_reachable_from_outside(services: Services) -> None:
     daemon = services.daemon
     with services.service("web", "--publish", "8082:80", command=WEB):
         services.until_running("web", 1)
@@ -42,7 +42,7 @@ def test_a_published_port_answers_from_outside(services: Services) -> None:
         )
 
 
-def test_a_port_chosen_by_the_cluster_is_shown_and_answers(services: Services) -> None:
+def test_auto_assigned_port_is_reported_and_reachable(services: Services) -> None:
     with services.service("web", "--publish", "80", command=WEB):
         services.until_running("web", 1)
         port = services.inspect("web")["Endpoint"]["Ports"][0]["PublishedPort"]
@@ -50,7 +50,7 @@ def test_a_port_chosen_by_the_cluster_is_shown_and_answers(services: Services) -
         until(lambda: services.fetch(port), "the chosen port answers")
 
 
-def test_a_port_that_is_taken_by_a_service_is_refused(services: Services) -> None:
+def test_port_used_by_another_service_is_rejected(services: Services) -> None:
     with services.service("one", "--publish", "8083:80", command=WEB):
         words = (
             "service",
@@ -68,13 +68,13 @@ def test_a_port_that_is_taken_by_a_service_is_refused(services: Services) -> Non
         assert "port '8083' is already in use by service 'one'" in refused.stderr
 
 
-def test_nobody_outside_notices_a_rolling_update(services: Services) -> None:
+def test_rolling_update_drops_no_requests(services: Services) -> None:
     options = ("--replicas", "2", "--publish", "8084:80", "--update-order", "start-first", "--update-monitor", "100ms")
     health = ("--health-cmd", "wget -qO- http://127.0.0.1/", "--health-interval", "100ms", "--stop-signal", "TERM")
-    with services.service("web", *options, *health, "--env", "V=1", command=PATIENT_WEB):
+    with services.service("web", *options, *health, "--env", "V=1", command=GRACEFUL_WEB_COMMAND):
         services.until_running("web", 2)
         until(lambda: services.fetch(8084), "the service answers")
-        with visitor(services.daemon, 8084) as visit:
+        with continuous_requests(services.daemon, 8084) as visit:
             for version in ("2", "3"):
                 services.update("web", "--env-add", f"V={version}")
                 services.until_running("web", 2, lambda task, env=f"V={version}": env in services.environment(task))
@@ -84,7 +84,7 @@ def test_nobody_outside_notices_a_rolling_update(services: Services) -> None:
         assert sum(visit.answers.values()) > 100
 
 
-def test_host_mode_ports_are_the_tasks_own(services: Services) -> None:
+def test_host_mode_port_is_reachable_and_reported_on_task(services: Services) -> None:
     with services.service("web", "--publish", "mode=host,target=80,published=8085", command=WEB):
         [task] = services.until_running("web", 1)
         until(lambda: services.fetch(8085), "the host's port answers")
@@ -92,7 +92,7 @@ def test_host_mode_ports_are_the_tasks_own(services: Services) -> None:
         assert (port["TargetPort"], port["PublishedPort"], port["PublishMode"]) == (80, 8085, "host")
 
 
-def test_services_find_each_other_by_name_on_their_network(services: Services) -> None:
+def test_services_resolve_each_other_on_shared_network(services: Services) -> None:
     services.daemon.docker("network", "create", "--driver", "overlay", "mesh")
     with (
         services.service(
@@ -110,14 +110,14 @@ def test_services_find_each_other_by_name_on_their_network(services: Services) -
         assert services.resolve(app, "tasks.db") == addresses
         until(lambda: len(services.resolve(backends[0], "front")) == 1, "the alias of app leads to its VIP")
 
-        def all_answer() -> bool:
+        def all_tasks_respond() -> bool:
             return {services.exec(app, "wget", "-qO-", f"http://{vip}/").strip() for _ in range(6)} == names
 
-        until(all_answer, "the VIP of db leads to both tasks")
+        until(all_tasks_respond, "the VIP of db leads to both tasks")
     services.daemon.docker("network", "rm", "mesh")
 
 
-def test_dnsrr_gives_the_addresses_of_the_tasks(services: Services) -> None:
+def test_dnsrr_resolves_to_task_addresses(services: Services) -> None:
     services.daemon.docker("network", "create", "--driver", "overlay", "plain")
     with services.service("db", "--network", "plain", "--replicas", "2", "--endpoint-mode", "dnsrr"):
         tasks = services.until_running("db", 2)
@@ -127,7 +127,7 @@ def test_dnsrr_gives_the_addresses_of_the_tasks(services: Services) -> None:
     services.daemon.docker("network", "rm", "plain")
 
 
-def test_the_host_network(services: Services) -> None:
+def test_service_runs_on_host_network(services: Services) -> None:
     with services.service("web", "--network", "host", command=("httpd", "-f", "-p", "8086", "-h", "/etc")):
         services.until_running("web", 1)
         command = services.daemon.inside("curl", "-sS", "http://127.0.0.1:8086/passwd")

@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.clients import newer_docker
+from tests.harness.clients import requires_docker_23
 from tests.harness.services import WEB, Services
 from tests.harness.wait import until
 
 
-@newer_docker
+@requires_docker_23
 def test_create_scale_and_remove(services: Services) -> None:
     services.create("web", "--replicas", "2", "--label", "tier=front", "--container-label", "a=b", "--env", "X=1")
     tasks = services.until_running("web", 2)
@@ -52,7 +52,7 @@ def test_ps_shows_history_with_errors(services: Services) -> None:
     assert services.tasks("bad")[0]["Status"]["ContainerStatus"]["ExitCode"] == 3
 
 
-def test_ps_shows_what_a_task_said_last(services: Services) -> None:
+def test_task_error_includes_last_output(services: Services) -> None:
     services.create("bad", "--restart-condition", "none", command=("sh", "-c", "echo no such table >&2; exit 3"))
     until(lambda: [t["Status"]["State"] for t in services.tasks("bad")] == ["failed"], "it failed")
     assert services.tasks("bad")[0]["Status"]["Err"] == "task: non-zero exit (3): no such table"
@@ -87,7 +87,7 @@ def test_a_removed_container_is_replaced(services: Services) -> None:
     assert second["Slot"] == first["Slot"]
 
 
-def test_a_completed_task_is_left_where_the_policy_says_so(services: Services) -> None:
+def test_completed_task_is_not_restarted_with_condition_none(services: Services) -> None:
     services.create("once", "--restart-condition", "none", command=("true",))
     until(lambda: [t["Status"]["State"] for t in services.tasks("once")] == ["complete"], "the task completed")
 
@@ -168,13 +168,13 @@ def test_a_replicated_job_runs_to_completion(services: Services) -> None:
     services.create("job", "--mode", "replicated-job", "--replicas", "3", "--max-concurrent", "2",
                     "--restart-condition", "on-failure", command=("true",))  # fmt: skip
 
-    def complete() -> bool:
+    def is_complete() -> bool:
         return [task["Status"]["State"] for task in services.tasks("job")].count("complete") == 3
 
-    until(complete, "three tasks completed")
+    until(is_complete, "three tasks completed")
 
 
-def test_constraints_hold_tasks_back_and_say_why(services: Services) -> None:
+def test_unmet_constraint_keeps_task_pending_with_reason(services: Services) -> None:
     services.create("picky", "--constraint", "node.labels.disk==ssd")
     task = until(
         lambda: next((t for t in services.tasks("picky") if t["Status"].get("Err")), None), "a reason is given"
@@ -187,7 +187,7 @@ def test_constraints_hold_tasks_back_and_say_why(services: Services) -> None:
     services.daemon.docker("node", "update", "--label-rm", "disk", node)
 
 
-def test_reservations_beyond_the_node_are_not_placed(services: Services) -> None:
+def test_reservation_above_node_capacity_is_not_scheduled(services: Services) -> None:
     services.create("huge", "--reserve-memory", "4096g")
     task = until(lambda: next((t for t in services.tasks("huge") if t["Status"].get("Err")), None), "a reason is given")
     assert "memory: wants" in task["Status"]["Err"]
@@ -216,7 +216,7 @@ def test_templates_limits_and_hosts_reach_the_container(services: Services) -> N
     assert f"WHERE={node}" in services.exec(task, "env")
 
 
-def test_each_slot_has_a_folder_of_a_volume(services: Services) -> None:
+def test_templated_subpath_gives_each_slot_its_own_directory(services: Services) -> None:
     options = {"Subpath": "slots/{{.Task.Slot}}"}
     mount = {"Type": "volume", "Source": "parts", "Target": "/part", "VolumeOptions": options}
     command = ["sh", "-c", "hostname >>/part/name; exec sleep 100000"]
@@ -229,21 +229,21 @@ def test_each_slot_has_a_folder_of_a_volume(services: Services) -> None:
     services.daemon.docker("volume", "rm", "parts")
 
 
-def test_logs_of_a_service(services: Services) -> None:
+def test_service_logs_include_all_tasks_and_both_streams(services: Services) -> None:
     services.create("talk", "--replicas", "2", command=("sh", "-c", "echo out; echo err >&2; exec sleep 1000"))
     tasks = services.until_running("talk", 2)
 
-    def complete() -> str | None:
+    def complete_output() -> str | None:
         result = services.daemon.docker_result("service", "logs", "--timestamps", "talk")
         return result.stdout if result.stdout.count("out") == 2 and result.stderr.count("err") == 2 else None
 
-    shown = until(complete, "both tasks' lines on both streams")
+    shown = until(complete_output, "both tasks' lines on both streams")
     assert {line.split()[1].split("@")[0].split(".")[1] for line in shown.splitlines()} == {"1", "2"}
     one = services.daemon.docker("service", "logs", "--raw", tasks[0]["ID"])
     assert one == "out\n"
 
 
-def test_names_that_are_taken_and_specs_that_are_wrong_are_refused(services: Services) -> None:
+def test_duplicate_names_and_invalid_specs_are_rejected(services: Services) -> None:
     services.create("web")
     again = services.daemon.docker_result("service", "create", "--detach", "--name", "web", "busybox:latest")
     assert again.returncode != 0
@@ -254,7 +254,7 @@ def test_names_that_are_taken_and_specs_that_are_wrong_are_refused(services: Ser
     assert "no such service: absent" in absent.stderr.lower()
 
 
-def test_nothing_of_a_daemons_death_shows_in_running_tasks(services: Services) -> None:
+def test_running_tasks_survive_daemon_crash(services: Services) -> None:
     services.create("web", "--replicas", "3")
     before = services.until_running("web", 3)
     services.daemon.kill()
@@ -265,7 +265,7 @@ def test_nothing_of_a_daemons_death_shows_in_running_tasks(services: Services) -
     assert {task["ID"] for task in after} == {task["ID"] for task in before}
 
 
-def test_tasks_that_died_while_no_daemon_ran_are_replaced(services: Services) -> None:
+def test_tasks_that_died_while_daemon_was_down_are_replaced(services: Services) -> None:
     services.create("web", "--replicas", "2")
     before = services.until_running("web", 2)
     services.daemon.kill()
@@ -275,7 +275,7 @@ def test_tasks_that_died_while_no_daemon_ran_are_replaced(services: Services) ->
     assert before[1]["ID"] in {task["ID"] for task in after}
 
 
-def test_a_tasks_container_is_restarted_in_its_place(services: Services) -> None:
+def test_task_container_restarts_in_place(services: Services) -> None:
     services.create("web", command=("sh", "-c", "echo run | tee -a /runs; exec sleep 100000"))
     [task] = services.until_running("web", 1)
     id = task["Status"]["ContainerStatus"]["ContainerID"]
@@ -293,7 +293,7 @@ def test_a_tasks_container_is_restarted_in_its_place(services: Services) -> None
     services.remove("web")
 
 
-def test_a_restarted_container_is_reached_as_before(services: Services) -> None:
+def test_restarted_container_stays_reachable(services: Services) -> None:
     services.daemon.docker("network", "create", "-d", "overlay", "app")
     services.create("web", "--network", "app", "--publish", "8093:80", command=WEB)
     services.create("other", "--network", "app")
@@ -307,7 +307,7 @@ def test_a_restarted_container_is_reached_as_before(services: Services) -> None:
     until(lambda: services.daemon.docker_result("network", "rm", "app").returncode == 0, "the network is free")
 
 
-def test_a_service_goes_while_its_container_is_restarted(services: Services) -> None:
+def test_service_can_be_removed_during_container_restart(services: Services) -> None:
     deaf = ("sh", "-c", "trap '' TERM; while :; do sleep 0.1; done")
     services.create("web", "--stop-signal", "TERM", "--stop-grace-period", "2s", command=deaf)
     [task] = services.until_running("web", 1)

@@ -14,38 +14,38 @@ import pytest
 from examples.lab.hosts import Host
 from examples.lab.layout import OUTSIDE, LabError
 from tests.harness.images import busybox_layer, layer
-from tests.harness.lab import Formed, ask
+from tests.harness.lab import ClusterLab, call_host_api
 from tests.harness.lab import lab as make
-from tests.harness.traces import holding
+from tests.harness.traces import files_containing
 from tests.harness.upstream import UPSTREAM, Upstream, upstream
 from tests.harness.wait import until
 
-PRIVATE = f"{OUTSIDE}:5001"
-ACCOUNT = ("me", "right")
+PRIVATE_REGISTRY = f"{OUTSIDE}:5001"
+CREDENTIALS = ("me", "right")
 MEGABYTE = 1_000_000
 
 
 @pytest.fixture(scope="module")
-def lab() -> Iterator[Formed]:
+def lab() -> Iterator[ClusterLab]:
     with make(3, 2, "--insecure-registries", OUTSIDE) as made:
-        until(lambda: all(peer_ports(made.host("manager1"))), "all nodes are known to serve blobs")
+        until(lambda: all(peer_addresses(made.host("manager1"))), "all nodes are known to serve blobs")
         yield made
 
 
-def peer_ports(host: Host) -> list[str]:
+def peer_addresses(host: Host) -> list[str]:
     """Where the managers know the nodes to serve blobs; empty texts where they do not."""
-    return [node["Description"].get("Peers", "") for node in ask(host, "/nodes")]
+    return [node["Description"].get("Peers", "") for node in call_host_api(host, "/nodes")]
 
 
 @pytest.fixture(scope="module")
-def registry(lab: Formed) -> Iterator[Upstream]:
+def registry(lab: ClusterLab) -> Iterator[Upstream]:
     with upstream(lab) as made:
         yield made
 
 
 @pytest.fixture(scope="module")
-def private(lab: Formed) -> Iterator[Upstream]:
-    with upstream(lab, PRIVATE, account=ACCOUNT) as made:
+def private(lab: ClusterLab) -> Iterator[Upstream]:
+    with upstream(lab, PRIVATE_REGISTRY, account=CREDENTIALS) as made:
         yield made
 
 
@@ -56,20 +56,20 @@ def good() -> set[tuple[int, ...]]:
 
 
 @pytest.fixture(autouse=True)
-def whole(lab: Formed, registry: Upstream, good: set[tuple[int, ...]]) -> Iterator[None]:
+def whole(lab: ClusterLab, registry: Upstream, good: set[tuple[int, ...]]) -> Iterator[None]:
     """Every test finds all in order, and leaves only good blobs behind."""
     yield
     restore_hosts(lab)
     registry.forget()
     for host in lab.hosts:
-        for blob in blobs(host).iterdir():
+        for blob in blob_directory(host).iterdir():
             now = blob.stat()
             if (file := (now.st_dev, now.st_ino, now.st_size, now.st_mtime_ns, now.st_ctime_ns)) not in good:
                 assert hashlib.sha256(blob.read_bytes()).hexdigest() == blob.name
                 good.add(file)
 
 
-def restore_hosts(lab: Formed) -> None:
+def restore_hosts(lab: ClusterLab) -> None:
     lab.heal()
     for host in lab.hosts:
         host.start()
@@ -77,7 +77,7 @@ def restore_hosts(lab: Formed) -> None:
 
 
 @pytest.fixture
-def restore_sharing(lab: Formed, registry: Upstream) -> Iterator[None]:
+def restore_sharing(lab: ClusterLab, registry: Upstream) -> Iterator[None]:
     """Wait afterwards until all hosts share blobs again: a node can be listed as ready before it has a new session."""
     yield
     restore_hosts(lab)
@@ -90,11 +90,11 @@ def restore_sharing(lab: Formed, registry: Upstream) -> Iterator[None]:
     until(is_fetched_once, "all hosts share blobs again", timeout=60)
 
 
-def blobs(host: Host) -> Path:
+def blob_directory(host: Host) -> Path:
     return host.root / "var/lib/shoal/images/blobs/sha256"
 
 
-def arrived(host: Host) -> int:
+def partial_bytes(host: Host) -> int:
     """Bytes of blobs that are still arriving at a host."""
     size = 0
     for part in (host.root / "var/lib/shoal/images/parts").iterdir():
@@ -111,11 +111,11 @@ def pull(host: Host, name: str, registry: str = UPSTREAM) -> None:
     host.docker("pull", "--quiet", f"{registry}/{name}")
 
 
-def has(host: Host, name: str) -> bool:
-    return bool(ask(host, "/images/json", filters={"reference": [f"{UPSTREAM}/{name}"]}))
+def has_image(host: Host, name: str) -> bool:
+    return bool(call_host_api(host, "/images/json", filters={"reference": [f"{UPSTREAM}/{name}"]}))
 
 
-def test_all_hosts_pull_at_once_and_the_upstream_sees_each_blob_once(lab: Formed, registry: Upstream) -> None:
+def test_concurrent_pulls_fetch_each_blob_from_upstream_once(lab: ClusterLab, registry: Upstream) -> None:
     registry.push("all:1", [random_layer(f"f{n}", 2 * MEGABYTE) for n in range(5)])
     lab.each(lambda host: pull(host, "all:1"))
     fetched = registry.fetched()
@@ -129,46 +129,46 @@ def test_all_hosts_pull_at_once_and_the_upstream_sees_each_blob_once(lab: Formed
     assert not registry.fetched(), "another node has it all"
 
 
-def test_all_hosts_remove_an_image_and_pull_it_again_at_once(lab: Formed, registry: Upstream) -> None:
+def test_concurrent_pulls_succeed_after_all_hosts_remove_image(lab: ClusterLab, registry: Upstream) -> None:
     registry.push("again:1", [random_layer(f"f{n}", MEGABYTE // 4) for n in range(5)])
     lab.each(lambda host: pull(host, "again:1"))
     lab.each(lambda host: host.docker("rmi", f"{UPSTREAM}/again:1"))
     lab.each(lambda host: pull(host, "again:1"))
-    assert all(has(host, "again:1") for host in lab.hosts)
+    assert all(has_image(host, "again:1") for host in lab.hosts)
 
 
 @pytest.mark.usefixtures("restore_sharing")
-def test_the_chains_second_host_dies_in_the_middle(lab: Formed, registry: Upstream) -> None:
+def test_the_chains_second_host_dies_in_the_middle(lab: ClusterLab, registry: Upstream) -> None:
     registry.push("killed:1", [random_layer("f", 12 * MEGABYTE)])
     lab.slow("all", "all", 6_000_000)
     first, second = lab.host("worker1"), lab.host("worker2")
     chain = [first, second, *lab.managers]
     pulls = []
     for host in chain:
-        pulls.append(background(host, "killed:1"))
-        until(lambda host=host: arrived(host) or has(host, "killed:1"), "it arrives")  # type: ignore[misc]
-    until(lambda: arrived(second) > MEGABYTE, "the second has some of it")
-    assert arrived(second) < 12 * MEGABYTE
+        pulls.append(start_background_pull(host, "killed:1"))
+        until(lambda host=host: partial_bytes(host) or has_image(host, "killed:1"), "it arrives")  # type: ignore[misc]
+    until(lambda: partial_bytes(second) > MEGABYTE, "the second has some of it")
+    assert partial_bytes(second) < 12 * MEGABYTE
     second.kill()
     lab.slow("all", "all", 24_000_000)
     for host in (first, *lab.managers):
-        until(lambda host=host: has(host, "killed:1"), f"{host.name} has it", timeout=60)  # type: ignore[misc]
+        until(lambda host=host: has_image(host, "killed:1"), f"{host.name} has it", timeout=60)  # type: ignore[misc]
     assert set(registry.fetched().values()) == {1}
     for process in pulls:
         process.wait(10)
     second.start()
     lab.cluster.until_ready()
-    until(lambda: not pull_fails(second, "killed:1"), "it pulls again")
+    until(lambda: not pull_error(second, "killed:1"), "it pulls again")
     assert set(registry.fetched().values()) == {1}, "what it had and what others have is enough"
 
 
 @pytest.mark.usefixtures("restore_sharing")
-def test_the_leader_dies_while_all_hosts_pull(lab: Formed, registry: Upstream) -> None:
+def test_the_leader_dies_while_all_hosts_pull(lab: ClusterLab, registry: Upstream) -> None:
     registry.push("leaderless:1", [random_layer(f"f{n}", 3 * MEGABYTE) for n in range(6)])
     lab.slow("all", "all", 24_000_000)
     with ThreadPoolExecutor(len(lab.hosts)) as pool:
         pulls = [pool.submit(pull, host, "leaderless:1") for host in lab.hosts]
-        until(lambda: sum(map(arrived, lab.hosts)) > 6 * MEGABYTE, "some of it has arrived")
+        until(lambda: sum(map(partial_bytes, lab.hosts)) > 6 * MEGABYTE, "some of it has arrived")
         lab.cluster.leader().kill_daemon("manager")
         for pulled in pulls:
             pulled.result()
@@ -178,28 +178,28 @@ def test_the_leader_dies_while_all_hosts_pull(lab: Formed, registry: Upstream) -
 
 
 @pytest.mark.usefixtures("restore_sharing")
-def test_a_daemon_killed_in_the_middle_goes_on_where_it_was(lab: Formed, registry: Upstream) -> None:
+def test_a_daemon_killed_in_the_middle_goes_on_where_it_was(lab: ClusterLab, registry: Upstream) -> None:
     registry.push("again:1", [random_layer("f", 12 * MEGABYTE)])
     lab.slow("all", "all", 24_000_000)
     pull(lab.host("manager1"), "again:1")
     host = lab.host("worker1")
-    process = background(host, "again:1")
-    until(lambda: arrived(host) > MEGABYTE, "it has some of it")
+    process = start_background_pull(host, "again:1")
+    until(lambda: partial_bytes(host) > MEGABYTE, "it has some of it")
     host.kill_daemon()
     process.wait(10)
     host.start()
     lab.heal()
-    until(lambda: not pull_fails(host, "again:1"), "it pulls again")
-    assert arrived(host) == 0
+    until(lambda: not pull_error(host, "again:1"), "it pulls again")
+    assert partial_bytes(host) == 0
 
 
-def test_without_the_upstream_a_node_gets_what_the_cluster_has(lab: Formed, registry: Upstream) -> None:
+def test_pull_by_digest_uses_peers_when_upstream_is_down(lab: ClusterLab, registry: Upstream) -> None:
     registry.push("cut:1", [random_layer("f", MEGABYTE)])
     digest = registry.digest("cut:1")
     pull(lab.host("worker1"), "cut:1")
     registry.stop()
     try:
-        until(lambda: not pull_fails(lab.host("worker2"), f"cut@{digest}"), "it comes from the other node")
+        until(lambda: not pull_error(lab.host("worker2"), f"cut@{digest}"), "it comes from the other node")
         with pytest.raises(LabError, match="cannot be reached"):
             pull(lab.host("worker2"), "cut:1")
     finally:
@@ -207,46 +207,46 @@ def test_without_the_upstream_a_node_gets_what_the_cluster_has(lab: Formed, regi
 
 
 @pytest.mark.usefixtures("restore_sharing")
-def test_another_leader_hears_anew_who_holds_what(lab: Formed, registry: Upstream) -> None:
+def test_another_leader_hears_anew_who_holds_what(lab: ClusterLab, registry: Upstream) -> None:
     registry.push("led:1", [random_layer("f", MEGABYTE)])
     pull(lab.host("worker1"), "led:1")
     registry.forget()
     before = lab.cluster.leader()
     before.kill_daemon("manager")
     lab.cluster.until(lambda: lab.cluster.leader() != before, "another manager leads")
-    held = blobs(lab.host("worker1")) / registry.digest("led:1").removeprefix("sha256:")
+    held = blob_directory(lab.host("worker1")) / registry.digest("led:1").removeprefix("sha256:")
     assert held.exists()
 
-    def known() -> bool:
+    def can_pull_from_peer() -> bool:
         """Whether a node gets the manifest, which the upstream would not count, from another one."""
         registry.stop()
         try:
-            return not pull_fails(lab.host("worker2"), f"led@sha256:{held.name}")
+            return not pull_error(lab.host("worker2"), f"led@sha256:{held.name}")
         finally:
             registry.start()
 
-    until(known, "the new leader knows it")
+    until(can_pull_from_peer, "the new leader knows it")
 
 
-def test_private_content_goes_only_to_who_proves_that_he_may_have_it(
-    lab: Formed, private: Upstream, tmp_path: Path
+def test_private_blobs_are_shared_only_after_upstream_authorization(
+    lab: ClusterLab, private: Upstream, tmp_path: Path
 ) -> None:
     private.push("secret:1", [random_layer("f", MEGABYTE)])
     digest = private.digest("secret:1")
     one, other = lab.host("worker1"), lab.host("worker2")
     log_in(one, tmp_path)
-    one.docker("--config", str(tmp_path), "pull", "--quiet", f"{PRIVATE}/secret:1")
+    one.docker("--config", str(tmp_path), "pull", "--quiet", f"{PRIVATE_REGISTRY}/secret:1")
     private.forget()
     for name in ("secret:1", f"secret@{digest}"):
         with pytest.raises(LabError, match="pull access denied"):
-            pull(other, name, PRIVATE)
+            pull(other, name, PRIVATE_REGISTRY)
     assert not list(part_files(other))
-    other.docker("--config", str(tmp_path), "pull", "--quiet", f"{PRIVATE}/secret:1")
+    other.docker("--config", str(tmp_path), "pull", "--quiet", f"{PRIVATE_REGISTRY}/secret:1")
     assert not private.fetched(), "the registry has shown that it may have it: the bytes come from the other node"
 
 
-def test_a_service_runs_a_private_image_with_the_account_that_came_along(
-    lab: Formed, private: Upstream, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+def test_service_runs_private_image_with_forwarded_credentials(
+    lab: ClusterLab, private: Upstream, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     private.push("app:1", [busybox_layer(), random_layer("one", 1000)])
     first, cluster = private.digest("app:1"), lab.cluster
@@ -254,7 +254,9 @@ def test_a_service_runs_a_private_image_with_the_account_that_came_along(
     log_in(manager, tmp_path)
     create = ["service", "create", "--detach", "--name", "app", "--replicas", "2", "--constraint", "node.role==worker"]
     create += ["--stop-grace-period", "100ms", "--update-parallelism", "0"]
-    manager.docker("--config", str(tmp_path), *create, "--with-registry-auth", f"{PRIVATE}/app:1", "sleep", "100000")
+    manager.docker(
+        "--config", str(tmp_path), *create, "--with-registry-auth", f"{PRIVATE_REGISTRY}/app:1", "sleep", "100000"
+    )
     cluster.until_running("app", 2)
     private.push("app:1", [busybox_layer(), random_layer("two", 1000)])
     assert private.digest("app:1") != first
@@ -263,12 +265,14 @@ def test_a_service_runs_a_private_image_with_the_account_that_came_along(
     images = manager.docker("service", "ps", "--format", "{{.Image}}", "--no-trunc", "app").split()
     assert {image.partition("@")[2] for image in images} == {first}
     assert "ccount" not in manager.docker("service", "inspect", "app")
-    header = base64.b64encode(f"{ACCOUNT[0]}:{ACCOUNT[1]}".encode())
+    header = base64.b64encode(f"{CREDENTIALS[0]}:{CREDENTIALS[1]}".encode())
     for host in lab.hosts:
         kept = host.root / "var/lib/shoal"
-        assert not holding(kept, header, f'"{ACCOUNT[1]}"'.encode(), without=("layers", "rootfs"))
+        assert not files_containing(kept, header, f'"{CREDENTIALS[1]}"'.encode(), without=("layers", "rootfs"))
     monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
-    manager.shoal("service", "update", "--with-registry-auth", "--image", f"{PRIVATE}/app:1", "--detach", "app")
+    manager.shoal(
+        "service", "update", "--with-registry-auth", "--image", f"{PRIVATE_REGISTRY}/app:1", "--detach", "app"
+    )
     cluster.until(
         lambda: set(running_images(manager)) == {private.digest("app:1")}, "all tasks run what the tag means now"
     )
@@ -276,7 +280,7 @@ def test_a_service_runs_a_private_image_with_the_account_that_came_along(
 
 
 @pytest.mark.usefixtures("restore_sharing")
-def test_without_managers_a_node_pulls_from_the_upstream(lab: Formed, registry: Upstream) -> None:
+def test_without_managers_a_node_pulls_from_the_upstream(lab: ClusterLab, registry: Upstream) -> None:
     registry.push("lonely:1", [random_layer("f", MEGABYTE)])
     pull(lab.host("worker1"), "lonely:1")
     registry.forget()
@@ -294,7 +298,14 @@ def running_images(host: Host) -> list[str]:
 
 def log_in(host: Host, folder: Path) -> None:
     host.docker(
-        "--config", str(folder), "login", "--username", ACCOUNT[0], "--password-stdin", PRIVATE, stdin=ACCOUNT[1]
+        "--config",
+        str(folder),
+        "login",
+        "--username",
+        CREDENTIALS[0],
+        "--password-stdin",
+        PRIVATE_REGISTRY,
+        stdin=CREDENTIALS[1],
     )
 
 
@@ -302,7 +313,7 @@ def part_files(host: Host) -> Iterator[Path]:
     return (host.root / "var/lib/shoal/images/parts").iterdir()
 
 
-def pull_fails(host: Host, name: str) -> str:
+def pull_error(host: Host, name: str) -> str:
     try:
         pull(host, name)
     except LabError as error:
@@ -310,7 +321,7 @@ def pull_fails(host: Host, name: str) -> str:
     return ""
 
 
-def background(host: Host, name: str) -> subprocess.Popen[bytes]:
+def start_background_pull(host: Host, name: str) -> subprocess.Popen[bytes]:
     return subprocess.Popen(
         ["docker", "-H", host.url, "pull", "--quiet", f"{UPSTREAM}/{name}"],
         stdout=subprocess.DEVNULL,

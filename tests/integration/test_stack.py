@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.clients import newer_docker
+from tests.harness.clients import requires_docker_23
 from tests.harness.services import IMAGE, Services
 from tests.harness.wait import until
 
@@ -43,13 +43,13 @@ configs:
 """
 
 
-def by_shoal(services: Services, *words: str) -> str:
+def run_shoal(services: Services, *words: str) -> str:
     done = services.daemon.shoal(*words)
     assert done.returncode == 0, done.stderr
     return done.stdout
 
 
-KEPT = """
+NON_SWARM_OPTIONS_COMPOSE = """
 services:
   kept:
     image: busybox:latest
@@ -91,9 +91,9 @@ networks:
 """
 
 
-def test_tasks_keep_what_swarm_has_no_place_for(services: Services, tmp_path: Path) -> None:
-    (tmp_path / "stack.yml").write_text(KEPT)
-    by_shoal(services, "stack", "deploy", "--resolve-image", "never", "-c", f"{tmp_path}/stack.yml", "shop")
+def test_stack_applies_compose_options_that_swarm_ignores(services: Services, tmp_path: Path) -> None:
+    (tmp_path / "stack.yml").write_text(NON_SWARM_OPTIONS_COMPOSE)
+    run_shoal(services, "stack", "deploy", "--resolve-image", "never", "-c", f"{tmp_path}/stack.yml", "shop")
     [kept] = services.until_running("shop_kept", 1)
     [outside] = services.until_running("shop_outside", 1)
     mounts = services.exec(kept, "cat", "/proc/mounts")
@@ -121,7 +121,7 @@ def test_tasks_keep_what_swarm_has_no_place_for(services: Services, tmp_path: Pa
     until(lambda: "shop_inner" not in services.daemon.docker("network", "ls"), "the stack's network is gone")
 
 
-@newer_docker
+@requires_docker_23
 def test_a_stack_is_deployed_changed_and_removed(
     services: Services, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -138,11 +138,11 @@ def test_a_stack_is_deployed_changed_and_removed(
     [worker] = services.until_running("shop_worker", 1)
     until(lambda: services.fetch(8090) == "hello from the stack", "the stack's page is served")
     tasks = {task["ID"] for name in ("shop_web", "shop_worker") for task in services.tasks(name)}
-    assert by_shoal(services, "plan", *project).startswith("Nothing changes")
-    said = by_shoal(services, "stack", "deploy", *file)
+    assert run_shoal(services, "plan", *project).startswith("Nothing changes")
+    said = run_shoal(services, "stack", "deploy", *file)
     assert f"Updating service shop_worker (id: {worker['ServiceID']})" in said
-    by_shoal(services, "up", "--wait", *project)
-    assert by_shoal(services, "stack", "history", "shop").count("root@") == 2, "each reads the file in its way"
+    run_shoal(services, "up", "--wait", *project)
+    assert run_shoal(services, "stack", "history", "shop").count("root@") == 2, "each reads the file in its way"
     services.daemon.docker(*by_docker)
     [vip] = services.resolve(worker, "web")
     assert services.exec(worker, "wget", "-qO-", f"http://{vip}/") == "hello from the stack"
@@ -154,17 +154,17 @@ def test_a_stack_is_deployed_changed_and_removed(
     services.daemon.docker(*by_docker)
     services.until_running("shop_web", 2, lambda task: services.environment(task) == ["LEVEL=2"])
     (tmp_path / "extra").write_text("again")
-    assert "converged" in by_shoal(services, "stack", "deploy", "--detach=false", *file)
+    assert "converged" in run_shoal(services, "stack", "deploy", "--detach=false", *file)
     until(lambda: services.fetch(8090) == "hello again", "its new page is served")
     assert [task["ID"] for task in services.running("shop_worker")] == [worker["ID"]]
     assert "shop" in services.daemon.docker("stack", "ls")
     assert services.daemon.docker("stack", "ps", "--format", "{{.Name}}", "shop").count("shop_web") >= 2
-    assert by_shoal(services, "stack", "ls", "--format", "{{.Name}} {{.Services}}") == "shop 2\n"
-    assert "shop_web.1" in by_shoal(services, "stack", "ps", "shop")
-    assert "2/2" in by_shoal(services, "stack", "services", "shop")
+    assert run_shoal(services, "stack", "ls", "--format", "{{.Name}} {{.Services}}") == "shop 2\n"
+    assert "shop_web.1" in run_shoal(services, "stack", "ps", "shop")
+    assert "2/2" in run_shoal(services, "stack", "services", "shop")
     services.daemon.docker("network", "create", "--label", "com.docker.stack.namespace=shop", "shop_local")
-    assert "Removing network shop_local" in by_shoal(services, "stack", "rm", "shop")
-    assert by_shoal(services, "stack", "ls", "--format", "{{.Name}}") == ""
+    assert "Removing network shop_local" in run_shoal(services, "stack", "rm", "shop")
+    assert run_shoal(services, "stack", "ls", "--format", "{{.Name}}") == ""
     until(lambda: not services.containers("shop_web", all=True), "the stack's containers are gone")
     until(
         lambda: not any("shop" in services.daemon.docker(kind, "ls") for kind in ("secret", "config", "network")),

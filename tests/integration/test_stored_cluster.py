@@ -28,13 +28,13 @@ from examples.lab.layout import OUTSIDE
 from manager.opening import log_keys
 from manager.raft.core import Config, EntryKind
 from manager.raft.storage import Storage
-from manager.raft.waiters import unwrap
+from manager.raft.waiters import strip_proposal_header
 from manager.store import codec
 from tests.data import make_cluster
 from tests.data.make_cluster import CLUSTER_API, ROOT, UPSTREAM, UpstreamServer
 from tests.harness.images import busybox_archive
-from tests.harness.lab import ask, containers
-from tests.harness.machine import run, within
+from tests.harness.lab import call_host_api, service_containers
+from tests.harness.machine import run, run_in_netns
 from tests.harness.release import VersionedLab, lab_at_time
 from tests.harness.services import SLEEP
 
@@ -84,7 +84,9 @@ def assert_matches_recording(host: str, path: str, current: Any) -> None:
 
 
 def read_backup_snapshot() -> bytes:
-    return backup.unpack(backup.unseal((FIXTURE / "backup").read_bytes(), make_cluster.PASSPHRASE.encode())).state
+    return backup.unpack_backup(
+        backup.decrypt_backup((FIXTURE / "backup").read_bytes(), make_cluster.PASSPHRASE.encode())
+    ).state
 
 
 @pytest.fixture(params=["log", "snapshot", "backup"])
@@ -101,7 +103,7 @@ def records(request: pytest.FixtureRequest, tmp_path: Path) -> list[tuple[str, A
     if request.param == "log":
         return [
             (kind, value, edit.object)
-            for data in (unwrap(entry.data) for entry in stored.entries if entry.kind == EntryKind.DATA)
+            for data in (strip_proposal_header(entry.data) for entry in stored.entries if entry.kind == EntryKind.DATA)
             for (kind, _, _, value), edit in zip(
                 msgspec.msgpack.decode(data)[1], codec.decode_transaction(data).edits, strict=True
             )
@@ -169,7 +171,7 @@ def boot_hosts(workers: int, *flags: str) -> Iterator[VersionedLab]:
 
 
 def read_task_file(host: Host, service: str, path: str) -> str:
-    return "".join(host.docker("exec", id, "/file_server", "cat", path) for id in containers(host, service)[:1])
+    return "".join(host.docker("exec", id, "/file_server", "cat", path) for id in service_containers(host, service)[:1])
 
 
 def read_volume_file(host: Host, volume: str, name: str) -> str:
@@ -201,13 +203,15 @@ def stored(tmp_path_factory: pytest.TempPathFactory) -> Iterator[StoredCluster]:
         ):
             lab.cluster.until(
                 lambda service=service, replicas=replicas: (
-                    sum(len(containers(host, service)) for host in lab.hosts) == replicas
+                    sum(len(service_containers(host, service)) for host in lab.hosts) == replicas
                 ),
                 f"the tasks of {service} start again",
             )
             lab.cluster.until_running(service, replicas)
         responses = {
-            (host.name, path): ask(host, path) for host in lab.hosts for path in RECORDED["responses"][host.name]
+            (host.name, path): call_host_api(host, path)
+            for host in lab.hosts
+            for path in RECORDED["responses"][host.name]
         }
         yield StoredCluster(lab, *lab.hosts, upstream, responses)
 
@@ -236,7 +240,7 @@ def test_build_uses_the_stored_steps_and_cache_mount(stored: StoredCluster) -> N
 
 def test_registry_serves_a_stored_image_to_another_node(stored: StoredCluster) -> None:
     stored.worker.docker("pull", "localhost:5000/built:2")
-    pulled = ask(stored.worker, "/images/localhost:5000/built:2/json")
+    pulled = call_host_api(stored.worker, "/images/localhost:5000/built:2/json")
     assert pulled["Id"] == RECORDED["responses"]["manager1"]["/images/committed/json"]["Id"]
 
 
@@ -263,7 +267,7 @@ def test_service_has_its_secret_config_and_published_port(stored: StoredCluster)
 
 def test_canary_update_can_be_approved(stored: StoredCluster) -> None:
     def list_versions() -> list[str]:
-        tasks = ask(stored.manager, "/tasks", filters={"service": ["canary"], "desired-state": ["running"]})
+        tasks = call_host_api(stored.manager, "/tasks", filters={"service": ["canary"], "desired-state": ["running"]})
         return sorted(variable for task in tasks for variable in task["Spec"]["ContainerSpec"]["Env"])
 
     assert list_versions() == ["VERSION=1", "VERSION=2"]
@@ -272,7 +276,7 @@ def test_canary_update_can_be_approved(stored: StoredCluster) -> None:
 
 
 def test_stopped_service_stays_stopped_until_started(stored: StoredCluster) -> None:
-    assert containers(stored.manager, "stopped") == []
+    assert service_containers(stored.manager, "stopped") == []
     stored.manager.shoal("start", "stopped")
     stored.lab.cluster.until_running("stopped", 1)
 
@@ -303,7 +307,8 @@ def test_followed_stack_deploys_a_new_commit(stored: StoredCluster) -> None:
     stored.wait_for(
         "the commit is deployed",
         lambda: (
-            ask(stored.manager, "/services/blog_web")["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"] == ["COMMIT=2"]
+            call_host_api(stored.manager, "/services/blog_web")["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"]
+            == ["COMMIT=2"]
         ),
     )
 
@@ -315,7 +320,7 @@ def connect_tls(stored: StoredCluster, host: Host, port: int, server_name: str, 
     if client_pem:
         context.load_cert_chain(client_pem)
     connection = http.client.HTTPConnection(server_name)
-    plain = within(make_cluster.bridge_namespace(stored.lab), socket.socket)
+    plain = run_in_netns(make_cluster.bridge_namespace(stored.lab), socket.socket)
     connection.sock = context.wrap_socket(plain, server_hostname=server_name)
     connection.sock.settimeout(60)
     connection.sock.connect((host.ip, port))
@@ -355,7 +360,7 @@ def test_tokens_and_client_certificate_authenticate_with_their_roles(stored: Sto
 
 
 def test_notification_reaches_the_stored_address(stored: StoredCluster) -> None:
-    ask(stored.manager, f"{CLUSTER_API}/receivers/ops/test", method="POST")
+    call_host_api(stored.manager, f"{CLUSTER_API}/receivers/ops/test", method="POST")
     assert "/hooks/secret-path" in stored.upstream.posted_paths
 
 
@@ -366,7 +371,7 @@ def test_usage_history_has_the_stored_intervals(stored: StoredCluster, section: 
 
     recorded, current = (
         index_points(RECORDED["usage"]),
-        index_points(ask(stored.manager, f"{CLUSTER_API}/usage/history")),
+        index_points(call_host_api(stored.manager, f"{CLUSTER_API}/usage/history")),
     )
     assert recorded
     assert recorded.keys() <= current.keys()
@@ -388,8 +393,8 @@ def test_replica_is_reused_when_the_volume_moves(stored: StoredCluster) -> None:
     assert read_task_file(stored.worker, "shop_db", "/data/row") == "written before the upgrade"
     replica = stored.manager.root / ROOT[1:] / "volumes/.copies/shop_data/data/row"
     inode = replica.stat().st_ino
-    ask(stored.manager, f"{CLUSTER_API}/volumes/shop_data/move", method="POST", body={"Node": "manager1"})
-    stored.wait_for("the task runs on the manager", lambda: containers(stored.manager, "shop_db"))
+    call_host_api(stored.manager, f"{CLUSTER_API}/volumes/shop_data/move", method="POST", body={"Node": "manager1"})
+    stored.wait_for("the task runs on the manager", lambda: service_containers(stored.manager, "shop_db"))
     assert read_task_file(stored.manager, "shop_db", "/data/row") == "written before the upgrade"
     assert (stored.manager.root / ROOT[1:] / "volumes/shop_data/_data/row").stat().st_ino == inode
 
@@ -419,7 +424,7 @@ def test_backup_is_restored_on_a_new_node() -> None:
         options = ("--advertise-addr", host.ip, "--passphrase-file", str(passphrase))
         host.shoal("cluster", "restore", *options, str(FIXTURE / "backup"))
         for path in RECORDED["backup_requests"]:
-            assert_matches_recording("manager1", path, ask(host, path))
+            assert_matches_recording("manager1", path, call_host_api(host, path))
         lab.load(busybox_archive())
         reader = (
             "--name",
@@ -427,8 +432,8 @@ def test_backup_is_restored_on_a_new_node() -> None:
             "--secret",
             "password",
             "--constraint",
-            f"node.id=={ask(host, '/info')['Swarm']['NodeID']}",
+            f"node.id=={call_host_api(host, '/info')['Swarm']['NodeID']}",
         )
         host.docker("service", "create", "--detach", "--no-resolve-image", *reader, "busybox", *SLEEP)
         lab.cluster.until_running("reader", 1)
-        assert host.docker("exec", *containers(host, "reader"), "cat", "/run/secrets/password") == "hunter2"
+        assert host.docker("exec", *service_containers(host, "reader"), "cat", "/run/secrets/password") == "hunter2"

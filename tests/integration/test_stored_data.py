@@ -11,8 +11,8 @@ import pytest
 
 from examples.lab.cluster import Cluster
 from examples.lab.host import Host
-from tests.data.make_root import context
-from tests.harness.lab import containers
+from tests.data.make_root import make_build_context
+from tests.harness.lab import service_containers
 from tests.harness.release import lab_at_time
 from tests.harness.wait import until
 
@@ -35,12 +35,12 @@ def hosts(request: pytest.FixtureRequest) -> Iterator[tuple[Host, Host]]:
         for host in made.hosts:
             host.start()
         # The stored state still lists the tasks from before the power cut as running, so wait for their containers.
-        until(lambda: len(containers(old, "web")) == 2, "the service's tasks start again", timeout=60)
+        until(lambda: len(service_containers(old, "web")) == 2, "the service's tasks start again", timeout=60)
         until(lambda: old.docker("logs", "kept").count("\n") == 2, "the container starts again")
         yield old, fresh
 
 
-def _file(host: Host, path: str) -> bytes:
+def _read_container_file(host: Host, path: str) -> bytes:
     done = subprocess.run(["docker", "-H", host.url, "cp", path, "-"], capture_output=True, check=True)
     with tarfile.open(fileobj=io.BytesIO(done.stdout)) as tar:
         member = tar.extractfile(tar.next() or "")
@@ -48,7 +48,7 @@ def _file(host: Host, path: str) -> bytes:
         return member.read()
 
 
-def test_containers_go_on(hosts: tuple[Host, Host]) -> None:
+def test_containers_from_released_version_are_restored(hosts: tuple[Host, Host]) -> None:
     host, _ = hosts
     kept = json.loads(host.docker("inspect", "kept"))[0]
     assert kept["State"]["Running"], kept["State"]
@@ -57,7 +57,7 @@ def test_containers_go_on(hosts: tuple[Host, Host]) -> None:
     assert kept["HostConfig"]["Memory"] == 64 << 20
     assert kept["HostConfig"]["PortBindings"] == {"80/tcp": [{"HostIp": "", "HostPort": "8088"}]}
     assert list(kept["NetworkSettings"]["Networks"]) == ["near"]
-    assert _file(host, "kept:/data/first") == b"1\n"
+    assert _read_container_file(host, "kept:/data/first") == b"1\n"
     assert host.docker("logs", "kept").splitlines() == ["stored words"] * 2
     over = json.loads(host.docker("inspect", "over"))[0]
     assert (over["State"]["Status"], over["State"]["ExitCode"]) == ("exited", 137)
@@ -65,7 +65,7 @@ def test_containers_go_on(hosts: tuple[Host, Host]) -> None:
     assert host.docker("logs", "over") == "stored words\n"
 
 
-def test_images_volumes_and_the_build_cache(hosts: tuple[Host, Host]) -> None:
+def test_images_volumes_and_build_cache_from_released_version_are_usable(hosts: tuple[Host, Host]) -> None:
     host, _ = hosts
     tags = set(host.docker("images", "--format", "{{.Repository}}:{{.Tag}}").split())
     assert {"tiny:latest", "committed:latest", "localhost:5000/built:1"} <= tags
@@ -73,21 +73,21 @@ def test_images_volumes_and_the_build_cache(hosts: tuple[Host, Host]) -> None:
     host.docker("rmi", "localhost:5000/built:1")
     host.docker("pull", "localhost:5000/built:1")  # from the registry, whose blobs were stored too
     assert host.docker("image", "inspect", "-f", "{{.Config.Labels.built}}", "localhost:5000/built:1") == "yes\n"
-    made = context("FROM tiny\nCOPY note /note\nLABEL built=yes\n")
+    made = make_build_context("FROM tiny\nCOPY note /note\nLABEL built=yes\n")
     curl = ["curl", "-sS", "--fail", "--unix-socket", host.url[7:], "--data-binary", "@-", "http://d/build?t=again"]
     said = subprocess.run([*curl, "-H", "Content-Type: application/x-tar"], input=made, capture_output=True, check=True)
     assert b"Using cache" in said.stdout
 
 
-def test_the_clusters_state(hosts: tuple[Host, Host]) -> None:
+def test_cluster_state_from_released_version_is_intact(hosts: tuple[Host, Host]) -> None:
     host, _ = hosts
     Cluster([host]).until_running("web", 2)
     services = set(host.docker("service", "ls", "--format", "{{.Name}} {{.Replicas}}").splitlines())
     assert {"web 2/2", "last 0/0"} <= services
     assert host.docker("service", "inspect", "-f", "{{.Spec.Labels.changed}}", "web") == "yes\n"
     task = host.docker("ps", "-q", "--filter", "name=web.1").split()[0]
-    assert _file(host, f"{task}:/etc/settings") == b"colour = blue\n"
-    assert _file(host, f"{task}:/run/secrets/password") == b"hunter2"
+    assert _read_container_file(host, f"{task}:/etc/settings") == b"colour = blue\n"
+    assert _read_container_file(host, f"{task}:/run/secrets/password") == b"hunter2"
     assert host.docker("node", "inspect", "-f", "{{.Spec.Labels.zone}}", "self") == "a\n"
     assert json.loads(host.docker("info", "-f", "{{json .Swarm.Cluster.Spec.Orchestration}}")) == {
         "TaskHistoryRetentionLimit": 3
@@ -99,7 +99,7 @@ def test_the_clusters_state(hosts: tuple[Host, Host]) -> None:
     assert "encrypted" in found[2]["Options"]
 
 
-def test_a_backup(hosts: tuple[Host, Host]) -> None:
+def test_backup_from_released_version_can_be_restored(hosts: tuple[Host, Host]) -> None:
     _, host = hosts
     passphrase, backup = host.root / "tmp/words", host.root / "tmp/backup"
     passphrase.write_text("words")

@@ -17,20 +17,20 @@ from typing import Any
 import aiohttp
 import pytest
 
-from examples.lab.processes import crowd
+from examples.lab.processes import load_factor
 from tests.harness import api
 from tests.harness.daemon import Daemon
 from tests.harness.wait import until
 
-TICKING = "i=0; while :; do i=$((i+1)); echo tick $i; sleep 0.05; done"
+TICKER_SCRIPT = "i=0; while :; do i=$((i+1)); echo tick $i; sleep 0.05; done"
 
 
 @pytest.fixture
 def ticking(shoald: Daemon) -> Iterator[str]:
     """A container that writes a line twenty times a second."""
     name = f"ticking-{os.urandom(3).hex()}"
-    shoald.launch(name, "sh", "-c", TICKING)
-    until(lambda: api.answer(shoald.socket, f"/containers/{name}/logs?stdout=1&tail=1")[1], "the first line")
+    shoald.launch(name, "sh", "-c", TICKER_SCRIPT)
+    until(lambda: api.request_raw(shoald.socket, f"/containers/{name}/logs?stdout=1&tail=1")[1], "the first line")
     yield name
     shoald.discard(name)
 
@@ -40,7 +40,7 @@ def request(shoald: Daemon, path: str, *options: str, method: str = "GET") -> tu
     if options:
         body, _, status = shoald.curl(path, "-w", "\n%{http_code}", *options).rpartition("\n")
     else:
-        status, body = api.answer(shoald.socket, path, method=method)
+        status, body = api.request_raw(shoald.socket, path, method=method)
     return int(status), json.loads(body) if body.strip() else None
 
 
@@ -55,7 +55,7 @@ class Terminal:
 
     def expect(self, text: bytes, timeout: float = 20) -> None:
         """Read until `text` comes after what was read before."""
-        start, deadline = len(self.output), time.monotonic() + timeout * crowd()
+        start, deadline = len(self.output), time.monotonic() + timeout * load_factor()
         while text not in self.output[start:]:
             assert time.monotonic() < deadline, f"no {text!r} in {self.output!r}"
             if select.select([self.fd], [], [], 0.1)[0]:
@@ -75,26 +75,26 @@ class Terminal:
         return os.waitstatus_to_exitcode(os.waitpid(self.pid, 0)[1])
 
 
-def terminal(shoald: Daemon, *arguments: str) -> Terminal:
+def docker_on_terminal(shoald: Daemon, *arguments: str) -> Terminal:
     return Terminal("docker", "-H", shoald.url, *arguments)
 
 
-def test_run_keeps_streams_and_codes_apart(shoald: Daemon) -> None:
+def test_run_returns_stdout_stderr_and_exit_code(shoald: Daemon) -> None:
     done = shoald.docker_result("run", "--rm", "busybox", "sh", "-c", "echo out; echo err >&2; exit 3")
     assert (done.returncode, done.stdout, done.stderr) == (3, "out\n", "err\n")
 
 
-def test_run_passes_stdin_and_its_end(shoald: Daemon) -> None:
+def test_run_forwards_stdin_and_eof(shoald: Daemon) -> None:
     done = shoald.docker_result("run", "--rm", "-i", "busybox", "sh", "-c", "cat; echo end", stdin="a\nb\n")
     assert done.stdout == "a\nb\nend\n"
 
 
 @pytest.mark.parametrize(("command", "code"), [("nope", 127), ("/etc", 126)])
-def test_run_of_what_cannot_be_run(shoald: Daemon, command: str, code: int) -> None:
+def test_run_exit_code_for_missing_or_unexecutable_command(shoald: Daemon, command: str, code: int) -> None:
     assert shoald.docker_result("run", "--rm", "busybox", command).returncode == code
 
 
-def test_a_large_output_arrives_whole(shoald: Daemon) -> None:
+def test_large_output_arrives_intact(shoald: Daemon) -> None:
     expected = hashlib.md5("".join(f"{n}\n" for n in range(1, 300001)).encode(), usedforsecurity=False).hexdigest()
     done = shoald.docker("run", "--rm", "busybox", "sh", "-c", "seq 1 300000 | md5sum; seq 1 300000")
     assert done.split()[0] == expected
@@ -102,26 +102,26 @@ def test_a_large_output_arrives_whole(shoald: Daemon) -> None:
     assert hashlib.md5(text.encode(), usedforsecurity=False).hexdigest() == expected
 
 
-def test_a_terminal(shoald: Daemon) -> None:
-    shell = terminal(shoald, "run", "-it", "--rm", "busybox")
+def test_run_with_tty(shoald: Daemon) -> None:
+    shell = docker_on_terminal(shoald, "run", "-it", "--rm", "busybox")
     shell.expect(b"# ")
     shell.type(b"tty; echo $TERM; exit 4\n")
     shell.expect(b"/dev/pts/0\r\nxterm\r\n")
     assert shell.exit_code() == 4
 
 
-def test_detaching_leaves_it_running(shoald: Daemon) -> None:
-    shell = terminal(shoald, "run", "-it", "--name", "left", "busybox")
+def test_detaching_leaves_container_running(shoald: Daemon) -> None:
+    shell = docker_on_terminal(shoald, "run", "-it", "--name", "left", "busybox")
     shell.expect(b"# ")
     shell.type(b"\x10\x11")
     assert shell.exit_code() == 0
     assert shoald.docker("inspect", "-f", "{{.State.Running}}", "left").strip() == "true"
-    again = terminal(shoald, "attach", "--detach-keys", "ctrl-x,x", "left")
+    again = docker_on_terminal(shoald, "attach", "--detach-keys", "ctrl-x,x", "left")
     again.type(b"echo it is $((1+1))\n")
     again.expect(b"it is 2")
     again.type(b"\x18x")
     again.exit_code()  # docker's own business: it calls the escape sequence an error here, but not in `run`
-    last = terminal(shoald, "attach", "left")
+    last = docker_on_terminal(shoald, "attach", "left")
     last.type(b"exit 5\n")
     last.expect(b"exit 5")
     assert last.exit_code() == 5
@@ -135,7 +135,7 @@ def test_start_attaches_before_the_process_runs(shoald: Daemon) -> None:
     shoald.ask("/containers/first", "DELETE")
 
 
-def test_attach_wants_a_running_container(shoald: Daemon, ticking: str) -> None:
+def test_attach_rejects_paused_container(shoald: Daemon, ticking: str) -> None:
     shoald.docker("pause", ticking)
     status, answer = request(shoald, f"/containers/{ticking}/attach?stream=1&stdout=1", method="POST")
     assert (status, "unpause the container before attach" in answer["message"]) == (409, True)
@@ -154,7 +154,7 @@ async def test_attach_over_a_web_socket(shoald: Daemon) -> None:
             assert (await socket.receive()).type in (aiohttp.WSMsgType.CLOSE, aiohttp.WSMsgType.CLOSED)
 
 
-def test_a_slow_client_does_not_hold_the_container_up(shoald: Daemon) -> None:
+def test_slow_client_does_not_block_container(shoald: Daemon) -> None:
     client = subprocess.Popen(
         ["docker", "-H", shoald.url, "run", "--name", "fast", "--log-driver", "none", "busybox", "seq", "1", "500000"],
         stdout=subprocess.PIPE,
@@ -165,13 +165,13 @@ def test_a_slow_client_does_not_hold_the_container_up(shoald: Daemon) -> None:
     shoald.ask("/containers/fast", "DELETE")
 
 
-def test_exec_keeps_streams_and_codes_apart(shoald: Daemon, ticking: str) -> None:
+def test_exec_returns_stdout_stderr_and_exit_code(shoald: Daemon, ticking: str) -> None:
     done = shoald.docker_result("exec", "-i", ticking, "sh", "-c", "cat; echo err >&2; exit 5", stdin="in\n")
     assert (done.returncode, done.stdout, done.stderr) == (5, "in\n", "err\n")
     assert shoald.docker_result("exec", ticking, "nope").returncode == 127
 
 
-def test_exec_as_another_user_elsewhere(shoald: Daemon, ticking: str) -> None:
+def test_exec_applies_user_workdir_and_environment(shoald: Daemon, ticking: str) -> None:
     flags = ["-u", "1000:50", "-w", "/tmp", "-e", "A=b"]
     text = shoald.docker("exec", *flags, ticking, "sh", "-c", "id -u; id -g; pwd; echo $A")
     assert text.split() == ["1000", "50", "/tmp", "b"]
@@ -188,7 +188,7 @@ def test_exec_privileged(shoald: Daemon, ticking: str) -> None:
 
 
 def test_exec_on_a_terminal(shoald: Daemon, ticking: str) -> None:
-    shell = terminal(shoald, "exec", "-it", ticking, "sh")
+    shell = docker_on_terminal(shoald, "exec", "-it", ticking, "sh")
     shell.expect(b"# ")
     shell.type(b"exit 6\n")
     assert shell.exit_code() == 6
@@ -214,7 +214,7 @@ def test_exec_detached_and_inspected(shoald: Daemon, ticking: str) -> None:
     assert said.endswith("has already run\n200")
 
 
-def test_the_start_of_an_exec_says_how_its_output_comes(shoald: Daemon, ticking: str) -> None:
+def test_exec_start_tty_flag_selects_output_framing(shoald: Daemon, ticking: str) -> None:
     client = shoald.client()
     try:
         for created, started in ((True, False), (False, True), (True, True), (False, False)):
@@ -237,7 +237,7 @@ def test_exec_events(shoald: Daemon, ticking: str) -> None:
     assert len({event["Actor"]["Attributes"]["execID"] for event in events}) == 1
 
 
-def test_exec_wants_a_running_container(shoald: Daemon) -> None:
+def test_exec_requires_running_container(shoald: Daemon) -> None:
     shoald.docker("create", "--name", "idle", "busybox")
     body = ["-X", "POST", "-H", "Content-Type: application/json", "-d", '{"Cmd": ["true"]}']
     status, answer = request(shoald, "/containers/idle/exec", *body)
@@ -256,7 +256,7 @@ def test_exec_wants_a_running_container(shoald: Daemon) -> None:
         '{"Cmd": ["x"], "DetachKeys": "xyz"}',
     ],
 )
-def test_exec_refuses_nonsense(shoald: Daemon, ticking: str, body: str) -> None:
+def test_exec_rejects_invalid_body(shoald: Daemon, ticking: str, body: str) -> None:
     flags = ["-X", "POST", "-H", "Content-Type: application/json", "-d", body]
     status, answer = request(shoald, f"/containers/{ticking}/exec", *flags)
     assert status == 400
@@ -280,20 +280,20 @@ def test_logs_options(shoald: Daemon) -> None:
     shoald.ask("/containers/logged", "DELETE")
 
 
-def test_following_ends_with_the_container(shoald: Daemon) -> None:
+def test_log_follow_ends_when_container_exits(shoald: Daemon) -> None:
     shoald.docker("run", "-d", "--name", "short", "busybox", "sh", "-c", "for i in 1 2 3; do echo $i; sleep 0.1; done")
     assert shoald.docker("logs", "-f", "short") == "1\n2\n3\n"
     shoald.discard("short")
 
 
 @pytest.mark.parametrize("query", ["", "stdout=1&tail=x", "stdout=1&since=yesterday", "stdout=1&until=1e999999999"])
-def test_logs_refuse_nonsense(shoald: Daemon, ticking: str, query: str) -> None:
+def test_logs_reject_invalid_query(shoald: Daemon, ticking: str, query: str) -> None:
     status, answer = request(shoald, f"/containers/{ticking}/logs?{query}")
     assert status == 400
     assert answer["message"]
 
 
-def test_a_log_that_is_not_kept_cannot_be_read(shoald: Daemon) -> None:
+def test_logs_are_unavailable_with_log_driver_none(shoald: Daemon) -> None:
     shoald.docker("run", "--name", "mute", "--log-driver", "none", "busybox", "echo", "x")
     status, answer = request(shoald, "/containers/mute/logs?stdout=1")
     assert (status, answer["message"]) == (501, "configured logging driver does not support reading")
@@ -323,7 +323,7 @@ def test_stats_stream(shoald: Daemon, ticking: str) -> None:
     assert second["name"] == f"/{ticking}"
 
 
-def test_stats_of_what_does_not_run_are_empty(shoald: Daemon) -> None:
+def test_stats_are_empty_when_container_is_not_running(shoald: Daemon) -> None:
     shoald.docker("create", "--name", "still", "busybox")
     _, answer = request(shoald, "/containers/still/stats?stream=0")
     assert (answer["name"], answer["memory_stats"], answer["read"]) == ("/still", {}, "0001-01-01T00:00:00Z")
@@ -342,13 +342,13 @@ def test_top(shoald: Daemon, ticking: str) -> None:
     assert shoald.status(f"/containers/{ticking}/top?ps_args={'%20' * 300_000}", "GET") == 400
 
 
-def test_resize_refuses_nonsense(shoald: Daemon, ticking: str) -> None:
+def test_resize_rejects_invalid_size(shoald: Daemon, ticking: str) -> None:
     assert request(shoald, f"/containers/{ticking}/resize?h=10&w=20", method="POST")[0] == 200
     for query in ("", "h=10", "h=a&w=b", "h=-1&w=5", "h=70000&w=5"):
         assert request(shoald, f"/containers/{ticking}/resize?{query}", method="POST")[0] == 400
 
 
-def test_attached_clients_survive_nothing_but_containers_do(shoald: Daemon, ticking: str) -> None:
+def test_container_and_its_log_survive_daemon_crash(shoald: Daemon, ticking: str) -> None:
     before = shoald.docker("inspect", "-f", "{{.State.Pid}}", ticking)
     shoald.kill()
     shoald.start()
@@ -360,7 +360,7 @@ def test_attached_clients_survive_nothing_but_containers_do(shoald: Daemon, tick
     assert numbers == list(range(1, len(numbers) + 1))
 
 
-def test_a_log_server_gets_every_line_and_docker_logs_works(shoald: Daemon, tmp_path: Path) -> None:
+def test_syslog_driver_delivers_every_line_and_keeps_docker_logs(shoald: Daemon, tmp_path: Path) -> None:
     path = str(tmp_path / "log")
     options = ("--log-driver", "syslog", "--log-opt", f"syslog-address=unixgram://{path}", "--log-opt", "tag={{.Name}}")
     refused = shoald.docker_result("run", "--rm", *options, "busybox", "true")
@@ -369,45 +369,47 @@ def test_a_log_server_gets_every_line_and_docker_logs_works(shoald: Daemon, tmp_
         server.bind(path)
         server.settimeout(30)
 
-        def heard(count: int) -> list[str]:
+        def receive_lines(count: int) -> list[str]:
             return [server.recv(9999).decode().partition("]: ")[2].strip() for _ in range(count)]
 
         shoald.docker("run", "--rm", *options, "busybox", "sh", "-c", "echo short-lived")
-        assert heard(1) == ["short-lived"]
+        assert receive_lines(1) == ["short-lived"]
         long = "head -c 300000 /dev/zero | tr '\\0' x; echo; echo after a long line"
         shoald.docker("run", "-d", "--rm", *options, "busybox", "sh", "-c", long)
-        assert {line[:1] for line in iter(lambda: heard(1)[0], "after a long line")} == {"x"}
+        assert {line[:1] for line in iter(lambda: receive_lines(1)[0], "after a long line")} == {"x"}
         script = "seq 1 5; until [ -e /go ]; do sleep 0.05; done; seq 6 9; sleep 1000"
         shoald.docker("run", "-d", "--name", "sent", *options, "busybox", "sh", "-c", script)
-        assert heard(5) == ["1", "2", "3", "4", "5"]
+        assert receive_lines(5) == ["1", "2", "3", "4", "5"]
         shoald.kill()
         shoald.start()
         shoald.docker("exec", "sent", "touch", "/go")
-        after = list(iter(lambda: heard(1)[0], "9"))
+        after = list(iter(lambda: receive_lines(1)[0], "9"))
         # What was under way when the daemon was killed may come twice.
         assert list(dict.fromkeys(["1", "2", "3", "4", "5", *after])) == [str(number) for number in range(1, 9)]
         assert shoald.docker("logs", "sent").split() == [str(number) for number in range(1, 10)]
         shoald.discard("sent")
 
 
-def test_any_request_may_come_by_http2(shoald: Daemon, ticking: str) -> None:
+def test_api_serves_requests_over_http2(shoald: Daemon, ticking: str) -> None:
     curl = ("curl", "-sS", "--http2-prior-knowledge", "--unix-socket", str(shoald.socket))
 
-    def ask(path: str, *options: str) -> str:
+    def http2_request(path: str, *options: str) -> str:
         return shoald.curl(path, "--http2-prior-knowledge", *options)
 
-    assert ask("/_ping", "-w", " %{http_version} %{http_code}") == "OK 2 200"
-    assert ask("/v1.50/nothing", "-w", " %{http_code}") == '{"message":"page not found"} 404'
+    assert http2_request("/_ping", "-w", " %{http_version} %{http_code}") == "OK 2 200"
+    assert http2_request("/v1.50/nothing", "-w", " %{http_code}") == '{"message":"page not found"} 404'
     archive = shoald.folder / "image.tar"
-    ask("/images/busybox/get", "-o", str(archive))
+    http2_request("/images/busybox/get", "-o", str(archive))
     # The second one tells no length beforehand.
     for options in (("--data-binary", f"@{archive}"), ("-T", "-")):
         with archive.open("rb") as file:
             sent = subprocess.check_output([*curl, "-X", "POST", *options, "http://d/images/load"], stdin=file)
         assert b"Loaded image" in sent
     body = ("-H", "Content-Type: application/json", "-d")
-    id = json.loads(ask(f"/containers/{ticking}/exec", *body, '{"Cmd": ["echo", "hi"], "AttachStdout": true}'))["Id"]
-    assert ask(f"/exec/{id}/start", *body, "{}").endswith("hi\n")
+    id = json.loads(
+        http2_request(f"/containers/{ticking}/exec", *body, '{"Cmd": ["echo", "hi"], "AttachStdout": true}')
+    )["Id"]
+    assert http2_request(f"/exec/{id}/start", *body, "{}").endswith("hi\n")
     followed = f"http://d/containers/{ticking}/logs?stdout=1&follow=1"
     with subprocess.Popen([*curl, "-N", followed], stdout=subprocess.PIPE) as following:
         assert following.stdout is not None

@@ -13,7 +13,7 @@ from urllib.parse import quote
 
 import pytest
 
-from examples.lab.processes import crowd
+from examples.lab.processes import load_factor
 from tests.harness.daemon import Daemon
 from tests.harness.wait import until
 
@@ -26,7 +26,7 @@ def wait_for_startup(shoald: Daemon) -> None:
 
 
 @pytest.mark.parametrize("options", [(), ("--head",)])
-def test_ping_tells_what_clients_negotiate_by(shoald: Daemon, options: tuple[str, ...]) -> None:
+def test_ping_returns_version_negotiation_headers(shoald: Daemon, options: tuple[str, ...]) -> None:
     head, _, body = shoald.curl("/_ping", "--include", *options).partition("\n\n")
     headers = dict(line.lower().split(": ", 1) for line in head.splitlines()[1:])
     assert head.startswith("HTTP/1.1 200")
@@ -38,7 +38,7 @@ def test_ping_tells_what_clients_negotiate_by(shoald: Daemon, options: tuple[str
     assert body == ("" if options else "OK")
 
 
-def docker_of(version: str, shoald: Daemon, *words: str) -> str:
+def docker_with_api_version(version: str, shoald: Daemon, *words: str) -> str:
     env = {**os.environ, "DOCKER_API_VERSION": version}
     done = subprocess.run(
         ["docker", "-H", shoald.url, *words], capture_output=True, text=True, env=env, timeout=60, check=False
@@ -49,7 +49,7 @@ def docker_of(version: str, shoald: Daemon, *words: str) -> str:
 
 @pytest.mark.parametrize("version", ["1.24", "1.30", "1.40", "1.43", "1.51"])
 def test_older_clients_are_served(shoald: Daemon, version: str) -> None:
-    docker = partial(docker_of, version, shoald)
+    docker = partial(docker_with_api_version, version, shoald)
     assert docker("version", "--format", "{{.Client.APIVersion}} {{.Server.APIVersion}}") == f"{version} 1.55\n"
     assert docker("run", "--name", "old", "busybox", "echo", "hello") == "hello\n"
     assert docker("rm", "-f", "old") == "old\n"
@@ -59,13 +59,13 @@ def test_older_clients_are_served(shoald: Daemon, version: str) -> None:
 
 
 @pytest.mark.parametrize("version", ["1.30", "1.51"])
-def test_what_newer_clients_ask_for(shoald: Daemon, version: str) -> None:
-    assert docker_of(version, shoald, "system", "df", "-v")
+def test_disk_usage_secrets_and_configs_work_for_newer_clients(shoald: Daemon, version: str) -> None:
+    assert docker_with_api_version(version, shoald, "system", "df", "-v")
     for kind in ("secret", "config"):
-        docker_of(version, shoald, kind, "ls")
+        docker_with_api_version(version, shoald, kind, "ls")
 
 
-def test_too_old_a_client_is_told_so(shoald: Daemon) -> None:
+def test_client_below_minimum_api_version_is_rejected(shoald: Daemon) -> None:
     env = {**os.environ, "DOCKER_API_VERSION": "1.23"}
     done = subprocess.run(
         ["docker", "-H", shoald.url, "ps"], capture_output=True, text=True, env=env, timeout=60, check=False
@@ -116,7 +116,7 @@ def history(shoald: Daemon) -> tuple[int, int]:
     return since, time.time_ns()
 
 
-def events(shoald: Daemon, since: int, end: int, filters: dict[str, Any] | None = None) -> list[dict[str, Any]]:
+def fetch_events(shoald: Daemon, since: int, end: int, filters: dict[str, Any] | None = None) -> list[dict[str, Any]]:
     path = f"/events?since={since / 1e9:.9f}&until={end / 1e9:.9f}"
     if filters:
         path += f"&filters={quote(json.dumps(filters))}"
@@ -148,16 +148,16 @@ def events(shoald: Daemon, since: int, end: int, filters: dict[str, Any] | None 
 def test_events_are_filtered(
     shoald: Daemon, history: tuple[int, int], filters: dict[str, Any], actions: list[str]
 ) -> None:
-    found = events(shoald, *history, filters)
+    found = fetch_events(shoald, *history, filters)
     assert [event["Action"] for event in found] == actions
     assert all(history[0] <= event["timeNano"] <= history[1] for event in found)
 
 
-def test_events_of_a_time_before_all_are_none(shoald: Daemon, history: tuple[int, int]) -> None:
-    assert events(shoald, 1, history[0] - 3600 * 10**9) == []
-    everything = events(shoald, *history)
+def test_since_and_until_bound_returned_events(shoald: Daemon, history: tuple[int, int]) -> None:
+    assert fetch_events(shoald, 1, history[0] - 3600 * 10**9) == []
+    everything = fetch_events(shoald, *history)
     middle = everything[len(everything) // 2]["timeNano"]
-    assert events(shoald, history[0], middle - 1) + events(shoald, middle, history[1]) == everything
+    assert fetch_events(shoald, history[0], middle - 1) + fetch_events(shoald, middle, history[1]) == everything
 
 
 @pytest.mark.parametrize(
@@ -169,7 +169,7 @@ def test_events_of_a_time_before_all_are_none(shoald: Daemon, history: tuple[int
         ("*/*", "application/json", ""),
     ],
 )
-def test_events_come_as_the_client_reads_them(
+def test_event_format_follows_accept_header_and_api_version(
     shoald: Daemon, history: tuple[int, int], accept: str, kind: str, begin: str
 ) -> None:
     path = "/events?since={:.9f}&until={:.9f}".format(*(moment / 1e9 for moment in history))
@@ -182,7 +182,7 @@ def test_events_come_as_the_client_reads_them(
         assert {("status" in event) for event in shown if event["Type"] in ("container", "image")} == {known}
 
 
-def test_a_built_image_is_an_event_from_1_46_on(shoald: Daemon) -> None:
+def test_build_emits_image_create_event_since_api_1_46(shoald: Daemon) -> None:
     since = time.time_ns()
     shoald.docker("build", "-t", "told", "-", stdin="FROM busybox\nLABEL told=1\n")
     image = shoald.docker("images", "-q", "--no-trunc", "told").strip()
@@ -193,8 +193,8 @@ def test_a_built_image_is_an_event_from_1_46_on(shoald: Daemon) -> None:
         assert [event["Action"] for event in shown if event["Actor"]["ID"] == image][: len(actions)] == actions
 
 
-def test_events_stream_until_their_end(shoald: Daemon) -> None:
-    duration = 5 * crowd()  # seconds
+def test_event_stream_stays_open_until_requested_end_time(shoald: Daemon) -> None:
+    duration = 5 * load_factor()  # seconds
     end = time.time_ns() + int(duration * 10**9)
     with subprocess.Popen(
         ["curl", "-sSN", "--unix-socket", str(shoald.socket), f"http://d/events?until={end / 1e9:.9f}"],
@@ -211,7 +211,7 @@ def test_events_stream_until_their_end(shoald: Daemon) -> None:
     shoald.docker("volume", "rm", "heard")
 
 
-def test_inspect_shows_where_files_lie(shoald: Daemon) -> None:
+def test_inspect_shows_graph_driver_paths(shoald: Daemon) -> None:
     shoald.docker("run", "--name", "lies", "busybox", "touch", "/here")
     shown = json.loads(shoald.curl("/containers/lies/json"))
     shoald.ask("/containers/lies", "DELETE")

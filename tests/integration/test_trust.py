@@ -10,15 +10,20 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from cli.trust.browsers import Owner, browsers
-from cli.trust.stores import ADDED, NOTHING, PREFIX, REMOVED, THERE, name_of
-from cli.trust.system import system
-from tests.harness.authorities import make_authority
-from tests.unit.cli.fake import Fake, fake_daemon
+from cli.trust.browsers import BrowserOwner, find_browser_stores
+from cli.trust.stores import ADDED, ALREADY_PRESENT, CERT_NAME_PREFIX, NOT_PRESENT, REMOVED, certificate_name
+from cli.trust.system import find_system_store
+from tests.harness.authorities import make_root_ca
+from tests.unit.cli.fake import FakeDaemon, fake_daemon
 
-NOBODY = 65534
-PLACES = (".pki/nssdb", ".local/share/pki/nssdb", "snap/chromium/12/.pki/nssdb", ".mozilla/firefox/a.default")
-SYSTEM = {
+NOBODY_UID = 65534
+NSS_DATABASE_PATHS = (
+    ".pki/nssdb",
+    ".local/share/pki/nssdb",
+    "snap/chromium/12/.pki/nssdb",
+    ".mozilla/firefox/a.default",
+)
+SYSTEM_TRUST_DIRS = {
     "own": "/usr/local/share/ca-certificates",
     "gathered": "/etc/ssl/certs",
     "hooks": "/etc/ca-certificates/update.d",
@@ -26,7 +31,7 @@ SYSTEM = {
 
 
 @pytest.fixture
-def daemon(tmp_path: Path) -> Iterator[Fake]:
+def daemon(tmp_path: Path) -> Iterator[FakeDaemon]:
     with fake_daemon(tmp_path, {}) as made:
         yield made
 
@@ -34,15 +39,15 @@ def daemon(tmp_path: Path) -> Iterator[Fake]:
 @pytest.fixture
 def home(tmp_path: Path) -> Path:
     """With a browser's database at each place, and folders that take the places of the system's."""
-    for place in PLACES:
-        database(tmp_path / place, "--empty-password")
+    for place in NSS_DATABASE_PATHS:
+        create_nss_database(tmp_path / place, "--empty-password")
     (tmp_path / "snap/chromium/current").symlink_to("12")
-    for name in SYSTEM:
+    for name in SYSTEM_TRUST_DIRS:
         (tmp_path / name).mkdir()
     return tmp_path
 
 
-def database(folder: Path, *password: str) -> None:
+def create_nss_database(folder: Path, *password: str) -> None:
     folder.mkdir(parents=True)
     certutil(folder, "-N", *password)
 
@@ -52,19 +57,19 @@ def certutil(folder: Path, *words: str) -> str:
     return subprocess.run(command, check=True, stdin=subprocess.DEVNULL, capture_output=True, text=True).stdout
 
 
-def trusted(folder: Path) -> list[str]:
+def trusted_shoal_certificates(folder: Path) -> list[str]:
     return [" ".join(line.split()) for line in certutil(folder, "-L").splitlines() if "shoal" in line]
 
 
-def serve(daemon: Fake, pem: str) -> str:
+def serve_ca_certificate(daemon: FakeDaemon, pem: str) -> str:
     head = f"HTTP/1.1 200 OK\r\nContent-Type: application/x-pem-file\r\nContent-Length: {len(pem)}\r\n\r\n"
     daemon.answers["GET /shoal/v1/web/authority"] = (head + pem).encode()
     return pem
 
 
-def trust(daemon: Fake, home: Path, *words: str) -> tuple[int, list[str]]:
+def run_web_trust(daemon: FakeDaemon, home: Path, *words: str) -> tuple[int, list[str]]:
     """The exit code, and what was done with each store."""
-    mounts = "; ".join(f"mount --bind {home / name} {place}" for name, place in SYSTEM.items())
+    mounts = "; ".join(f"mount --bind {home / name} {place}" for name, place in SYSTEM_TRUST_DIRS.items())
     shell = f'{mounts}; mount --bind /dev/null /etc/ca-certificates.conf; exec "$@"'
     command = [sys.executable, "-m", "shoal", "-H", daemon.url, "web", "trust", "--json", *words]
     environment = {name: value for name, value in os.environ.items() if name != "SUDO_UID"} | {"HOME": str(home)}
@@ -75,31 +80,33 @@ def trust(daemon: Fake, home: Path, *words: str) -> tuple[int, list[str]]:
     return done.returncode, [json.loads(line)["Status"] for line in done.stdout.splitlines()]
 
 
-def test_all_stores_trust_an_authority_until_they_are_to_forget_it(daemon: Fake, home: Path) -> None:
-    stores = len(PLACES) + 1
-    other = make_authority(name="somebody else's").certificate
+def test_ca_is_added_to_and_removed_from_all_trust_stores(daemon: FakeDaemon, home: Path) -> None:
+    stores = len(NSS_DATABASE_PATHS) + 1
+    other = make_root_ca(name="somebody else's").certificate
     (home / "own/company.crt").write_text(other)
-    first = serve(daemon, make_authority(name="first").certificate)
-    assert trust(daemon, home) == (0, [ADDED] * stores)
-    assert trust(daemon, home) == (0, [THERE] * stores)
+    first = serve_ca_certificate(daemon, make_root_ca(name="first").certificate)
+    assert run_web_trust(daemon, home) == (0, [ADDED] * stores)
+    assert run_web_trust(daemon, home) == (0, [ALREADY_PRESENT] * stores)
     assert first.strip() in (home / "gathered/ca-certificates.crt").read_text()
-    second = serve(daemon, make_authority(name="second").certificate)
-    assert trust(daemon, home) == (0, [ADDED] * stores)
-    for place in PLACES:
-        assert sorted(trusted(home / place)) == sorted(f"{name_of(pem)} C,," for pem in (first, second))
-    assert trust(daemon, home, "--remove") == (0, [REMOVED] * stores)
-    assert trust(daemon, home, "--remove") == (0, [NOTHING] * stores)
-    assert not any(trusted(home / place) for place in PLACES)
+    second = serve_ca_certificate(daemon, make_root_ca(name="second").certificate)
+    assert run_web_trust(daemon, home) == (0, [ADDED] * stores)
+    for place in NSS_DATABASE_PATHS:
+        assert sorted(trusted_shoal_certificates(home / place)) == sorted(
+            f"{certificate_name(pem)} C,," for pem in (first, second)
+        )
+    assert run_web_trust(daemon, home, "--remove") == (0, [REMOVED] * stores)
+    assert run_web_trust(daemon, home, "--remove") == (0, [NOT_PRESENT] * stores)
+    assert not any(trusted_shoal_certificates(home / place) for place in NSS_DATABASE_PATHS)
     assert (home / "gathered/ca-certificates.crt").read_text() == other
-    assert not [*(home / "gathered").glob(f"{PREFIX}*")]
+    assert not [*(home / "gathered").glob(f"{CERT_NAME_PREFIX}*")]
 
 
-def test_what_cannot_be_changed_says_what_to_do(daemon: Fake, home: Path) -> None:
+def test_password_protected_store_reports_manual_steps(daemon: FakeDaemon, home: Path) -> None:
     (home / "password").write_text("secret\n")
-    database(home / ".mozilla/firefox/b.locked", "-f", str(home / "password"))
-    serve(daemon, make_authority().certificate)
-    code, done = trust(daemon, home)
-    assert (code, done[:-1]) == (1, [ADDED] * (len(PLACES) + 1))
+    create_nss_database(home / ".mozilla/firefox/b.locked", "-f", str(home / "password"))
+    serve_ca_certificate(daemon, make_root_ca().certificate)
+    code, done = run_web_trust(daemon, home)
+    assert (code, done[:-1]) == (1, [ADDED] * (len(NSS_DATABASE_PATHS) + 1))
     assert done[-1].startswith("it has a password: import the file of `shoal web trust --print`")
 
 
@@ -111,23 +118,23 @@ def everybodys() -> Iterator[Path]:
         yield Path(folder)
 
 
-def test_behind_sudo_the_databases_stay_their_users(everybodys: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_nss_databases_stay_owned_by_user_under_sudo(everybodys: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     programs, home = everybodys / "programs", everybodys / "home"
     for folder in (programs, home):
         folder.mkdir()
     (programs / "chromium").write_text("#!/bin/sh\n")
     (programs / "chromium").chmod(0o755)
-    os.chown(home, NOBODY, NOBODY)
+    os.chown(home, NOBODY_UID, NOBODY_UID)
     path = os.environ["PATH"]
     monkeypatch.setenv("PATH", str(programs))
-    (chromium,) = browsers(Owner(home, (NOBODY, NOBODY)))
-    assert chromium.add(make_authority().certificate).trouble.startswith("certutil is missing: install libnss3-tools")
+    (chromium,) = find_browser_stores(BrowserOwner(home, (NOBODY_UID, NOBODY_UID)))
+    assert chromium.add(make_root_ca().certificate).trouble.startswith("certutil is missing: install libnss3-tools")
     assert not [*home.iterdir()]
     monkeypatch.setenv("PATH", path)
-    assert chromium.add(make_authority().certificate).done == ADDED
+    assert chromium.add(make_root_ca().certificate).done == ADDED
     made = list(home.rglob("*"))
     assert len(made) > 3
-    assert {path.stat().st_uid for path in made} == {NOBODY}
+    assert {path.stat().st_uid for path in made} == {NOBODY_UID}
 
 
 @pytest.mark.parametrize(
@@ -138,19 +145,19 @@ def test_behind_sudo_the_databases_stay_their_users(everybodys: Path, monkeypatc
         ("etc/ca-certificates/trust-source/anchors", "update-ca-trust", ".crt"),
     ],
 )
-def test_other_distributions(
+def test_system_trust_store_on_other_distributions(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, folder: str, command: str, ending: str
 ) -> None:
     """By their documentation: their folder, then their command."""
-    place, program, pem = tmp_path / folder, tmp_path / command, make_authority().certificate
+    place, program, pem = tmp_path / folder, tmp_path / command, make_root_ca().certificate
     place.mkdir(parents=True)
     program.write_text(f"#!/bin/sh\nls {place} >{tmp_path}/seen\n")
     program.chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
-    store = system(tmp_path)
+    store = find_system_store(tmp_path)
     assert store
     assert store.add(pem).done == ADDED
-    assert (tmp_path / "seen").read_text() == f"{name_of(pem)}{ending}\n"
+    assert (tmp_path / "seen").read_text() == f"{certificate_name(pem)}{ending}\n"
     assert store.remove().done == REMOVED
     assert (tmp_path / "seen").read_text() == ""
     program.write_text("#!/bin/sh\necho first >&2; echo no space left >&2; exit 3\n")

@@ -15,7 +15,7 @@ from tests.harness.images import busybox_archive
 from tests.harness.services import Services
 from tests.harness.wait import until
 
-FILE = """
+COMPOSE_FILE = """
 services:
   web:
     build: {context: ., args: {WHO: you}}
@@ -30,7 +30,7 @@ networks: {inner: {}}
 volumes: {data: {}}
 secrets: {key: {file: ./key}}
 """
-ORDER = """
+DEPENDS_ON_COMPOSE = """
 services:
   init: {image: "busybox:latest", command: sleep 0.5}
   web:
@@ -39,7 +39,7 @@ services:
     stop_signal: SIGKILL
     depends_on: {init: {condition: service_completed_successfully}}
 """
-HEARS = """
+SIGNAL_ON_CHANGE_COMPOSE = """
 services:
   web:
     image: busybox:latest
@@ -49,7 +49,7 @@ services:
     x-shoal: {on_change: SIGHUP}
 secrets: {key: {file: ./key}}
 """
-KEEPS = """
+ANONYMOUS_VOLUME_COMPOSE = """
 services:
   db:
     image: busybox:latest
@@ -59,7 +59,7 @@ services:
     stop_signal: SIGKILL
     volumes: ["/data"]
 """
-WITH_ANOTHER = """
+ADDITIONAL_CONTEXTS_COMPOSE = """
 services:
   a:
     build:
@@ -90,13 +90,13 @@ def shoald() -> Iterator[Daemon]:
         yield made
 
 
-class Folder:
+class ComposeProject:
     """`shoal` in a folder named shop, with a compose file."""
 
     def __init__(self, services: Services, path: Path) -> None:
         self.services, self.path = services, path / "shop"
         self.path.mkdir()
-        self.write("compose.yaml", FILE)
+        self.write("compose.yaml", COMPOSE_FILE)
         self.write("Dockerfile", DOCKERFILE)
         self.write("key", "one")
         self.write(".env", "LEVEL=1\n")
@@ -123,16 +123,16 @@ class Folder:
 
 
 @pytest.fixture
-def folder(services: Services, tmp_path: Path) -> Iterator[Folder]:
+def folder(services: Services, tmp_path: Path) -> Iterator[ComposeProject]:
     """What it builds is gone afterwards."""
-    yield Folder(services, tmp_path)
+    yield ComposeProject(services, tmp_path)
     services.remove_all()
     services.daemon.ask("/images/prune", "POST", filters={"dangling": ["false"], "label": ["of=shop"]})
     services.daemon.ask("/build/prune", "POST", all="1")
     services.daemon.ask("/volumes/prune", "POST", filters={"all": ["true"]})
 
 
-def test_mistakes_in_the_file_are_told_with_their_line(folder: Folder) -> None:
+def test_compose_errors_are_reported_with_line_numbers(folder: ComposeProject) -> None:
     folder.write("compose.yaml", "services:\n  web:\n    image: busybox:$TAG\n")
     warning, mistake = folder.shoal("plan", code=15).splitlines()
     assert warning == "compose.yaml, line 3: TAG is not set, so it is empty (a $ itself is $$)"
@@ -144,7 +144,7 @@ def test_mistakes_in_the_file_are_told_with_their_line(folder: Folder) -> None:
     assert "line 3: services.web.build: dockerfile parse error on line 1" in folder.shoal("up", code=17)
 
 
-def test_from_a_file_to_its_end(folder: Folder) -> None:
+def test_project_lifecycle_up_plan_update_rollback_down(folder: ComposeProject) -> None:
     folder.shoal("up", "--wait")
     web = folder.services.running("shop_web")
     assert folder.services.exec(web[0], "cat", "/hello", "/run/secrets/key") == "hello you\none"
@@ -188,9 +188,9 @@ def test_from_a_file_to_its_end(folder: Folder) -> None:
     assert "there is no stack shop" in folder.shoal("down")
 
 
-def test_an_image_is_built_with_another_services(folder: Folder) -> None:
+def test_build_uses_another_service_image_as_context(folder: ComposeProject) -> None:
     """And with a folder beside, and with an SSH agent."""
-    folder.write("compose.yaml", WITH_ANOTHER)
+    folder.write("compose.yaml", ADDITIONAL_CONTEXTS_COMPOSE)
     (folder.path / "beside").mkdir()
     folder.write("beside/note", "from beside")
     with socket.socket(socket.AF_UNIX) as agent:
@@ -201,15 +201,15 @@ def test_an_image_is_built_with_another_services(folder: Folder) -> None:
     folder.shoal("down")
 
 
-def test_some_services_numbers_and_images_that_are_there(folder: Folder) -> None:
+def test_up_supports_service_selection_scale_and_no_build(folder: ComposeProject) -> None:
     folder.write("compose.yaml", "services: {web: {build: ., image: unbuilt}}")
     said = folder.shoal("up", "--no-build", code=17)
     assert "service web has no image: localhost:5000/unbuilt:latest was never built" in said
-    folder.write("compose.yaml", FILE)
+    folder.write("compose.yaml", COMPOSE_FILE)
     folder.shoal("up", "--wait", "--scale", "web=1", "--build")
     [web], [db] = (folder.services.running(f"shop_{name}") for name in ("web", "db"))
     folder.write("Dockerfile", DOCKERFILE.replace("hello", "changed"))
-    folder.write("compose.yaml", FILE.replace("sleep 100000", "sleep 100001"))
+    folder.write("compose.yaml", COMPOSE_FILE.replace("sleep 100000", "sleep 100001"))
     assert "1 to change" in folder.shoal("plan", "--scale", "web=1", code=2)
     assert folder.shoal("up", "--dry-run", "--no-build", "--scale", "web=1", "web").startswith("Nothing changes")
     folder.shoal("up", "--wait", "--no-build", "--scale", "web=1", "db")
@@ -222,8 +222,8 @@ def test_some_services_numbers_and_images_that_are_there(folder: Folder) -> None
     folder.shoal("down")
 
 
-def test_tasks_hear_of_new_secrets(folder: Folder) -> None:
-    folder.write("compose.yaml", HEARS)
+def test_changed_secret_signals_tasks_without_restart(folder: ComposeProject) -> None:
+    folder.write("compose.yaml", SIGNAL_ON_CHANGE_COMPOSE)
     folder.shoal("up", "--wait")
     [web] = folder.services.running("shop_web")
     for content in ("second, and longer", "3"):
@@ -240,8 +240,8 @@ def test_tasks_hear_of_new_secrets(folder: Folder) -> None:
     folder.shoal("down")
 
 
-def test_services_start_in_order(folder: Folder) -> None:
-    folder.write("compose.yaml", ORDER)
+def test_services_start_in_dependency_order(folder: ComposeProject) -> None:
+    folder.write("compose.yaml", DEPENDS_ON_COMPOSE)
     folder.shoal("up", "-d", "--wait", "--wait-timeout", "60")
     [init], [web] = (folder.services.tasks(f"shop_{name}") for name in ("init", "web"))
     assert init["Status"]["State"] == "complete"
@@ -250,7 +250,7 @@ def test_services_start_in_order(folder: Folder) -> None:
     folder.shoal("up", "--wait")
     assert len(folder.services.tasks("shop_init")) == 2, "it runs again, as with docker compose"
     assert folder.services.tasks("shop_web")[0]["ID"] == web["ID"]
-    folder.write("compose.yaml", ORDER.replace("sleep 0.5", "sh -c 'echo oops; exit 3'"))
+    folder.write("compose.yaml", DEPENDS_ON_COMPOSE.replace("sleep 0.5", "sh -c 'echo oops; exit 3'"))
     said = folder.shoal("up", "--wait", code=1)
     assert "service init: task: non-zero exit (3): oops" in said
     folder.write("compose.yaml", "services: {init: {image: busybox, command: sh -c 'echo oops; exit 3'}}")
@@ -258,7 +258,7 @@ def test_services_start_in_order(folder: Folder) -> None:
     folder.shoal("down")
 
 
-def test_a_folder_beside_the_file_holds_its_service_to_this_node(folder: Folder) -> None:
+def test_relative_bind_mount_pins_service_to_local_node(folder: ComposeProject) -> None:
     folder.write("compose.yaml", "services: {web: {image: busybox, command: sleep 99, volumes: ['.:/site']}}")
     node = folder.services.daemon.docker("info", "--format", "{{.Swarm.NodeID}}").strip()
     folder.shoal("up", "--wait")
@@ -271,15 +271,15 @@ def test_a_folder_beside_the_file_holds_its_service_to_this_node(folder: Folder)
     folder.shoal("down")
 
 
-def test_data_without_a_named_volume_is_kept_as_docker_compose_keeps_it(folder: Folder) -> None:
+def test_data_outside_named_volumes_persists_as_in_docker_compose(folder: ComposeProject) -> None:
     services, ask = folder.services, folder.services.daemon.ask
-    folder.write("compose.yaml", KEEPS)
+    folder.write("compose.yaml", ANONYMOUS_VOLUME_COMPOSE)
 
-    def host() -> str:
+    def task_hostname() -> str:
         [task] = services.running("shop_db")
         return services.exec(task, "hostname")
 
-    def found() -> tuple[str, ...]:
+    def preserved_directories() -> tuple[str, ...]:
         """What its present task found when it started."""
         [task] = services.running("shop_db")
         id = task["Status"]["ContainerStatus"]["ContainerID"]
@@ -287,26 +287,26 @@ def test_data_without_a_named_volume_is_kept_as_docker_compose_keeps_it(folder: 
         return tuple(place for place in ("/own", "/data") if f"{place}:\nrow" in log)
 
     folder.shoal("up", "--wait")
-    assert found() == ()
-    name, [first] = host(), services.running("shop_db")
+    assert preserved_directories() == ()
+    name, [first] = task_hostname(), services.running("shop_db")
     ask(f"/containers/{first['Status']['ContainerStatus']['ContainerID']}/kill", "POST")
     until(lambda: [t for t in services.running("shop_db") if t["ID"] != first["ID"]], "another task runs")
-    assert (found(), host()) == (("/own", "/data"), name), "after a crash all is there"
+    assert (preserved_directories(), task_hostname()) == (("/own", "/data"), name), "after a crash all is there"
     folder.write(".env", "LEVEL=2\n")
     folder.shoal("up", "--wait")
-    assert found() == ("/data",), "after a change it is another container"
+    assert preserved_directories() == ("/data",), "after a change it is another container"
     folder.write(".env", "LEVEL=3\n")
     folder.shoal("up", "--wait", "-V")
-    assert found() == ()
+    assert preserved_directories() == ()
     folder.shoal("down")
     assert ask("/volumes")["Volumes"], "docker compose leaves them, too"
     folder.shoal("up", "--wait")
-    assert found() == ()
+    assert preserved_directories() == ()
     folder.shoal("down", "-v")
     until(lambda: not ask("/volumes")["Volumes"], "those of the stack before it go as well")
 
 
-def test_other_driver_options_for_a_volume_stop_nothing(folder: Folder) -> None:
+def test_changed_volume_driver_opts_are_rejected_without_stopping_tasks(folder: ComposeProject) -> None:
     file = """
         services: {db: {image: busybox, command: sleep 99, volumes: ['data:/d']}}
         volumes: {data: {driver_opts: {type: tmpfs, device: tmpfs, o: size=%s}}}
@@ -322,7 +322,7 @@ def test_other_driver_options_for_a_volume_stop_nothing(folder: Folder) -> None:
     folder.shoal("down", "-v")
 
 
-def test_an_external_volume_is_never_made(folder: Folder) -> None:
+def test_external_volume_is_never_created_or_removed(folder: ComposeProject) -> None:
     file = "services: {db: {image: busybox, command: sleep 99, volumes: ['old:/d']}}\nvolumes: {old: {external: true}}"
     folder.write("compose.yaml", file)
     assert 'external volume "old" not found' in folder.shoal("up", "-d", code=15)
@@ -340,7 +340,7 @@ def test_an_external_volume_is_never_made(folder: Folder) -> None:
     assert docker.docker("volume", "rm", "old") == "old\n"
 
 
-def test_a_port_that_is_taken_is_refused_before_anything_changes(folder: Folder) -> None:
+def test_port_conflict_is_rejected_before_any_change(folder: ComposeProject) -> None:
     folder.write("compose.yaml", "services:\n  web:\n    image: busybox\n    ports: ['5000:80']")
     said = folder.shoal("up", "-d", code=15)
     assert said.startswith("compose.yaml, line 4: services.web.ports: Shoal's own registry uses port 5000/tcp on node ")
@@ -353,7 +353,7 @@ def test_a_port_that_is_taken_is_refused_before_anything_changes(folder: Folder)
     folder.shoal("down")
 
 
-def test_logs_until_ctrl_c(folder: Folder) -> None:
+def test_foreground_up_streams_logs_until_interrupted(folder: ComposeProject) -> None:
     process = folder.start("up", "--rm")
     assert process.stdout is not None
     lines = {process.stdout.readline() for _ in range(2)}
@@ -365,7 +365,7 @@ def test_logs_until_ctrl_c(folder: Folder) -> None:
     assert folder.tasks() == set()
 
 
-def test_everything_that_is_wrong_comes_at_once_with_its_line(folder: Folder) -> None:
+def test_all_compose_errors_are_reported_together_before_building(folder: ComposeProject) -> None:
     folder.write(
         "compose.yaml", "services:\n  a:\n    image: x\n    tty: maybe\n  b:\n    image: x\n    ports: ['1:2:3:4']\n"
     )
@@ -377,7 +377,7 @@ def test_everything_that_is_wrong_comes_at_once_with_its_line(folder: Folder) ->
     assert "no compose file here or above" in folder.shoal("up", code=14)
 
 
-def test_a_service_moves_between_networks_that_come_and_go(folder: Folder) -> None:
+def test_service_moves_to_new_network_that_reuses_subnet(folder: ComposeProject) -> None:
     """A new network has the subnet of the one before it, on which the service's last tasks were."""
     for name in ("one", "two", "one"):
         service = f"{{image: busybox, command: sleep 99, stop_signal: KILL, networks: [{name}]}}"

@@ -6,11 +6,11 @@ from pathlib import Path
 import pytest
 
 from examples.lab.hosts import Host
-from tests.harness.following import followed, write
-from tests.harness.lab import Formed, ask, lab, tasks_on
+from tests.harness.following import running_watch, write_project_file
+from tests.harness.lab import ClusterLab, call_host_api, lab, tasks_on
 from tests.harness.wait import until
 
-FILE = """
+COMPOSE_FILE = """
 services:
   web:
     build: .
@@ -19,7 +19,7 @@ services:
     deploy: {mode: global}
 volumes: {data: {}}
 """
-FOLLOWED = """
+WATCH_COMPOSE_FILE = """
 services:
   web:
     build: .
@@ -31,13 +31,13 @@ services:
 
 
 @pytest.fixture(scope="module")
-def made() -> Iterator[Formed]:
+def made() -> Iterator[ClusterLab]:
     with lab(managers=3, workers=1) as formed:
         yield formed
 
 
 @pytest.fixture(autouse=True)
-def remove_stack(made: Formed) -> Iterator[None]:
+def remove_stack(made: ClusterLab) -> Iterator[None]:
     """Remove the stack afterwards: both tests deploy it under the same name."""
     yield
     made.cluster.until_ready()
@@ -45,46 +45,48 @@ def remove_stack(made: Formed) -> Iterator[None]:
     made.cluster.until(lambda: not any(map(tasks_on, made.hosts)), "no host runs a task")
 
 
-def volumes(host: Host) -> list[str]:
-    return [volume["Name"] for volume in ask(host, "/volumes")["Volumes"] or []]
+def volume_names(host: Host) -> list[str]:
+    return [volume["Name"] for volume in call_host_api(host, "/volumes")["Volumes"] or []]
 
 
-def test_volumes_go_from_every_node_also_by_another_leader(made: Formed, tmp_path: Path) -> None:
-    (tmp_path / "compose.yaml").write_text(FILE)
+def test_down_removes_volumes_from_all_nodes_despite_leader_change(made: ClusterLab, tmp_path: Path) -> None:
+    (tmp_path / "compose.yaml").write_text(COMPOSE_FILE)
     (tmp_path / "Dockerfile").write_text("FROM busybox\nCMD echo here >/data/file; exec sleep 100000\n")
     leader, worker = made.cluster.leader(), made.workers[0]
     other = next(host for host in made.managers if host != leader)
     other.shoal("up", "-f", str(tmp_path / "compose.yaml"), "-p", "shop", "--wait")
-    assert all(tasks_on(host) and len(volumes(host)) == 2 for host in made.hosts)
+    assert all(tasks_on(host) and len(volume_names(host)) == 2 for host in made.hosts)
     worker.kill()
     made.cluster.until(
         lambda: "Down" in {node.status for node in made.cluster.nodes()}, "the worker is known to be down"
     )
     other.shoal("down", "-v", "-p", "shop")
     leader.kill()
-    until(lambda: volumes(other) == [], "the volumes are gone where they can go now")
+    until(lambda: volume_names(other) == [], "the volumes are gone where they can go now")
     for host in (worker, leader):
         host.start()
-        until(lambda host=host: volumes(host) == [], "they go from nodes that come back")  # type: ignore[misc]
+        until(lambda host=host: volume_names(host) == [], "they go from nodes that come back")  # type: ignore[misc]
 
 
-def test_changed_files_come_to_tasks_on_all_nodes(made: Formed, tmp_path: Path) -> None:
-    write(tmp_path, "compose.yaml", FOLLOWED)
-    write(tmp_path, "Dockerfile", "FROM busybox\nCOPY site /site\nCMD cat /site/page >>/runs; exec sleep 100000\n")
-    write(tmp_path, "site/page", "one ")
+def test_watch_syncs_changed_files_to_tasks_on_all_nodes(made: ClusterLab, tmp_path: Path) -> None:
+    write_project_file(tmp_path, "compose.yaml", WATCH_COMPOSE_FILE)
+    write_project_file(
+        tmp_path, "Dockerfile", "FROM busybox\nCOPY site /site\nCMD cat /site/page >>/runs; exec sleep 100000\n"
+    )
+    write_project_file(tmp_path, "site/page", "one ")
     (manager, near, _), [far] = made.managers, made.workers
 
-    def sees(host: Host) -> str:
+    def read_runs_file(host: Host) -> str:
         return "".join(host.docker("exec", task, "cat", "/runs") for task in host.docker("ps", "-q").split())
 
-    with followed(manager.url, tmp_path, "up", "--watch", "-p", "shop") as said:
+    with running_watch(manager.url, tmp_path, "up", "--watch", "-p", "shop") as said:
         made.cluster.until_running("shop_web", 4)
-        write(tmp_path, "site/page", "two ")
+        write_project_file(tmp_path, "site/page", "two ")
         for host in made.hosts:
-            made.cluster.until(lambda host=host: sees(host) == "one two ", f"{host.name} has it")  # type: ignore[misc]
+            made.cluster.until(lambda host=host: read_runs_file(host) == "one two ", f"{host.name} has it")  # type: ignore[misc]
         far.freeze()
-        write(tmp_path, "site/page", "three ")
-        made.cluster.until(lambda: sees(near) == "one two three ", "a node that is silent holds up no other")
+        write_project_file(tmp_path, "site/page", "three ")
+        made.cluster.until(lambda: read_runs_file(near) == "one two three ", "a node that is silent holds up no other")
         far.thaw()
-        made.cluster.until(lambda: sees(far).endswith("three "), "it gets the file later")
+        made.cluster.until(lambda: read_runs_file(far).endswith("three "), "it gets the file later")
         assert "web" in said()

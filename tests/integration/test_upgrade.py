@@ -11,14 +11,14 @@ from typing import Any
 import pytest
 
 from examples.lab.host import REPO, Host
-from tests.chaos.clients import Lost, NotSent, call
+from tests.chaos.clients import OutcomeUnknown, RequestNotSent, call_api
 from tests.harness.lab import lab, tasks_on
 from tests.harness.services import SLEEP
 from tests.harness.wait import until
 
-SHOW = ("curl", "-sS", "--unix-socket", "/run/shoal/shoal.sock", "http://shoal/services/web")
-_SPEC = "class ServiceSpec(Spec, frozen=True, kw_only=True):\n"
-LATER = {  # what the later version has at the end of its modules
+INSPECT_SERVICE_COMMAND = ("curl", "-sS", "--unix-socket", "/run/shoal/shoal.sock", "http://shoal/services/web")
+_SERVICE_SPEC_HEADER = "class ServiceSpec(Spec, frozen=True, kw_only=True):\n"
+NEWER_VERSION_PATCHES = {  # what the later version has at the end of its modules
     "common/wire.py": """
 class Mood(Message, frozen=True, kw_only=True):
     good: bool = True
@@ -61,20 +61,20 @@ def heartbeat(state):
 }
 
 
-def write_later_version(folder: Path) -> None:
+def write_newer_version(folder: Path) -> None:
     for part in ("shoal", "manager", "worker", "common", "cli"):
         shutil.copytree(REPO / part, folder / part)  # with what Python has compiled: most of it stays true
-    for name, more in LATER.items():
+    for name, more in NEWER_VERSION_PATCHES.items():
         with (folder / name).open("a") as module:
             module.write(more)
     model = folder / "common/model/service.py"
     text = model.read_text()
-    assert _SPEC in text
-    model.write_text(text.replace(_SPEC, f"{_SPEC}    weather: dict[str, str] = {{}}\n"))
+    assert _SERVICE_SPEC_HEADER in text
+    model.write_text(text.replace(_SERVICE_SPEC_HEADER, f"{_SERVICE_SPEC_HEADER}    weather: dict[str, str] = {{}}\n"))
 
 
 def upgrade(host: Host) -> None:
-    write_later_version(host.root / "tmp/later")
+    write_newer_version(host.root / "tmp/later")
     host.stop()
     shoald = ("setsid", "--fork", "env", "PYTHONPATH=/tmp/later", sys.executable, "-m", "shoal", "daemon")
     with host.log.open("ab") as log:
@@ -82,19 +82,19 @@ def upgrade(host: Host) -> None:
     host.wait()
 
 
-def change(manager: Host, **fields: Any) -> None:
+def update_service(manager: Host, **fields: Any) -> None:
     """On a busy machine who leads may change at any time: then again."""
 
-    def changed() -> bool:
-        with suppress(NotSent, Lost):
-            _, service = call(manager, "GET", "/services/web", timeout=30)
+    def try_update() -> bool:
+        with suppress(RequestNotSent, OutcomeUnknown):
+            _, service = call_api(manager, "GET", "/services/web", timeout=30)
             path = f"/services/web/update?version={service['Version']['Index']}"
-            status, answer = call(manager, "POST", path, service["Spec"] | fields, timeout=30)
+            status, answer = call_api(manager, "POST", path, service["Spec"] | fields, timeout=30)
             assert status in (200, 409, 503), answer
             return status == 200
         return False
 
-    until(changed, f"{manager.name} changes the service")
+    until(try_update, f"{manager.name} changes the service")
 
 
 @pytest.mark.slow
@@ -111,11 +111,11 @@ def test_a_cluster_is_upgraded_host_by_host() -> None:
             upgrade(host)
             made.cluster.until_ready()
             if host is first:
-                change(first, Weather={"sun": "shines"})
+                update_service(first, Weather={"sun": "shines"})
             for manager in made.managers:
-                change(manager, Labels={"upgraded": host.name, "by": manager.name})
+                update_service(manager, Labels={"upgraded": host.name, "by": manager.name})
             assert {host.name: tasks_on(host) for host in made.hosts} == before
         for manager in made.managers:
-            assert json.loads(manager.run(*SHOW))["Spec"]["Weather"] == {"sun": "shines"}
+            assert json.loads(manager.run(*INSPECT_SERVICE_COMMAND))["Spec"]["Weather"] == {"sun": "shines"}
         for host in made.hosts:
             assert "makes no sense" not in host.log.read_text()

@@ -7,27 +7,27 @@ from typing import Any
 
 import pytest
 
-from tests.harness.cluster import PATIENT, Team, team
+from tests.harness.cluster import LONG_HEARTBEAT_FLAGS, DaemonCluster, daemon_cluster
 from tests.harness.daemon import Daemon
 from tests.harness.wait import until
 
-PATH = "/shoal/v1/cluster/usage/history"
+USAGE_HISTORY_PATH = "/shoal/v1/cluster/usage/history"
 
 
 @pytest.fixture(scope="module")
-def cluster() -> Iterator[Team]:
-    with team(2, 0, *PATIENT) as made:
+def cluster() -> Iterator[DaemonCluster]:
+    with daemon_cluster(2, 0, *LONG_HEARTBEAT_FLAGS) as made:
         made.load()
         yield made
 
 
-def points(daemon: Daemon) -> list[Any]:
+def usage_points(daemon: Daemon) -> list[Any]:
     """Of the service; none while a manager does not answer."""
-    found = {} if daemon.refusal(PATH) else daemon.ask(PATH)
+    found = {} if daemon.refusal(USAGE_HISTORY_PATH) else daemon.ask(USAGE_HISTORY_PATH)
     return found["Services"][0]["Points"] if found and not found["Missing"] else []
 
 
-def test_all_managers_know_what_a_service_used(cluster: Team) -> None:
+def test_every_manager_serves_usage_history_across_restarts(cluster: DaemonCluster) -> None:
     first, second = cluster.daemons
     spec = {"ContainerSpec": {"Image": "busybox", "Command": ["sleep", "100000"]}}
     first.ask("/services/create", "POST", body={"Name": "web", "TaskTemplate": spec, "Mode": {"Global": {}}})
@@ -38,8 +38,12 @@ def test_all_managers_know_what_a_service_used(cluster: Team) -> None:
         shutil.rmtree(one.root / "usage", ignore_errors=True)
     for one in cluster.daemons:
         one.start()
-    until(lambda: points(first) and all(node["Points"] for node in first.ask(PATH)["Nodes"]), "both told", every=0.2)
-    whole = until(lambda: points(second), "both answer")
+    until(
+        lambda: usage_points(first) and all(node["Points"] for node in first.ask(USAGE_HISTORY_PATH)["Nodes"]),
+        "both told",
+        every=0.2,
+    )
+    whole = until(lambda: usage_points(second), "both answer")
     assert sum(point[3] for point in whole) > 0
 
     for one in cluster.daemons:
@@ -47,13 +51,13 @@ def test_all_managers_know_what_a_service_used(cluster: Team) -> None:
     assert [file for one in cluster.daemons for file in (one.root / "usage").iterdir()]  # a node tells either manager
     for one in cluster.daemons:
         one.start()
-    until(lambda: points(first) == points(second) != [], "it is as before", every=0.2)
+    until(lambda: usage_points(first) == usage_points(second) != [], "it is as before", every=0.2)
     shown = first.shoal("stats", "--since", "1h", "web", "--json")
     assert [json.loads(shown.stdout)["Name"], shown.stderr] == ["web", ""]
     (full, _) = map(json.loads, first.shoal("node", "stats", "--json").stdout.splitlines())
     assert full["DiskPerc"].endswith("%")
     assert "CPU PEAK" in first.shoal("stats", "--since", "1h", "--nodes").stdout
     second.stop()
-    assert first.ask(PATH)["Missing"]
+    assert first.ask(USAGE_HISTORY_PATH)["Missing"]
     second.start()
     cluster.until_nodes(first, 2, managers=2)

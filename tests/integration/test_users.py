@@ -10,22 +10,22 @@ from pathlib import Path
 
 import pytest
 
-from common.subids import UNUSED
-from tests.harness.daemon import FAST, Daemon, daemon
+from common.subids import FALLBACK_SUBID
+from tests.harness.daemon import TMPFS_DIR, Daemon, daemon
 from tests.harness.images import busybox_archive
 from tests.harness.machine import run
 from tests.harness.services import Services
 from tests.harness.wait import until
 
 SLEEP = ("sleep", "100000")
-OWNERS = ("stat", "-c", "%u:%g %n")
-HEALTH = ("--health-cmd", "cat", "--health-interval", "1s")
+STAT_OWNER_COMMAND = ("stat", "-c", "%u:%g %n")
+HEALTHCHECK_FLAGS = ("--health-cmd", "cat", "--health-interval", "1s")
 
 
 @pytest.fixture(scope="module")
 def shared() -> Iterator[Path]:
     """A folder whose mounts are shared, as systemd has all of them."""
-    folder = FAST / f"shared-{os.urandom(3).hex()}"
+    folder = TMPFS_DIR / f"shared-{os.urandom(3).hex()}"
     folder.mkdir()
     run("mount", "-t", "tmpfs", "-o", "mode=755", "shared", str(folder))
     run("mount", "--make-shared", str(folder))
@@ -50,30 +50,32 @@ def web(shoald: Daemon, tmp_path: Path) -> Iterator[str]:
     shoald.discard("web")
 
 
-def user_of(shoald: Daemon, name: str) -> int:
+def host_uid_of(shoald: Daemon, name: str) -> int:
     """The machine's user behind the container's first process."""
     return os.stat(f"/proc/{shoald.docker('inspect', '-f', '{{.State.Pid}}', name).strip()}").st_uid
 
 
-def test_root_of_a_container_is_nobody_on_the_machine(shoald: Daemon, web: str, tmp_path: Path) -> None:
+def test_container_root_is_unprivileged_on_host(shoald: Daemon, web: str, tmp_path: Path) -> None:
     (tmp_path / "host" / "secret").write_text("the machine's")
     (tmp_path / "host" / "secret").chmod(0o600)
-    assert user_of(shoald, web) == UNUSED
+    assert host_uid_of(shoald, web) == FALLBACK_SUBID
     script = "id -u; touch /new /data/new /host/new; echo 192.0.2.1 me >>/etc/hosts; echo said >/dev/stdout; cat /host/secret"
     said = shoald.docker_result("exec", web, "sh", "-c", script)
     assert said.stdout.split() == ["0", "said"]
     assert said.stderr.splitlines() == ["cat: can't open '/host/secret': Permission denied"]
-    shown = shoald.docker("exec", web, *OWNERS, "/bin", "/new", "/data/new", "/host/new", "/etc/hosts").split()
+    shown = shoald.docker(
+        "exec", web, *STAT_OWNER_COMMAND, "/bin", "/new", "/data/new", "/host/new", "/etc/hosts"
+    ).split()
     assert shown[::2] == ["0:0"] * 5
     assert (shoald.root / "volumes/data/_data/new").stat().st_uid == 0, "the disk has the ids that containers see"
-    assert (tmp_path / "host" / "new").stat().st_uid == UNUSED
+    assert (tmp_path / "host" / "new").stat().st_uid == FALLBACK_SUBID
     assert "name=userns" in shoald.docker("info", "-f", "{{.SecurityOptions}}")
 
 
-def test_other_local_users_reach_no_containers_files(shoald: Daemon, web: str) -> None:
+def test_other_host_users_cannot_read_container_files(shoald: Daemon, web: str) -> None:
     """Nor does a process that broke out of a container, which may walk to the folders of all."""
     shoald.docker("exec", web, "sh", "-c", "echo x | tee /data/file >/tmp/file")
-    for user in ("65534", str(UNUSED)):
+    for user in ("65534", str(FALLBACK_SUBID)):
         stranger = ("setpriv", f"--reuid={user}", f"--regid={user}", "--clear-groups")
         files = [path for top in (shoald.root, shoald.state) for path in top.rglob("*") if path.is_file()]
         assert any(path.name == "file" for path in files)
@@ -82,13 +84,13 @@ def test_other_local_users_reach_no_containers_files(shoald: Daemon, web: str) -
         assert {path.name for path in readable if path.stat().st_size} <= {"conmon.pid"}
 
 
-def test_one_container_may_have_the_machines_users(shoald: Daemon, web: str) -> None:
+def test_userns_host_disables_remapping_for_one_container(shoald: Daemon, web: str) -> None:
     shoald.docker("exec", web, "touch", "/data/file")
     shoald.docker(
         "run", "-d", "--name", "host", "--userns", "host", "--privileged", "-v", "data:/data", "busybox", *SLEEP
     )
-    assert user_of(shoald, "host") == 0
-    assert shoald.docker("exec", "host", *OWNERS, "/data/file", "/bin") == "0:0 /data/file\n0:0 /bin\n"
+    assert host_uid_of(shoald, "host") == 0
+    assert shoald.docker("exec", "host", *STAT_OWNER_COMMAND, "/data/file", "/bin") == "0:0 /data/file\n0:0 /bin\n"
     shoald.discard("host")
     for option, words in (
         ("--privileged", "privileged mode is incompatible with user namespaces"),
@@ -100,7 +102,7 @@ def test_one_container_may_have_the_machines_users(shoald: Daemon, web: str) -> 
         assert "--userns host" in refused.stderr
 
 
-def test_files_come_and_go_with_the_ids_that_the_container_sees(shoald: Daemon, web: str) -> None:
+def test_cp_and_commit_preserve_container_file_ownership(shoald: Daemon, web: str) -> None:
     archive = io.BytesIO()
     with tarfile.open(fileobj=archive, mode="w") as tar:
         entry = tarfile.TarInfo("mine")
@@ -114,33 +116,40 @@ def test_files_come_and_go_with_the_ids_that_the_container_sees(shoald: Daemon, 
             with tarfile.open(fileobj=io.BytesIO(read.stdout)) as tar:
                 assert [(e.uid, e.gid) for e in tar] == [(7, 8)], (place, running)
             shoald.docker(*(("stop", "-t", "0", web) if running else ("start", web)))
-    assert shoald.docker("exec", web, *OWNERS, "/tmp/mine", "/data/mine") == "7:8 /tmp/mine\n7:8 /data/mine\n"
+    assert (
+        shoald.docker("exec", web, *STAT_OWNER_COMMAND, "/tmp/mine", "/data/mine") == "7:8 /tmp/mine\n7:8 /data/mine\n"
+    )
     shoald.docker("commit", web, "image")
     mounted = ("--user", "7", "--mount", "type=image,source=image,target=/image")
-    assert shoald.docker("run", "--rm", *mounted, "busybox", *OWNERS, "/image/tmp/mine") == "7:8 /image/tmp/mine\n"
-    assert shoald.docker("run", "--rm", "--userns", "host", "image", *OWNERS, "/tmp/mine") == "7:8 /tmp/mine\n"
+    assert (
+        shoald.docker("run", "--rm", *mounted, "busybox", *STAT_OWNER_COMMAND, "/image/tmp/mine")
+        == "7:8 /image/tmp/mine\n"
+    )
+    assert (
+        shoald.docker("run", "--rm", "--userns", "host", "image", *STAT_OWNER_COMMAND, "/tmp/mine") == "7:8 /tmp/mine\n"
+    )
 
 
-def test_builds_have_other_users_too(shoald: Daemon) -> None:
+def test_builds_run_with_remapped_users(shoald: Daemon) -> None:
     text = """FROM busybox
 RUN cat /proc/self/uid_map && touch /x && chown 5:6 /x
 RUN --mount=type=cache,target=/cache touch /cache/x && stat -c 'cache %u' /cache/x
 """
     built = shoald.shoal("build", "--no-cache", "-t", "built", "-", stdin=text)
     assert built.returncode == 0, built.stderr
-    assert str(UNUSED) in built.stderr + built.stdout
+    assert str(FALLBACK_SUBID) in built.stderr + built.stdout
     assert "cache 0" in built.stderr + built.stdout
     for users in ((), ("--userns", "host")):
-        assert shoald.docker("run", "--rm", *users, "built", *OWNERS, "/x") == "5:6 /x\n"
+        assert shoald.docker("run", "--rm", *users, "built", *STAT_OWNER_COMMAND, "/x") == "5:6 /x\n"
 
 
-def test_services_and_what_outlives_the_daemon(shoald: Daemon, web: str) -> None:
+def test_remapping_works_for_services_and_across_daemon_crash(shoald: Daemon, web: str) -> None:
     shoald.docker("secret", "create", "own", "-", stdin="hush")
     with closing(Services(shoald)) as services:
         services.create("service", "--secret", "source=own,uid=7,mode=0400", "--user", "7")
         (task,) = services.until_running("service", 1)
         assert services.exec(task, "cat", "/run/secrets/own") == "hush"
-        before = user_of(shoald, web)
+        before = host_uid_of(shoald, web)
         shoald.kill()
         left = shoald.state / "users" / "layers-left" / "0"  # of a container that was being created
         left.mkdir(parents=True)
@@ -148,47 +157,47 @@ def test_services_and_what_outlives_the_daemon(shoald: Daemon, web: str) -> None
         shoald.start()
         assert not left.parent.exists()
         assert (shoald.root / "volumes" / "data").exists()
-        assert user_of(shoald, web) == before
+        assert host_uid_of(shoald, web) == before
         assert shoald.docker("exec", web, "sh", "-c", "touch /later && id -u") == "0\n"
         assert shoald.docker("run", "--rm", "--network", f"container:{web}", "busybox", "id", "-u") == "0\n"
         services.remove_all()
     shoald.docker("secret", "rm", "own")
 
 
-def test_the_setting_may_change_at_any_time() -> None:
+def test_remapping_can_be_toggled_with_existing_containers() -> None:
     """Containers of before keep their files, and have the users of the daemon under which they start. No layer is copied."""
     with daemon() as made:
         made.docker("load", "-i", str(busybox_archive()))
         made.docker("run", "-d", "--name", "web", "-v", "data:/data", "busybox", *SLEEP)
         made.docker("exec", "web", "sh", "-c", "touch /new /data/new && chown 5:6 /new /data/new")
         layers = _inodes(made.root / "layers")
-        for flags, user in ((("--userns-remap", "default"), UNUSED), ((), 0)):
-            before = user_of(made, "web")
+        for flags, user in ((("--userns-remap", "default"), FALLBACK_SUBID), ((), 0)):
+            before = host_uid_of(made, "web")
             made.stop()
             made.flags = flags
             made.start()
-            assert user_of(made, "web") == before, "what runs goes on as it is"
-            assert made.docker("exec", "web", *OWNERS, "/new", "/data/new") == "5:6 /new\n5:6 /data/new\n"
+            assert host_uid_of(made, "web") == before, "what runs goes on as it is"
+            assert made.docker("exec", "web", *STAT_OWNER_COMMAND, "/new", "/data/new") == "5:6 /new\n5:6 /data/new\n"
             made.docker("restart", "-t", "0", "web")
-            assert user_of(made, "web") == user
+            assert host_uid_of(made, "web") == user
             assert (
-                made.docker("exec", "web", *OWNERS, "/new", "/data/new", "/bin")
+                made.docker("exec", "web", *STAT_OWNER_COMMAND, "/new", "/data/new", "/bin")
                 == "5:6 /new\n5:6 /data/new\n0:0 /bin\n"
             )
-            assert made.docker("run", "--rm", "busybox", *OWNERS, "/bin") == "0:0 /bin\n"
+            assert made.docker("run", "--rm", "busybox", *STAT_OWNER_COMMAND, "/bin") == "0:0 /bin\n"
             assert _inodes(made.root / "layers") == layers
         made.discard("web")
 
 
 @pytest.mark.parametrize("flags", [(), ("--userns-remap", "default")])
-def test_the_machines_null_device_stays_roots(flags: tuple[str, ...], tmp_path: Path) -> None:
+def test_host_dev_null_stays_owned_by_root(flags: tuple[str, ...], tmp_path: Path) -> None:
     """What this daemon takes for the machine's is another one, which an earlier release let a container's user have."""
     other = f"mount -t tmpfs null {tmp_path}; mknod -m 600 {tmp_path}/null c 1 3; chown 7:7 {tmp_path}/null"
     shell = f'{other}; mount --bind {tmp_path}/null /dev/null; exec "$@"'
     with daemon(*flags, start=False, new=True) as made:
         made.start(through=("unshare", "--mount", "sh", "-ec", shell, "sh"))
         made.docker("load", "-i", str(busybox_archive()))
-        made.docker("run", "-d", "--name", "web", "--user", "7", *HEALTH, "busybox", *SLEEP)
+        made.docker("run", "-d", "--name", "web", "--user", "7", *HEALTHCHECK_FLAGS, "busybox", *SLEEP)
         run, device = ("run", "--rm", "--user", "5:6"), "character special file"
         for command, kind in (
             (("exec", "--user", "5:6", "web"), device),
@@ -200,19 +209,19 @@ def test_the_machines_null_device_stays_roots(flags: tuple[str, ...], tmp_path: 
         ):
             read = "test -t 0 || cat /dev/stdin; stat -L -c %F /dev/stdin"
             assert made.docker(*command, "sh", "-c", read) == f"{kind}\n"
-            assert _owner(made) == (0, 0, 0o666), command
+            assert _dev_null_owner_and_mode(made) == (0, 0, 0o666), command
         for user in ("0:0", "0:6"):  # root may change whatever it is given
             made.docker(
                 "run", "--rm", "--user", user, "busybox", "sh", "-c", "chown 9 /dev/stdin; chmod 0 /dev/stdin; true"
             )
-            assert _owner(made) == (0, 0, 0o666), user
+            assert _dev_null_owner_and_mode(made) == (0, 0, 0o666), user
         until(lambda: made.docker("inspect", "-f", "{{.State.Health.Status}}", "web") == "healthy\n", "it is healthy")
         built = made.shoal("build", "-", stdin="FROM busybox\nUSER 5:6\nRUN cat\n")
         assert built.returncode == 0, built.stderr
-        assert _owner(made) == (0, 0, 0o666)
+        assert _dev_null_owner_and_mode(made) == (0, 0, 0o666)
 
 
-def _owner(daemon: Daemon) -> tuple[int, int, int]:
+def _dev_null_owner_and_mode(daemon: Daemon) -> tuple[int, int, int]:
     assert daemon.process is not None
     found = os.stat(f"/proc/{daemon.process.pid}/root/dev/null")
     return found.st_uid, found.st_gid, found.st_mode & 0o777

@@ -18,7 +18,7 @@ from typing import cast
 import pytest
 
 from common.errors import Unavailable
-from examples.lab.processes import crowd
+from examples.lab.processes import load_factor
 from tests.harness.daemon import Daemon, daemon
 from tests.harness.images import busybox_archive
 from tests.harness.machine import run
@@ -27,10 +27,10 @@ from worker.backups import copying, programs
 from worker.engine.container.container import Container
 from worker.engine.lifecycle import holding
 from worker.runtime.cgroups import Cgroup
-from worker.runtime.layout import Layout
+from worker.runtime.layout import BundleLayout
 
-_MACHINE = [f"{folder}:{folder}:ro" for folder in ("/usr", "/lib", "/lib64") if os.path.exists(folder)]
-_MONEY = """
+_HOST_LIBRARY_BINDS = [f"{folder}:{folder}:ro" for folder in ("/usr", "/lib", "/lib64") if os.path.exists(folder)]
+_BANK_TRANSFER_SCRIPT = """
 import random, sqlite3
 db = sqlite3.connect("/data/bank.db", isolation_level=None)
 db.execute("PRAGMA synchronous=OFF")
@@ -45,11 +45,11 @@ while True:
 """
 
 
-def volume(shoald: Daemon, name: str) -> Path:
+def volume_path(shoald: Daemon, name: str) -> Path:
     return Path(shoald.ask(f"/volumes/{name}")["Mountpoint"])
 
 
-def is_whole(database: Path) -> bool:
+def is_consistent(database: Path) -> bool:
     """Money only moves from one account to another."""
     with closing(sqlite3.connect(database)) as db:
         intact = db.execute("PRAGMA integrity_check").fetchone() == ("ok",)
@@ -58,15 +58,17 @@ def is_whole(database: Path) -> bool:
 
 @pytest.fixture
 def bank(shoald: Daemon) -> Iterator[str]:
-    id = shoald.launch("bank", "/usr/bin/python3", "-c", _MONEY, Binds=["data:/data", *_MACHINE])
-    until((volume(shoald, "data") / "ready").exists, lambda: shoald.docker("logs", "bank"))
+    id = shoald.launch(
+        "bank", "/usr/bin/python3", "-c", _BANK_TRANSFER_SCRIPT, Binds=["data:/data", *_HOST_LIBRARY_BINDS]
+    )
+    until((volume_path(shoald, "data") / "ready").exists, lambda: shoald.docker("logs", "bank"))
     yield id
     shoald.clear()
     for one in shoald.ask("/volumes")["Volumes"]:
         shoald.ask(f"/volumes/{one['Name']}", "DELETE")
 
 
-def test_a_database_that_is_written_comes_back_whole(shoald: Daemon, bank: str) -> None:
+def test_backup_of_live_database_restores_consistently(shoald: Daemon, bank: str) -> None:
     target = str(shoald.folder / "backups")
     first = shoald.shoal("volume", "backup", "data", "--to", target)
     assert first.returncode == 0, first.stderr
@@ -81,15 +83,15 @@ def test_a_database_that_is_written_comes_back_whole(shoald: Daemon, bank: str) 
     assert (refused.returncode, "choose another name by --to" in refused.stderr) == (1, True)
     restored = shoald.shoal("volume", "restore", "data", "--from", target, "--to", "before")
     assert restored.returncode == 0, restored.stderr
-    assert is_whole(volume(shoald, "before") / "bank.db")
+    assert is_consistent(volume_path(shoald, "before") / "bank.db")
     assert "no errors were found" in shoald.shoal("volume", "check", target).stdout
 
     again = ("volume", "restore", "data", "--from", target, "--set-aside")
     assert "is in use" in shoald.shoal(*again).stderr
     shoald.discard("bank")
     assert shoald.shoal(*again).returncode == 0
-    assert is_whole(volume(shoald, "data") / "bank.db")
-    assert is_whole(volume(shoald, "data.before-1") / "bank.db")
+    assert is_consistent(volume_path(shoald, "data") / "bank.db")
+    assert is_consistent(volume_path(shoald, "data.before-1") / "bank.db")
 
     environment = {**os.environ, "RESTIC_PASSWORD": key, "RESTIC_CACHE_DIR": str(shoald.folder / "cache")}
     plain = subprocess.run(
@@ -99,58 +101,60 @@ def test_a_database_that_is_written_comes_back_whole(shoald: Daemon, bank: str) 
     assert {(one["hostname"], *one["paths"]) for one in snapshots} == {(shoald.ask("/info")["ID"], "/volumes/data")}
 
 
-async def test_a_write_that_leaves_a_files_times_alone_is_copied(tmp_path: Path) -> None:
+async def test_mmap_write_without_timestamp_change_is_copied(tmp_path: Path) -> None:
     source, copy = tmp_path / "source", tmp_path / "copy"
     source.mkdir()
     copy.mkdir()
     (source / "file").write_bytes(b"0" * 4096)
     with (source / "file").open("r+b") as file, mmap.mmap(file.fileno(), 4096) as memory:
-        before = time.time() - copying._CLOCK
+        before = time.time() - copying._TIMESTAMP_SLACK
         memory[0] = 1  # from here on the page is dirty
-        await programs.run(*copying._RSYNC, f"{source}/", f"{copy}/")
+        await programs.run_command(*copying._RSYNC_COMMAND, f"{source}/", f"{copy}/")
         memory[0] = 2
-        copying._sync(source)
-        await copying._copy_rest(source, copy, before)
+        copying._sync_filesystem(source)
+        await copying._copy_changes(source, copy, before)
         assert (copy / "file").read_bytes()[0] == 2
 
 
-async def test_time_is_up_for_a_copy_that_takes_too_long(
+async def test_container_is_thawed_when_freeze_times_out(
     shoald: Daemon, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
 ) -> None:
-    monkeypatch.setattr(holding, "LONGEST", math.ceil(2 * crowd()))  # the container must freeze within this time
+    monkeypatch.setattr(
+        holding, "MAX_FREEZE_SECONDS", math.ceil(2 * load_factor())
+    )  # the container must freeze within this time
     id = shoald.launch("still", "sleep", "1000", Init=True)
     request.addfinalizer(lambda: shoald.discard("still"))
-    frozen = group(shoald, id).frozen
+    frozen = container_cgroup(shoald, id).is_freeze_requested
     container = cast(Container, SimpleNamespace(id=id, name="still", bundle=shoald.state / "containers" / id))
 
-    async def hold(meanwhile: Callable[[], Awaitable[object]]) -> None:
-        async with holding.held([container]):
+    async def run_while_frozen(meanwhile: Callable[[], Awaitable[object]]) -> None:
+        async with holding.freeze_containers([container]):
             assert frozen()
             await meanwhile()
 
     with pytest.raises(TimeoutError):
-        await hold(asyncio.Event().wait)
+        await run_while_frozen(asyncio.Event().wait)
     assert not frozen()
 
-    async def hang() -> None:
+    async def block_event_loop() -> None:
         until(lambda: not frozen(), "it runs, though the event loop hangs here")
 
     with pytest.raises(Unavailable, match="did not stand still"):
-        await hold(hang)
+        await run_while_frozen(block_event_loop)
 
 
-_SLOW = """#!/bin/sh
+_HANGING_RSYNC_SCRIPT = """#!/bin/sh
 case "$*" in *--checksum*) exec sleep 1000 ;; esac
 exec /usr/bin/rsync "$@"
 """
 
 
-def group(shoald: Daemon, id: str) -> Cgroup:
-    return Cgroup(Layout(id, shoald.state / "containers" / id).cgroup())
+def container_cgroup(shoald: Daemon, id: str) -> Cgroup:
+    return Cgroup(BundleLayout(id, shoald.state / "containers" / id).cgroup_path())
 
 
-def test_containers_run_on_whoever_is_killed_while_they_stand_still(tmp_path: Path) -> None:
-    (tmp_path / "rsync").write_text(_SLOW)
+def test_frozen_containers_resume_after_daemon_or_watchdog_is_killed(tmp_path: Path) -> None:
+    (tmp_path / "rsync").write_text(_HANGING_RSYNC_SCRIPT)
     (tmp_path / "rsync").chmod(0o755)
     with daemon(start=False) as made:
         env = {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
@@ -164,16 +168,19 @@ def test_containers_run_on_whoever_is_killed_while_they_stand_still(tmp_path: Pa
             asking = ["curl", "-s", "--unix-socket", str(made.socket), "-H", "Content-Type: application/json"]
             body = json.dumps({"Volume": "data", "Target": str(made.folder / "backups")})
             with subprocess.Popen([*asking, "-d", body, "http://d/shoal/v1/volumes/backup"], stdout=subprocess.DEVNULL):
-                until(group(made, writer).still, "it stands still")
+                until(container_cgroup(made, writer).is_fully_frozen, "it stands still")
                 if not guarded:
                     guard = run("pgrep", "-f", f"^sh -c timeout .*{writer}").split()
                     os.kill(int(guard[0]), signal.SIGKILL)
                 made.kill()
             if guarded:
-                until(lambda: not group(made, writer).frozen(), "it runs without any daemon")
-            assert group(made, writer).frozen() is not guarded
+                until(lambda: not container_cgroup(made, writer).is_freeze_requested(), "it runs without any daemon")
+            assert container_cgroup(made, writer).is_freeze_requested() is not guarded
             made.start(env=env)
             states = {id: made.ask(f"/containers/{id}/json")["State"]["Status"] for id in (writer, paused)}
             assert states == {writer: "running", paused: "paused"}
-            assert (group(made, writer).frozen(), group(made, paused).frozen()) == (False, True)
+            assert (
+                container_cgroup(made, writer).is_freeze_requested(),
+                container_cgroup(made, paused).is_freeze_requested(),
+            ) == (False, True)
             assert [one.name for one in (made.root / "volumes").iterdir()] == ["data"]

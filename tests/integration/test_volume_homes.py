@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from examples.lab.hosts import Host
-from tests.harness.lab import Formed, ask, containers, lab
+from tests.harness.lab import ClusterLab, call_host_api, lab, service_containers
 
-FILE = """
+COMPOSE_FILE = """
 services:
   db:
     image: busybox
@@ -25,20 +25,20 @@ volumes:
 
 
 @pytest.fixture(scope="module")
-def made() -> Iterator[Formed]:
+def made() -> Iterator[ClusterLab]:
     with lab(managers=1, workers=3) as formed:
         formed.managers[0].docker("node", "update", "--availability", "drain", "manager1")
         yield formed
 
 
 @pytest.fixture
-def shop(made: Formed, tmp_path: Path) -> Iterator[None]:
+def shop(made: ClusterLab, tmp_path: Path) -> Iterator[None]:
     """Deploy the stack and wait until its task has written. Afterwards, remove the stack with all of its volumes."""
     manager, file = made.managers[0], tmp_path / "compose.yaml"
-    file.write_text(FILE)
+    file.write_text(COMPOSE_FILE)
     manager.shoal("up", "-d", "-f", str(file), "-p", "shop")
-    made.cluster.until(lambda: copies(made), "there is a copy")
-    made.cluster.until(lambda: len(runs(home(made))) == 1, "its task has written")
+    made.cluster.until(lambda: replica_nodes(made), "there is a copy")
+    made.cluster.until(lambda: len(recorded_runs(primary_host(made))) == 1, "its task has written")
     yield
     for host in made.workers:
         host.start()
@@ -50,82 +50,86 @@ def shop(made: Formed, tmp_path: Path) -> Iterator[None]:
             host.docker("volume", "rm", "--force", name)
 
 
-def until_shop_volumes_are_forgotten(made: Formed) -> None:
+def until_shop_volumes_are_forgotten(made: ClusterLab) -> None:
     for name in ("shop_data", "shop_dumps"):
-        made.cluster.until(lambda name=name: not volume(made, name)["Home"], f"{name} is forgotten")
+        made.cluster.until(lambda name=name: not volume_status(made, name)["Home"], f"{name} is forgotten")
 
 
-def volume(made: Formed, name: str = "shop_data") -> dict[str, Any]:
-    found: list[dict[str, Any]] = ask(made.managers[0], "/shoal/v1/cluster/volumes")
+def volume_status(made: ClusterLab, name: str = "shop_data") -> dict[str, Any]:
+    found: list[dict[str, Any]] = call_host_api(made.managers[0], "/shoal/v1/cluster/volumes")
     return next((one for one in found if one["Name"] == name), {"Home": "", "Copies": []})
 
 
-def volumes(host: Host) -> list[str]:
-    return [one["Name"] for one in ask(host, "/volumes")["Volumes"]]
+def volume_names(host: Host) -> list[str]:
+    return [one["Name"] for one in call_host_api(host, "/volumes")["Volumes"]]
 
 
 def shop_volumes(host: Host) -> list[str]:
-    return sorted(name for name in volumes(host) if name.startswith("shop_"))
+    return sorted(name for name in volume_names(host) if name.startswith("shop_"))
 
 
-def home(made: Formed) -> Host:
-    return made.host(volume(made)["Home"])
+def primary_host(made: ClusterLab) -> Host:
+    return made.host(volume_status(made)["Home"])
 
 
-def copies(made: Formed, name: str = "shop_data") -> list[str]:
-    return [copy["Node"] for copy in volume(made, name)["Copies"] if copy["Taken"]]
+def replica_nodes(made: ClusterLab, name: str = "shop_data") -> list[str]:
+    return [copy["Node"] for copy in volume_status(made, name)["Copies"] if copy["Taken"]]
 
 
-def runs(host: Host) -> list[str]:
+def recorded_runs(host: Host) -> list[str]:
     """On which hosts a task found the data, and left its name."""
     return [
-        line for task in containers(host, "shop_db") for line in host.docker("exec", task, "cat", "/data/runs").split()
+        line
+        for task in service_containers(host, "shop_db")
+        for line in host.docker("exec", task, "cat", "/data/runs").split()
     ]
 
 
-def has_runs(host: Host) -> bool:
+def replica_has_data(host: Host) -> bool:
     """In its copy."""
     return bool(host.run("sh", "-c", "cat /var/lib/shoal/volumes/.copies/shop_data/data/runs || true"))
 
 
 @pytest.mark.usefixtures("shop")
-def test_a_service_goes_on_from_a_copy_when_its_node_is_lost(made: Formed) -> None:
-    first = home(made)
+def test_a_service_goes_on_from_a_copy_when_its_node_is_lost(made: ClusterLab) -> None:
+    first = primary_host(made)
     # The first copy may be from before the task wrote. Then the next one has it, a minute later.
-    made.cluster.until(lambda: any(map(has_runs, map(made.host, copies(made)))), "a copy has the data", timeout=150)
-    made.cluster.until(lambda: copies(made, "shop_dumps"), "the other volume has a copy, too", timeout=150)
+    made.cluster.until(
+        lambda: any(map(replica_has_data, map(made.host, replica_nodes(made)))), "a copy has the data", timeout=150
+    )
+    made.cluster.until(lambda: replica_nodes(made, "shop_dumps"), "the other volume has a copy, too", timeout=150)
     first.kill()
-    made.cluster.until(lambda: home(made) != first, "a copy takes the home's place", timeout=90)
-    second = home(made)
-    made.cluster.until(lambda: len(runs(second)) == 2, "the service goes on with its data")
+    made.cluster.until(lambda: primary_host(made) != first, "a copy takes the home's place", timeout=90)
+    second = primary_host(made)
+    made.cluster.until(lambda: len(recorded_runs(second)) == 2, "the service goes on with its data")
     first.start()
-    made.cluster.until(lambda: volume(made)["Aside"], "what the lost node had is set aside")
-    assert volume(made)["Aside"] == [{"Node": first.name, "Name": "shop_data.before-2"}]
+    made.cluster.until(lambda: volume_status(made)["Aside"], "what the lost node had is set aside")
+    assert volume_status(made)["Aside"] == [{"Node": first.name, "Name": "shop_data.before-2"}]
     made.cluster.until(lambda: shop_volumes(first) == ["shop_data.before-2", "shop_dumps.before-2"], "both are")
 
 
 @pytest.mark.usefixtures("shop")
-def test_a_volume_moves_with_its_service(made: Formed) -> None:
-    first = home(made)
-    before = len(runs(first))
-    target = next(host for host in made.workers if host.name not in (first.name, *copies(made)))
+def test_a_volume_moves_with_its_service(made: ClusterLab) -> None:
+    first = primary_host(made)
+    before = len(recorded_runs(first))
+    target = next(host for host in made.workers if host.name not in (first.name, *replica_nodes(made)))
     said = made.managers[0].shoal("volume", "move", "shop_data", target.name)
     assert f"shop_data is on {target.name}" in said
-    made.cluster.until(lambda: len(runs(target)) == before + 1, "the service goes on there")
-    made.cluster.until(lambda: "shop_data" not in volumes(first), "nothing is left where it was")
-    assert [name for name in volumes(first) if name.startswith("shop_data.before-")] == []
+    made.cluster.until(lambda: len(recorded_runs(target)) == before + 1, "the service goes on there")
+    made.cluster.until(lambda: "shop_data" not in volume_names(first), "nothing is left where it was")
+    assert [name for name in volume_names(first) if name.startswith("shop_data.before-")] == []
 
 
 @pytest.mark.usefixtures("shop")
-def test_a_backup_has_what_the_command_before_it_made(made: Formed) -> None:
-    host = home(made)
+def test_a_backup_has_what_the_command_before_it_made(made: ClusterLab) -> None:
+    host = primary_host(made)
     host.shoal("volume", "backup", "shop_dumps", "--to", "/var/lib/backups")
     host.shoal("volume", "restore", "shop_dumps", "--from", "/var/lib/backups", "--to", "saved")
-    assert host.run("cat", "/var/lib/shoal/volumes/saved/_data/all").split() == runs(host)
+    assert host.run("cat", "/var/lib/shoal/volumes/saved/_data/all").split() == recorded_runs(host)
     made.cluster.until(lambda: not host.run("ls", "/var/lib/shoal/volumes/shop_dumps/_data"), "the dump is removed")
 
 
-def test_a_task_that_never_began_keeps_no_volume_from_moving(made: Formed) -> None:
+def test_task_that_never_started_does_not_block_volume_move(made: ClusterLab) -> None:
     manager = made.managers[0]
     mount = {"Type": "volume", "Source": "late", "Target": "/data", "VolumeOptions": {"Labels": {"shoal.copies": "0"}}}
     spec = {
@@ -133,15 +137,15 @@ def test_a_task_that_never_began_keeps_no_volume_from_moving(made: Formed) -> No
         "TaskTemplate": {"ContainerSpec": {"Image": "busybox", "Mounts": [mount]}},
         "DependsOn": [{"Service": "nobody", "Condition": "started"}],
     }
-    ask(manager, "/services/create", method="POST", body=spec)
+    call_host_api(manager, "/services/create", method="POST", body=spec)
     made.cluster.until(lambda: [task.state for task in made.cluster.tasks("late")] == ["Ready"], "it is prepared")
     first = made.host(made.cluster.tasks("late")[0].host)
     manager.shoal("volume", "move", "late", next(host.name for host in made.workers if host is not first))
-    made.cluster.until(lambda: "late" not in volumes(first), "nothing is left where it was")
+    made.cluster.until(lambda: "late" not in volume_names(first), "nothing is left where it was")
     manager.docker("service", "rm", "late")
 
 
-def test_a_node_that_was_down_ends_the_old_task_before_the_new_one_begins(made: Formed) -> None:
+def test_recovered_node_stops_old_task_before_starting_new_one(made: ClusterLab) -> None:
     manager, mount = made.managers[0], "source=slow,target=/data,volume-label=shoal.copies=0"
     program = "echo began >>/data/log; trap 'sleep 3; echo ended >>/data/log; exit' TERM; sleep 100000 & wait"
     options = ("--detach", "--no-resolve-image", "--name", "slow", "--restart-delay", "0s", "--mount", mount)
@@ -161,23 +165,25 @@ def test_a_node_that_was_down_ends_the_old_task_before_the_new_one_begins(made: 
 
 
 @pytest.mark.usefixtures("shop")
-def test_a_drained_node_gives_its_volumes_away(made: Formed) -> None:
-    first = home(made)
-    before = len(runs(first))
+def test_a_drained_node_gives_its_volumes_away(made: ClusterLab) -> None:
+    first = primary_host(made)
+    before = len(recorded_runs(first))
     made.managers[0].docker("node", "update", "--availability", "drain", first.name)
     try:
         made.cluster.until(
-            lambda: home(made) != first and len(runs(home(made))) == before + 1, "it goes on elsewhere", timeout=90
+            lambda: primary_host(made) != first and len(recorded_runs(primary_host(made))) == before + 1,
+            "it goes on elsewhere",
+            timeout=90,
         )
     finally:
         made.managers[0].docker("node", "update", "--availability", "active", first.name)
 
 
 @pytest.mark.usefixtures("shop")
-def test_a_removed_volume_takes_its_copies_along(made: Formed) -> None:
+def test_a_removed_volume_takes_its_copies_along(made: ClusterLab) -> None:
     made.managers[0].shoal("down", "-v", "-p", "shop")
     until_shop_volumes_are_forgotten(made)
     for host in made.workers:
-        folder = Path(ask(host, "/info")["DockerRootDir"]) / "volumes" / ".copies"
-        assert "shop_data" not in volumes(host)
+        folder = Path(call_host_api(host, "/info")["DockerRootDir"]) / "volumes" / ".copies"
+        assert "shop_data" not in volume_names(host)
         assert host.run("sh", "-c", f"ls {folder} 2>/dev/null || true").split() == []

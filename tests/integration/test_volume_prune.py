@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.cluster import Team, team
+from tests.harness.cluster import DaemonCluster, daemon_cluster
 from tests.harness.daemon import Daemon
 from tests.harness.wait import until
 
@@ -23,8 +23,8 @@ volumes:
 
 
 @pytest.fixture
-def cluster() -> Iterator[Team]:
-    with team(1, 1) as formed:
+def cluster() -> Iterator[DaemonCluster]:
+    with daemon_cluster(1, 1) as formed:
         yield formed
 
 
@@ -38,7 +38,7 @@ def remove_stopped_containers(node: Daemon) -> bool:
     return not node.ask("/containers/json", all="1")
 
 
-def test_prune_keeps_volumes_of_stopped_service_until_it_is_removed(cluster: Team, tmp_path: Path) -> None:
+def test_prune_keeps_volumes_of_stopped_service_until_it_is_removed(cluster: DaemonCluster, tmp_path: Path) -> None:
     manager, worker = cluster.daemons
     cluster.load()
     (tmp_path / "compose.yaml").write_text(COMPOSE_FILE)
@@ -60,7 +60,7 @@ def test_prune_keeps_volumes_of_stopped_service_until_it_is_removed(cluster: Tea
     assert list_volumes(worker) == set()
 
 
-def test_prune_keeps_volumes_of_service_scaled_to_zero(cluster: Team) -> None:
+def test_prune_keeps_volumes_of_service_scaled_to_zero(cluster: DaemonCluster) -> None:
     sources = "data", "shard-{{.Task.Slot}}", "{{.Service.Name}}-{{.Node.Hostname}}", "scratch-{{.Task.ID}}"
     mounts = [{"Type": "volume", "Source": source, "Target": f"/{index}"} for index, source in enumerate(sources)]
     template = {"ContainerSpec": {"Image": "busybox", "Mounts": mounts}}
@@ -73,7 +73,7 @@ def test_prune_keeps_volumes_of_service_scaled_to_zero(cluster: Team) -> None:
         assert list_volumes(node) == {"data", "shard-2", "db-node1"}
 
 
-def test_prune_deletes_nothing_while_no_manager_is_reachable(cluster: Team) -> None:
+def test_prune_deletes_nothing_while_no_manager_is_reachable(cluster: DaemonCluster) -> None:
     manager, worker = cluster.daemons
     worker.ask("/volumes/create", "POST", body={"Name": "data"})
     assert manager.stop() == 0

@@ -8,39 +8,39 @@ import docker
 import pytest
 from docker.types import Mount
 
-from tests.harness.clients import newer_docker
+from tests.harness.clients import requires_docker_23
 from tests.harness.daemon import Daemon
 from tests.harness.images import archive, layer
 from tests.harness.machine import run
 
 
-def names(shoald: Daemon, *options: str) -> set[str]:
+def volume_names(shoald: Daemon, *options: str) -> set[str]:
     return set(shoald.docker("volume", "ls", "-q", *options).split())
 
 
-def test_life(shoald: Daemon) -> None:
+def test_volume_create_inspect_list_and_remove(shoald: Daemon) -> None:
     shoald.docker("volume", "create", "--label", "a=b", "life")
     shown = json.loads(shoald.docker("volume", "inspect", "life"))[0]
     assert (shown["Driver"], shown["Scope"], shown["Labels"]) == ("local", "local", {"a": "b"})
     shoald.docker("run", "--rm", "-v", "life:/data", "busybox", "sh", "-c", "echo kept > /data/file")
     assert shoald.docker("run", "--rm", "-v", "life:/data:ro", "busybox", "cat", "/data/file").strip() == "kept"
-    assert names(shoald, "-f", "label=a=b") == {"life"}
-    assert names(shoald, "-f", "name=lif", "-f", "dangling=true") == {"life"}
+    assert volume_names(shoald, "-f", "label=a=b") == {"life"}
+    assert volume_names(shoald, "-f", "name=lif", "-f", "dangling=true") == {"life"}
     shoald.docker("volume", "rm", "life")
-    assert "life" not in names(shoald)
+    assert "life" not in volume_names(shoald)
 
 
-def test_in_use_by_a_stopped_container(shoald: Daemon) -> None:
+def test_volume_of_stopped_container_cannot_be_removed(shoald: Daemon) -> None:
     shoald.docker("volume", "create", "busy")
     made = shoald.docker("create", "-v", "busy:/x", "busybox").strip()
     result = shoald.docker_result("volume", "rm", "-f", "busy")
     assert f"remove busy: volume is in use - [{made}]" in result.stderr
-    assert names(shoald, "-f", "dangling=true") == set()
+    assert volume_names(shoald, "-f", "dangling=true") == set()
     shoald.ask(f"/containers/{made}", "DELETE")
     shoald.docker("volume", "rm", "busy")
 
 
-def test_a_new_volume_begins_with_the_images_content(shoald: Daemon) -> None:
+def test_new_volume_is_populated_from_image(shoald: Daemon) -> None:
     listing = shoald.docker("run", "--rm", "-v", "filled:/etc", "busybox", "cat", "/etc/passwd")
     assert "nobody" in listing
     empty = shoald.docker(
@@ -50,7 +50,7 @@ def test_a_new_volume_begins_with_the_images_content(shoald: Daemon) -> None:
     shoald.docker("volume", "rm", "filled", "bare")
 
 
-def test_an_empty_folder_of_a_volume_begins_with_the_images_content(shoald: Daemon) -> None:
+def test_empty_subpath_is_populated_from_image(shoald: Daemon) -> None:
     shoald.docker("run", "--rm", "-v", "parts:/x", "busybox", "sh", "-c", "mkdir /x/one && ln -s / /x/out")
     part = "type=volume,src=parts,dst=/etc,volume-subpath="
     assert "passwd" in shoald.docker("run", "--rm", "--mount", f"{part}one", "busybox", "ls", "/etc").split()
@@ -60,7 +60,7 @@ def test_an_empty_folder_of_a_volume_begins_with_the_images_content(shoald: Daem
     shoald.docker("volume", "rm", "parts")
 
 
-def test_a_part_of_a_volume_lies_in_the_volume(shoald: Daemon) -> None:
+def test_subpath_cannot_escape_volume(shoald: Daemon) -> None:
     shoald.docker("run", "--rm", "-v", "links:/v", "busybox", "sh", "-c", "mkdir /v/a; ln -s a /v/in; ln -s / /v/out")
     part = "type=volume,src=links,dst=/v,volume-subpath="
     shoald.docker("run", "--rm", "--mount", part + "in", "busybox", "true")
@@ -83,17 +83,17 @@ def test_tmpfs_options(shoald: Daemon) -> None:
     shoald.docker("volume", "rm", "memory")
 
 
-@newer_docker
-def test_prune_takes_anonymous_ones_only(shoald: Daemon) -> None:
+@requires_docker_23
+def test_prune_removes_only_anonymous_volumes_by_default(shoald: Daemon) -> None:
     shoald.docker("volume", "create", "named")
     anonymous = shoald.docker("volume", "create").strip()
     made = shoald.docker("create", "-v", "/anon", "busybox").strip()
-    used = names(shoald) - {"named", anonymous}
+    used = volume_names(shoald) - {"named", anonymous}
     assert anonymous in shoald.docker("volume", "prune", "-f")
-    assert names(shoald) == {"named"} | used
+    assert volume_names(shoald) == {"named"} | used
     shoald.ask(f"/containers/{made}", "DELETE")
     assert "named" in shoald.docker("volume", "prune", "-f", "-a")
-    assert names(shoald) == set()
+    assert volume_names(shoald) == set()
 
 
 @pytest.mark.parametrize(
@@ -103,25 +103,25 @@ def test_prune_takes_anonymous_ones_only(shoald: Daemon) -> None:
         (("create", "-d", "glusterfs", "x"), 'plugin "glusterfs" not found'),
         (("create", "-o", "type=tmpfs", "x"), 'missing required option: "device"'),
         (("create", "-o", "colour=red", "x"), 'invalid option: "colour"'),
-        pytest.param(("rm", "nothing"), "no such volume", marks=newer_docker),
-        pytest.param(("inspect", "nothing"), "no such volume", marks=newer_docker),
+        pytest.param(("rm", "nothing"), "no such volume", marks=requires_docker_23),
+        pytest.param(("inspect", "nothing"), "no such volume", marks=requires_docker_23),
         (("ls", "-f", "colour=red"), "invalid filter 'colour'"),
     ],
 )
-def test_refused(shoald: Daemon, arguments: tuple[str, ...], sentence: str) -> None:
+def test_invalid_volume_commands_are_rejected(shoald: Daemon, arguments: tuple[str, ...], sentence: str) -> None:
     result = shoald.docker_result("volume", *arguments)
     assert sentence in result.stderr
     assert result.returncode != 0
 
 
-def test_a_bind_that_is_not_there(shoald: Daemon) -> None:
+def test_bind_volume_with_missing_source_fails_to_mount(shoald: Daemon) -> None:
     shoald.docker("volume", "create", "-o", "type=none", "-o", "device=/not/there", "-o", "o=bind", "broken")
     result = shoald.docker_result("run", "--rm", "-v", "broken:/x", "busybox", "true")
     assert "failed to mount local volume" in result.stderr
     shoald.docker("volume", "rm", "broken")
 
 
-def test_mounts_of_the_host_come_through_where_they_can(shoald: Daemon, tmp_path: Path) -> None:
+def test_rslave_bind_propagates_host_mounts_into_container(shoald: Daemon, tmp_path: Path) -> None:
     """A bind of a private mount could never show later mounts: that is said instead of ignored."""
     (tmp_path / "inner").mkdir()
     bind = ("-v", f"{tmp_path}:/outer:rslave")
@@ -140,7 +140,7 @@ def test_mounts_of_the_host_come_through_where_they_can(shoald: Daemon, tmp_path
         run("umount", "-R", str(tmp_path))
 
 
-def test_mounts_of_a_container_come_out_where_they_may(shoald: Daemon, tmp_path: Path) -> None:
+def test_rshared_bind_propagates_container_mounts_to_host(shoald: Daemon, tmp_path: Path) -> None:
     (tmp_path / "inner").mkdir()
     run("mount", "--bind", "--make-private", str(tmp_path), str(tmp_path))
     run("mount", "--make-shared", str(tmp_path))
@@ -153,7 +153,7 @@ def test_mounts_of_a_container_come_out_where_they_may(shoald: Daemon, tmp_path:
         run("umount", "-R", str(tmp_path))
 
 
-def test_a_bind_without_what_is_mounted_below(shoald: Daemon, tmp_path: Path) -> None:
+def test_nonrecursive_bind_excludes_submounts(shoald: Daemon, tmp_path: Path) -> None:
     (tmp_path / "inner").mkdir()
     run("mount", "-t", "tmpfs", "below", str(tmp_path / "inner"))
     try:
@@ -165,9 +165,7 @@ def test_a_bind_without_what_is_mounted_below(shoald: Daemon, tmp_path: Path) ->
         run("umount", str(tmp_path / "inner"))
 
 
-def test_what_is_mounted_below_a_read_only_bind_stays_writable_for_older_clients(
-    shoald: Daemon, tmp_path: Path
-) -> None:
+def test_submounts_of_read_only_bind_stay_writable_before_api_1_44(shoald: Daemon, tmp_path: Path) -> None:
     (tmp_path / "inner").mkdir()
     run("mount", "-t", "tmpfs", "below", str(tmp_path / "inner"))
     try:
@@ -190,7 +188,7 @@ def test_what_is_mounted_below_a_read_only_bind_stays_writable_for_older_clients
         run("umount", str(tmp_path / "inner"))
 
 
-def test_a_folder_of_the_host_keeps_its_owner_and_mode(shoald: Daemon, tmp_path: Path) -> None:
+def test_bind_volume_keeps_owner_and_mode_of_host_directory(shoald: Daemon, tmp_path: Path) -> None:
     shoald.docker(
         "run",
         "--name",
@@ -212,7 +210,7 @@ def test_a_folder_of_the_host_keeps_its_owner_and_mode(shoald: Daemon, tmp_path:
     shoald.docker("rmi", "owned")
 
 
-def test_an_image_is_mounted(shoald: Daemon, tmp_path: Path) -> None:
+def test_image_mount_is_read_only_and_blocks_image_removal(shoald: Daemon, tmp_path: Path) -> None:
     (tmp_path / "image.tar").write_bytes(archive([layer({"data/one": b"1", "data/two": b"2"})], ["files:latest"]))
     shoald.docker("load", "-i", str(tmp_path / "image.tar"))
     mounts = ["type=image,src=files,dst=/all", "type=image,src=files,dst=/part,image-subpath=data"]
@@ -236,7 +234,7 @@ def test_an_image_is_mounted(shoald: Daemon, tmp_path: Path) -> None:
     shoald.docker("rmi", "files")
 
 
-def test_docker_py(shoald: Daemon) -> None:
+def test_docker_py_manages_volumes(shoald: Daemon) -> None:
     client = shoald.client()
     try:
         volume = client.volumes.create("py", labels={"x": "y"})

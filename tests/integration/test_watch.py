@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 
 from tests.harness.daemon import Daemon, daemon
-from tests.harness.following import followed, write
+from tests.harness.following import running_watch, write_project_file
 from tests.harness.images import busybox_archive
 from tests.harness.services import Services, Task
 from tests.harness.wait import until
 
-FILE = """
+COMPOSE_FILE = """
 services:
   web:
     build: .
@@ -50,7 +50,7 @@ class Project:
     def __init__(self, services: Services, path: Path) -> None:
         self.services, self.path = services, path / "shop"
         for name, text in {
-            "compose.yaml": FILE,
+            "compose.yaml": COMPOSE_FILE,
             "Dockerfile": DOCKERFILE,
             "site/index": "one",
             "conf": "one\n",
@@ -60,10 +60,10 @@ class Project:
             self.write(name, "")
 
     def write(self, name: str, text: str) -> None:
-        write(self.path, name, text)
+        write_project_file(self.path, name, text)
 
     def follow(self, *words: str) -> AbstractContextManager[Callable[[], str]]:
-        return followed(self.services.daemon.url, self.path, *words)
+        return running_watch(self.services.daemon.url, self.path, *words)
 
     def tasks(self) -> list[Task]:
         return self.services.running("shop_web")
@@ -83,7 +83,7 @@ def project(services: Services, tmp_path: Path) -> Iterator[Project]:
     services.daemon.docker("builder", "prune", "-f", "-a")
 
 
-def test_from_a_change_to_each_container(project: Project) -> None:
+def test_watch_actions_apply_changes_to_every_container(project: Project) -> None:
     with project.follow("up", "--watch") as said:
         project.services.until_running("shop_web", 2)
         project.write("site/index", "two")
@@ -115,7 +115,7 @@ def test_from_a_change_to_each_container(project: Project) -> None:
         assert "shop_web" not in said(), "tasks are called as in the file"
 
 
-def test_files_of_a_stack_that_runs(project: Project) -> None:
+def test_watch_of_running_stack_reports_read_only_container(project: Project) -> None:
     project.write(
         "compose.yaml",
         """
@@ -138,7 +138,7 @@ services:
         until(lambda: services.containers("shop_web"), "it goes on")
 
 
-def test_what_has_ended_runs_again_with_its_files(project: Project) -> None:
+def test_exited_tasks_rerun_with_synced_files(project: Project) -> None:
     """`web` cannot begin without them, nor if folders are not its user's."""
     project.write(
         "compose.yaml",
@@ -167,7 +167,7 @@ services:
         until(lambda: said().count("| silence") == 2, "it ran again without the file")
 
 
-def test_a_build_that_fails_is_told_of(project: Project) -> None:
+def test_failed_rebuild_is_reported_and_sync_continues(project: Project) -> None:
     project.write("site/old", "old")
     with project.follow("watch", "--quiet") as said:
         project.services.until_running("shop_web", 2)

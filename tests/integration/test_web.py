@@ -9,7 +9,7 @@ from tests.harness.daemon import Daemon
 from tests.harness.services import WEB, Services
 from tests.harness.wait import until
 
-SHOP = {"Host": "shop.example.com", "Port": 80}
+SHOP_ROUTE = {"Host": "shop.example.com", "Port": 80}
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -18,7 +18,7 @@ def no_authority(shoald: Daemon) -> None:
     shoald.ask("/shoal/v1/cluster/web/settings", "POST", body={"Directory": "https://127.0.0.1:1/directory"})
 
 
-def web_service(services: Services, name: str, *addresses: dict[str, Any], tasks: int = 1) -> str:
+def create_web_service(services: Services, name: str, *addresses: dict[str, Any], tasks: int = 1) -> str:
     mode = {"Replicated": {"Replicas": tasks}}
     id = services.create_of({"Command": [*WEB]}, Name=name, Web=[*addresses], Mode=mode)
     services.until_running(name, tasks)
@@ -45,16 +45,16 @@ def until_tasks_respond(shoald: Daemon, count: int) -> None:
     until(has_all_responses, shoald.tail)
 
 
-def test_an_address_is_https_with_a_redirect(shoald: Daemon, services: Services) -> None:
-    web_service(services, "shop", SHOP)
+def test_route_serves_https_and_redirects_http(shoald: Daemon, services: Services) -> None:
+    create_web_service(services, "shop", SHOP_ROUTE)
     name = services.running("shop")[0]["Status"]["ContainerStatus"]["ContainerID"][:12]
     until(lambda: name in curl(shoald, "https://shop.example.com/"), lambda: shoald.tail())
     assert "location: https://shop.example.com/a?b=c" in curl(shoald, "http://shop.example.com/a?b=c", "-i")
     assert "No service has this address" in curl(shoald, "http://other.example.com/")
 
 
-def test_names_of_this_machine_give_way_to_published_ports(shoald: Daemon, services: Services) -> None:
-    web_service(services, "shop", {"Host": "shop.localhost", "Port": 80})
+def test_localhost_routes_yield_to_published_ports(shoald: Daemon, services: Services) -> None:
+    create_web_service(services, "shop", {"Host": "shop.localhost", "Port": 80})
     (shoald.folder / "ca.pem").write_text(shoald.curl("/shoal/v1/web/authority"))
     trusted = ("--no-insecure", "--cacert", str(shoald.folder / "ca.pem"))
     name = services.running("shop")[0]["Status"]["ContainerStatus"]["ContainerID"][:12]
@@ -72,8 +72,8 @@ def test_names_of_this_machine_give_way_to_published_ports(shoald: Daemon, servi
     assert "web addresses" not in shoald.log.read_text()[before:]
 
 
-def test_the_proxy_goes_on_while_the_daemon_restarts(shoald: Daemon, services: Services) -> None:
-    web_service(services, "shop", SHOP, tasks=2)
+def test_proxy_keeps_serving_during_daemon_restart(shoald: Daemon, services: Services) -> None:
+    create_web_service(services, "shop", SHOP_ROUTE, tasks=2)
     until_tasks_respond(shoald, 2)
     assert 'shoal_web_answers_total{service="shop",status="2xx"}' in shoald.curl("/metrics")
     shoald.kill()
@@ -89,7 +89,7 @@ def test_the_proxy_goes_on_while_the_daemon_restarts(shoald: Daemon, services: S
     assert "port is already allocated to the web addresses of services" in refused.stderr
 
 
-def test_labels_of_traefik_lead_to_tasks_that_ran_before(shoald: Daemon, services: Services) -> None:
+def test_enabling_traefik_labels_routes_to_existing_service(shoald: Daemon, services: Services) -> None:
     """`shoal up` would write the same labels. The password is test."""
     labels = {
         "traefik.http.routers.wiki.rule": "Host(`wiki.internal`) || Host(`www.wiki.internal`)",
@@ -113,8 +113,8 @@ def test_labels_of_traefik_lead_to_tasks_that_ran_before(shoald: Daemon, service
     until(lambda: "401" not in curl(shoald, "https://wiki.internal/", "-i"), "the labels mean nothing any more")
 
 
-def test_an_update_and_other_numbers_of_tasks_cost_no_request(shoald: Daemon, services: Services) -> None:
-    web_service(services, "shop", SHOP, tasks=2)
+def test_update_and_scaling_drop_no_requests(shoald: Daemon, services: Services) -> None:
+    create_web_service(services, "shop", SHOP_ROUTE, tasks=2)
     until_tasks_respond(shoald, 2)
     before = {task["ID"] for task in services.running("shop")}
     codes = shoald.folder / "codes"
@@ -137,12 +137,12 @@ def test_an_update_and_other_numbers_of_tasks_cost_no_request(shoald: Daemon, se
     assert {*codes.read_text().split("\n")[:-1]} == {"200"}
 
 
-def test_a_request_brings_a_task_to_a_service_that_has_none(shoald: Daemon, services: Services) -> None:
+def test_request_scales_service_up_from_zero(shoald: Daemon, services: Services) -> None:
     """It waits for that task. A client that is refused wakes nobody."""
     asleep = {"Mode": {"Replicated": {"Replicas": 0}}, "Autoscale": {"Min": 0, "Max": 1}}
     health = {"Test": ["CMD", "wget", "-qO/dev/null", "localhost"], "Interval": 10**8}
     closed = {"Host": "closed.example.com", "Port": 80, "Allow": ["192.0.2.0/24"]}
-    for name, address in (("closed", closed), ("shop", SHOP)):
+    for name, address in (("closed", closed), ("shop", SHOP_ROUTE)):
         services.create_of({"Command": [*WEB], "Healthcheck": health}, Name=name, Web=[address], **asleep)
     until(lambda: "308" in curl(shoald, "http://shop.example.com/", "-i"), shoald.tail)
     assert "no task" not in shoald.shoal("web", "ls").stdout, "that is no fault"

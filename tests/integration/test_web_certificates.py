@@ -9,14 +9,16 @@ from tests.harness.services import WEB, Services
 from tests.harness.wait import until
 
 
-def seen(shoald: Daemon, host: str) -> str:
+def served_certificate(shoald: Daemon, host: str) -> str:
     """What a client sees of the certificate there."""
     command = ["curl", "-skv", "--max-time", "10", "--connect-to", "::127.0.0.1:", f"https://{host}/"]
     told = subprocess.run(shoald.inside(*command), capture_output=True, text=True, check=False).stderr
     return "\n".join(line for line in told.splitlines() if "subject" in line or "issuer" in line)
 
 
-def test_an_address_gets_a_certificate_by_itself(shoald: Daemon, services: Services, tmp_path: Path) -> None:
+def test_route_gets_certificate_automatically_and_can_renew_it(
+    shoald: Daemon, services: Services, tmp_path: Path
+) -> None:
     with pebble(tmp_path, prefix=tuple(shoald.inside())) as authority:
         roots = tmp_path / "roots.pem"
         roots.write_text(authority.roots)
@@ -25,7 +27,9 @@ def test_an_address_gets_a_certificate_by_itself(shoald: Daemon, services: Servi
         services.create_of({"Command": [*WEB]}, Name="shop", Web=[{"Host": "shop.example.com", "Port": 80}])
         services.until_running("shop", 1)
         until(
-            lambda: "Pebble" in seen(shoald, "shop.example.com"), lambda: shoald.shoal("web", "ls").stdout, timeout=90
+            lambda: "Pebble" in served_certificate(shoald, "shop.example.com"),
+            lambda: shoald.shoal("web", "ls").stdout,
+            timeout=90,
         )
         listed = shoald.shoal("web", "ls").stdout
         assert "until 20" in listed

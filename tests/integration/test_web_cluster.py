@@ -9,13 +9,13 @@ import pytest
 
 from examples.lab.hosts import Host
 from examples.lab.layout import OUTSIDE, LabError
-from tests.harness.lab import Formed, ask, lab
+from tests.harness.lab import ClusterLab, call_host_api, lab
 from tests.harness.pebble import Pebble, pebble
 from tests.harness.services import WEB
 
-ADDRESSES = "/shoal/v1/cluster/web"
-PROGRAM = "etc/proof"
-PROOF = """#!/bin/sh
+ROUTES_PATH = "/shoal/v1/cluster/web"
+DNS_HOOK_PATH = "etc/proof"
+DNS_HOOK_SCRIPT = """#!/bin/sh
 if [ -e "/etc/hold-$1" ]; then
     : >/etc/held
     while [ -e "/etc/hold-$1" ]; do sleep 0.1; done
@@ -23,117 +23,123 @@ fi
 [ "$1" = add ] && path=set-txt || path=clear-txt
 exec curl -sSf -d "{\\"host\\":\\"$2.\\",\\"value\\":\\"$3\\"}" "$SERVER/$path"
 """
-ROUTER = """table ip router {{
+NAT_ROUTER_RULES = """table ip router {{
     chain in {{ type nat hook prerouting priority -100; ip daddr {} tcp dport {{ 80, 443 }} dnat to {}; }}
     chain out {{ type nat hook postrouting priority 100; ct status dnat masquerade; }}
 }}"""
-WALL = "table inet wall { chain in { type filter hook input priority 0; tcp dport 443 reject with tcp reset; }; }"
+BLOCK_HTTPS_RULES = (
+    "table inet wall { chain in { type filter hook input priority 0; tcp dport 443 reject with tcp reset; }; }"
+)
 
 
 @pytest.fixture(scope="module")
-def made() -> Iterator[Formed]:
+def made() -> Iterator[ClusterLab]:
     with lab(managers=3, workers=2) as formed:
         yield formed
 
 
 @pytest.fixture(scope="module")
-def authority(made: Formed, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pebble]:
+def authority(made: ClusterLab, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pebble]:
     """With its DNS server, which all hosts ask, on the bridge between them. Every name leads to the first worker."""
-    bridge = ("nsenter", f"--net=/proc/{made.rack.alive().pid}/ns/net", "--")
+    bridge = ("nsenter", f"--net=/proc/{made.rack.require_init().pid}/ns/net", "--")
     folder = tmp_path_factory.mktemp("pebble")
     with pebble(folder, prefix=bridge, address=OUTSIDE, dns=53) as server:
         server.tell("set-default-ipv4", ip=made.workers[0].ip)
         for host in made.hosts:
             (host.root / "etc/resolv.conf").write_text(f"nameserver {OUTSIDE}\noptions timeout:1 attempts:1\n")
-            (host.root / PROGRAM).write_text(PROOF)
-            (host.root / PROGRAM).chmod(0o755)
+            (host.root / DNS_HOOK_PATH).write_text(DNS_HOOK_SCRIPT)
+            (host.root / DNS_HOOK_PATH).chmod(0o755)
         settings, roots = folder / "settings", folder / "roots.pem"
         settings.write_text(f"SERVER={server.dns_told}\nwait=0\n")
         roots.write_text(server.roots)
         acme = ("--acme", server.directory, "--acme-roots", str(roots))
-        made.managers[0].shoal("web", "update", *acme, "--dns", f"/{PROGRAM}", "--dns-file", str(settings))
+        made.managers[0].shoal("web", "update", *acme, "--dns", f"/{DNS_HOOK_PATH}", "--dns-file", str(settings))
         yield server
 
 
 @pytest.fixture(autouse=True)
-def remove_services(made: Formed) -> Iterator[None]:
+def remove_services(made: ClusterLab) -> Iterator[None]:
     """Remove a test's services afterwards, so that the next test's address is the only one."""
     yield
     made.cluster.ask("service", "rm", *made.cluster.ask("service", "ls", "--quiet").split())
 
 
-def serve(made: Formed, name: str) -> None:
+def create_web_service(made: ClusterLab, name: str) -> None:
     """A service NAME at NAME.example.com."""
     words = ("service", "create", "--detach", "--name", name, "--web", f"{name}.example.com:80", "busybox", *WEB)
     made.managers[0].shoal(*words)
 
 
-def address(made: Formed, name: str) -> dict[str, Any]:
+def route_status(made: ClusterLab, name: str) -> dict[str, Any]:
     """As `shoal web ls` has it."""
-    listed = made.cluster.first(lambda host: ask(host, ADDRESSES))
+    listed = made.cluster.first(lambda host: call_host_api(host, ROUTES_PATH))
     return next(one for one in listed if one["Service"] == name)
 
 
-def certify(made: Formed, name: str) -> None:
-    made.cluster.until(lambda: address(made, name)["Until"], f"{name} has a certificate", timeout=90)
+def wait_for_certificate(made: ClusterLab, name: str) -> None:
+    made.cluster.until(lambda: route_status(made, name)["Until"], f"{name} has a certificate", timeout=90)
 
 
-def until_told(made: Formed, *findings: tuple[str, str]) -> None:
+def wait_for_doctor_findings(made: ClusterLab, *findings: tuple[str, str]) -> None:
     """By the doctor, of web addresses: (node, text)."""
 
-    def told() -> bool:
+    def has_findings() -> bool:
         lines = made.managers[0].shoal("doctor", "--format", "{{json .}}").splitlines()
         return [(one["Node"], one["Text"]) for one in map(json.loads, lines) if one["Topic"] == "web"] == [*findings]
 
-    made.cluster.until(told, f"the doctor says {findings}", timeout=60)
+    made.cluster.until(has_findings, f"the doctor says {findings}", timeout=60)
 
 
-def until_listed(made: Formed, *troubles: str) -> None:
+def wait_for_route_errors(made: ClusterLab, *troubles: str) -> None:
     """By the manager that the doctor asked."""
     first = made.managers[0]
-    made.cluster.until(lambda: ask(first, ADDRESSES)[0]["Troubles"] == [*troubles], f"the list says {troubles}")
+    made.cluster.until(
+        lambda: call_host_api(first, ROUTES_PATH)[0]["Troubles"] == [*troubles], f"the list says {troubles}"
+    )
 
 
-def test_the_doctor_follows_names_to_the_cluster(made: Formed, authority: Pebble) -> None:
+def test_doctor_checks_that_hostnames_reach_cluster(made: ClusterLab, authority: Pebble) -> None:
     name = "shop.example.com"
-    serve(made, "shop")
-    certify(made, "shop")
-    until_told(made)
+    create_web_service(made, "shop")
+    wait_for_certificate(made, "shop")
+    wait_for_doctor_findings(made)
 
     authority.tell("add-a", host=f"{name}.", addresses=[OUTSIDE])
     trouble = f"{name}: the name leads to {OUTSIDE}, where nothing answers at port 80 (Connection refused)"
-    until_told(made, ("", trouble))
-    until_listed(made, trouble)
+    wait_for_doctor_findings(made, ("", trouble))
+    wait_for_route_errors(made, trouble)
 
     made.outside("sysctl", "-qw", "net.ipv4.ip_forward=1")
-    made.outside("nft", ROUTER.format(OUTSIDE, made.workers[1].ip))  # as a router does it, with the nodes behind it
-    until_listed(made)
-    until_told(made)
+    made.outside(
+        "nft", NAT_ROUTER_RULES.format(OUTSIDE, made.workers[1].ip)
+    )  # as a router does it, with the nodes behind it
+    wait_for_route_errors(made)
+    wait_for_doctor_findings(made)
 
     worker = made.workers[0]
-    worker.run("nft", WALL)
+    worker.run("nft", BLOCK_HTTPS_RULES)
     text = "web addresses do not answer at this node: nothing answers at port 443 (Connection refused)"
     try:
-        until_told(made, (worker.name, text))
+        wait_for_doctor_findings(made, (worker.name, text))
     finally:
         worker.run("nft", "delete table inet wall")
 
 
 @pytest.mark.parametrize("step", ["add", "remove"])
-def test_the_next_leader_finishes_the_order_of_the_one_before(made: Formed, authority: Pebble, step: str) -> None:
+def test_new_leader_resumes_acme_order_of_previous_leader(made: ClusterLab, authority: Pebble, step: str) -> None:
     """The first one dies before it has proved the name, or when the authority has given the certificate."""
     before = authority.log.read_text()
     for host in made.managers:
         (host.root / f"etc/hold-{step}").touch()
         (host.root / "etc/held").unlink(missing_ok=True)
-    serve(made, step)
-    made.cluster.until(lambda: held(made, step), "a leader is amid the order", timeout=60)
-    leader = held(made, step)[0]
+    create_web_service(made, step)
+    made.cluster.until(lambda: managers_blocked_in_hook(made, step), "a leader is amid the order", timeout=60)
+    leader = managers_blocked_in_hook(made, step)[0]
     leader.kill()
     others = [host for host in made.managers if host is not leader]
     for host in others:
         (host.root / f"etc/hold-{step}").unlink()
-    certify(made, step)
+    wait_for_certificate(made, step)
     log = authority.log.read_text().removeprefix(before)
     assert [log.count(said) for said in ("Added order", "Issued certificate")] == [1, 1]
     leader.start()
@@ -141,8 +147,8 @@ def test_the_next_leader_finishes_the_order_of_the_one_before(made: Formed, auth
     made.cluster.until_ready()
 
 
-def held(made: Formed, name: str) -> list[Host]:
+def managers_blocked_in_hook(made: ClusterLab, name: str) -> list[Host]:
     """Raises LabError, with what is known of the address, where there is none."""
     if found := [host for host in made.managers if (host.root / "etc/held").exists()]:
         return found
-    raise LabError(str(address(made, name)))
+    raise LabError(str(route_status(made, name)))

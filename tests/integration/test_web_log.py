@@ -5,45 +5,45 @@ import json
 from pathlib import Path
 from typing import Any
 
-from common.model import WebAddress
+from common.model import WebRoute
 from tests.harness.wait import eventually
-from tests.harness.webproxy import HERE, front, service
+from tests.harness.webproxy import LOOPBACK_ADDRESS, proxy_testbed, service
 
-SHOP = "https://shop.example.com"
+SHOP_URL = "https://shop.example.com"
 
 
-async def noted(file: Path, count: int) -> list[dict[str, Any]]:
+async def wait_for_log_lines(file: Path, count: int) -> list[dict[str, Any]]:
     await eventually(lambda: file.exists() and file.read_bytes().count(b"\n") >= count)
     return [json.loads(line) for line in file.read_bytes().decode().split("\n")[:-1]]
 
 
-def brief(line: dict[str, Any]) -> tuple[Any, ...]:
+def key_fields(line: dict[str, Any]) -> tuple[Any, ...]:
     return tuple(line[key] for key in ("method", "host", "path", "status", "service", "task"))
 
 
-async def ask(path: bytes, host: bytes) -> None:
+async def send_raw_request(path: bytes, host: bytes) -> None:
     """By these very bytes."""
-    reader, writer = await asyncio.open_connection(HERE, 80)
+    reader, writer = await asyncio.open_connection(LOOPBACK_ADDRESS, 80)
     writer.write(b"GET %b HTTP/1.1\r\nHost: %b\r\nConnection: close\r\n\r\n" % (path, host))
     await reader.read()
     writer.close()
 
 
-async def test_each_request_is_one_line_whatever_it_holds(tmp_path: Path) -> None:
+async def test_each_request_logs_one_json_line_without_secrets(tmp_path: Path) -> None:
     file = tmp_path / "logs" / "web.log"
-    async with front(tmp_path, log=file) as shop:
-        await shop.lead(service("s1", WebAddress(host="shop.example.com")))
+    async with proxy_testbed(tmp_path, log=file) as shop:
+        await shop.lead(service("s1", WebRoute(host="shop.example.com")))
         secrets = ("-H", "Cookie: a=secret", "-u", "anna:secret", "-H", 'X-Any: "\\secret')
-        await shop.get(f'{SHOP}/a"b\\%0a%22{{}}?token=secret', *secrets, "-gX", "PURGE")
+        await shop.get(f'{SHOP_URL}/a"b\\%0a%22{{}}?token=secret', *secrets, "-gX", "PURGE")
         await shop.get("http://shop.example.com/%c3%a9%ff")
-        await ask(b"/", 'sh"o\\p é'.encode() + b"\xff")
-        await ask(b"/\xc3\xa9\xff", b"shop.example.com")
-        await noted(file, 4)
+        await send_raw_request(b"/", 'sh"o\\p é'.encode() + b"\xff")
+        await send_raw_request(b"/\xc3\xa9\xff", b"shop.example.com")
+        await wait_for_log_lines(file, 4)
         shop.restart()
-        await shop.get(f"{SHOP}/{'x' * 5000}", "--http1.1")
-        await shop.lead(service("s1", WebAddress(host="shop.example.com")))
-        lines = await noted(file, 5)
-    assert [brief(line) for line in lines] == [
+        await shop.get(f"{SHOP_URL}/{'x' * 5000}", "--http1.1")
+        await shop.lead(service("s1", WebRoute(host="shop.example.com")))
+        lines = await wait_for_log_lines(file, 5)
+    assert [key_fields(line) for line in lines] == [
         ("PURGE", "shop.example.com", '/a"b\\%0a%22{}', 404, "s1", "127.0.1.1"),
         ("GET", "shop.example.com", "/%c3%a9%ff", 308, "s1", ""),
         ("GET", 'sh"o\\p é\\xff', "/", 404, "", ""),
@@ -51,6 +51,6 @@ async def test_each_request_is_one_line_whatever_it_holds(tmp_path: Path) -> Non
         ("GET", "shop.example.com", f"/{'x' * 1999}", 200, "s1", "127.0.1.1"),
     ]
     assert b"secret" not in file.read_bytes()
-    assert {line["client"] for line in lines} == {HERE}
+    assert {line["client"] for line in lines} == {LOOPBACK_ADDRESS}
     assert [line["bytes"] > 0 for line in lines] == [True, True, True, False, True]
     assert all(0 <= line["seconds"] < 20 and line["time"].endswith("Z") for line in lines)

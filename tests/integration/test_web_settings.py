@@ -7,15 +7,15 @@ from pathlib import Path
 
 import pytest
 
-from common.model import WebAddress
+from common.model import WebRoute
 from common.wire import WebSettings
-from tests.harness.webproxy import HERE, PORT, Front, front, service, through
-from worker.web.plan import Needs
+from tests.harness.webproxy import LOOPBACK_ADDRESS, PORT, ProxyTestbed, client_pinned_to, proxy_testbed, service
+from worker.web.plan import ProxyInputs
 
-SHOP = "https://shop.example.com/"
-TWO = ("127.0.1.1", "127.0.1.2")
+SHOP_URL = "https://shop.example.com/"
+TASK_ADDRESSES = ("127.0.1.1", "127.0.1.2")
 # "pa ss" by htpasswd -m, -B, -s and openssl passwd -6
-HASHES = {
+PASSWORD_HASHES = {
     "apr1": "$apr1$abcdefgh$OsjPgQUWMAtMNmB0bA7mk.",
     "bcrypt": "$2y$05$69tn2ZJJhjTw.XIRShTsdOSdNJR24KdKjLoCTmHU0H14UXeRm1WNO",
     "sha": "{SHA}U5lVQVt3jUxILaL251beisJ5kRY=",
@@ -24,33 +24,37 @@ HASHES = {
 
 
 @pytest.fixture
-async def shop(tmp_path: Path) -> AsyncIterator[Front]:
-    async with front(tmp_path, *TWO) as made:
+async def shop(tmp_path: Path) -> AsyncIterator[ProxyTestbed]:
+    async with proxy_testbed(tmp_path, *TASK_ADDRESSES) as made:
         yield made
 
 
-async def test_paths_of_one_name_lead_to_several_services(shop: Front) -> None:
+async def test_paths_of_one_host_route_to_different_services(shop: ProxyTestbed) -> None:
     await shop.lead(
-        service("s1", WebAddress(host="shop.example.com")),
-        service("s2", WebAddress(host="shop.example.com", path="/api", strip=True)),
-        service("s3", WebAddress(host="*.example.com", headers={"X-Any": "yes"})),
-        service("s4", WebAddress(host="shop.example.com", path="/one", exact=True, headers={"X-One": "yes"})),
+        service("s1", WebRoute(host="shop.example.com")),
+        service("s2", WebRoute(host="shop.example.com", path="/api", strip=True)),
+        service("s3", WebRoute(host="*.example.com", headers={"X-Any": "yes"})),
+        service("s4", WebRoute(host="shop.example.com", path="/one", exact=True, headers={"X-One": "yes"})),
     )
-    assert ["x-one" in (await shop.get(f"{SHOP}{path}")).headers for path in ("one?x", "one/x", "one/")] == [1, 0, 0]
-    assert (await shop.get(f"{SHOP}apix//y?z=%41")).seen["path"] == "/apix//y?z=%41"
-    inner = (await shop.get(f"{SHOP}%61pi/v1?a=b")).seen
+    assert ["x-one" in (await shop.get(f"{SHOP_URL}{path}")).headers for path in ("one?x", "one/x", "one/")] == [
+        1,
+        0,
+        0,
+    ]
+    assert (await shop.get(f"{SHOP_URL}apix//y?z=%41")).seen["path"] == "/apix//y?z=%41"
+    inner = (await shop.get(f"{SHOP_URL}%61pi/v1?a=b")).seen
     assert (inner["path"], inner["headers"]["x-forwarded-prefix"]) == ("/v1?a=b", "/api")
-    assert (await shop.get(f"{SHOP}x/../api")).seen["path"] == "/"
+    assert (await shop.get(f"{SHOP_URL}x/../api")).seen["path"] == "/"
     assert (await shop.get("https://other.example.com/")).headers["x-any"] == "yes"
     assert (await shop.get("http://a.b.example.com/")).status == 404
 
 
-async def test_names_lead_to_others_and_plain_ones_stay_plain(shop: Front) -> None:
+async def test_redirects_and_plain_http_routes(shop: ProxyTestbed) -> None:
     await shop.lead(
-        service("s1", WebAddress(host="shop.example.com", also=["www.example.com"])),
-        service("s2", WebAddress(host="old.example.com", redirect="https://new.example.com/x/")),
-        service("s3", WebAddress(host="plain.example.com", tls="off")),
-        service("s4", WebAddress(host="both.example.com", tls="both")),
+        service("s1", WebRoute(host="shop.example.com", also=["www.example.com"])),
+        service("s2", WebRoute(host="old.example.com", redirect="https://new.example.com/x/")),
+        service("s3", WebRoute(host="plain.example.com", tls="off")),
+        service("s4", WebRoute(host="both.example.com", tls="both")),
     )
     for url, status, location in (
         ("http://shop.example.com/a?b", 308, "https://shop.example.com/a?b"),
@@ -63,8 +67,8 @@ async def test_names_lead_to_others_and_plain_ones_stay_plain(shop: Front) -> No
         assert (await shop.get(url)).status == 200
 
 
-async def test_headers_and_who_the_client_is(shop: Front) -> None:
-    address = WebAddress(
+async def test_custom_headers_are_set_and_forged_forwarding_headers_replaced(shop: ProxyTestbed) -> None:
+    address = WebRoute(
         host="shop.example.com",
         headers={"Strict-Transport-Security": "max-age=9; \"a\" 'b' #%[src]", "Server": ""},
         request_headers={"X-Shop": "100% \\ ${HOME}", "User-Agent": ""},
@@ -80,7 +84,7 @@ async def test_headers_and_who_the_client_is(shop: Front) -> None:
         "-H",
         "X-Forwarded-Port: 9",
     )
-    answer = await shop.get(SHOP, *forged, outside=True)
+    answer = await shop.get(SHOP_URL, *forged, outside=True)
     assert answer.headers["strict-transport-security"] == "max-age=9; \"a\" 'b' #%[src]"
     assert "server" not in answer.headers
     seen = answer.seen["headers"]
@@ -96,61 +100,59 @@ async def test_headers_and_who_the_client_is(shop: Front) -> None:
     ]
 
 
-async def test_proxies_in_front_say_who_the_client_is(shop: Front) -> None:
-    address = service("s1", WebAddress(host="shop.example.com"))
+async def test_trusted_proxies_supply_client_address(shop: ProxyTestbed) -> None:
+    address = service("s1", WebRoute(host="shop.example.com"))
     before = f"{shop.where.outside_address}/32"
-    await shop.lead(address, needs=Needs(settings=WebSettings(trusted=[before, "10.9.0.0/16"])))
+    await shop.lead(address, needs=ProxyInputs(settings=WebSettings(trusted=[before, "10.9.0.0/16"])))
     told = ("-H", "X-Forwarded-For: 6.6.6.6, 9.9.9.9, 10.9.1.1", "-H", "X-Forwarded-Proto: https")
     seen = (await shop.get("http://shop.example.com/", *told, outside=True)).seen["headers"]
     assert (seen["x-forwarded-for"], seen["x-forwarded-proto"]) == ("9.9.9.9", "https")
     assert (await shop.get("http://shop.example.com/", *told)).status == 308
-    await shop.lead(address, needs=Needs(settings=WebSettings(trusted=[before], proxy_protocol=True)))
-    seen = (await shop.get(SHOP, "--haproxy-protocol", outside=True)).seen["headers"]
+    await shop.lead(address, needs=ProxyInputs(settings=WebSettings(trusted=[before], proxy_protocol=True)))
+    seen = (await shop.get(SHOP_URL, "--haproxy-protocol", outside=True)).seen["headers"]
     assert seen["x-forwarded-for"] == shop.where.outside_address
-    assert (await shop.get(SHOP)).seen["headers"]["x-forwarded-for"] == HERE
+    assert (await shop.get(SHOP_URL)).seen["headers"]["x-forwarded-for"] == LOOPBACK_ADDRESS
 
 
-async def test_names_of_this_machine_answer_nobody_else(shop: Front) -> None:
-    await shop.lead(
-        service("s1", WebAddress(host="shop.localhost")), service("s2", WebAddress(host="shop.example.com"))
-    )
+async def test_localhost_routes_are_hidden_from_remote_clients(shop: ProxyTestbed) -> None:
+    await shop.lead(service("s1", WebRoute(host="shop.localhost")), service("s2", WebRoute(host="shop.example.com")))
     assert (await shop.get("https://shop.localhost/")).status == 200
     assert (await shop.get("https://shop.localhost/", outside=True)).status == 404
-    assert (await shop.get(SHOP, outside=True)).status == 200
+    assert (await shop.get(SHOP_URL, outside=True)).status == 200
 
 
-@pytest.mark.parametrize("kind", HASHES)
-async def test_accounts(shop: Front, kind: str) -> None:
-    settings = WebSettings(accounts={"users": f"tom:{HASHES[kind]}\nann:x\n".encode()})
-    address = service("s1", WebAddress(host="shop.example.com", accounts="users"))
-    await shop.lead(address, needs=Needs(settings=settings))
+@pytest.mark.parametrize("kind", PASSWORD_HASHES)
+async def test_basic_auth_checks_passwords_from_secret(shop: ProxyTestbed, kind: str) -> None:
+    settings = WebSettings(accounts={"users": f"tom:{PASSWORD_HASHES[kind]}\nann:x\n".encode()})
+    address = service("s1", WebRoute(host="shop.example.com", accounts="users"))
+    await shop.lead(address, needs=ProxyInputs(settings=settings))
     for given, status in (("tom:pa ss", 200), ("tom:pa ss", 200), ("tom:x", 401), ("ann:x", 401), ("", 401)):
-        assert (await shop.get(SHOP, *(("-u", given) if given else ()))).status == status
+        assert (await shop.get(SHOP_URL, *(("-u", given) if given else ()))).status == status
     await shop.lead(address)
-    assert (await shop.get(SHOP, "-u", "tom:pa ss")).status == 503, "nobody comes in while nobody is known"
+    assert (await shop.get(SHOP_URL, "-u", "tom:pa ss")).status == 503, "nobody comes in while nobody is known"
 
 
-async def test_accounts_of_the_address_itself(shop: Front) -> None:
+async def test_basic_auth_accepts_inline_users(shop: ProxyTestbed) -> None:
     """Beside those of the secret, if it has one."""
-    own = [f"ann:{hash}" for hash in HASHES.values()][:1]
-    both = WebAddress(host="shop.example.com", users=own, accounts="users")
-    settings = WebSettings(accounts={"users": f"tom:{[*HASHES.values()][-1]}".encode()})
+    own = [f"ann:{hash}" for hash in PASSWORD_HASHES.values()][:1]
+    both = WebRoute(host="shop.example.com", users=own, accounts="users")
+    settings = WebSettings(accounts={"users": f"tom:{[*PASSWORD_HASHES.values()][-1]}".encode()})
     await shop.lead(
-        service("s1", both), service("s2", WebAddress(host="b.example", users=own)), needs=Needs(settings=settings)
+        service("s1", both), service("s2", WebRoute(host="b.example", users=own)), needs=ProxyInputs(settings=settings)
     )
-    for url, status in ((SHOP, 200), ("https://b.example/", 401)):
+    for url, status in ((SHOP_URL, 200), ("https://b.example/", 401)):
         assert (await shop.get(url, "-u", "tom:pa ss")).status == status
         assert (await shop.get(url, "-u", "ann:pa ss")).status == 200
         assert (await shop.get(url)).status == 401
 
 
-async def test_who_may_come_and_how_much(shop: Front) -> None:
+async def test_allowlist_rate_limit_and_max_body_are_enforced(shop: ProxyTestbed) -> None:
     await shop.lead(
-        service("s1", WebAddress(host="shop.example.com", allow=[f"{shop.where.outside_address}/32", "fd00::/8"])),
-        service("s2", WebAddress(host="slow.example.com", rate="3/h")),
-        service("s3", WebAddress(host="small.example.com", max_body=100_000)),
+        service("s1", WebRoute(host="shop.example.com", allow=[f"{shop.where.outside_address}/32", "fd00::/8"])),
+        service("s2", WebRoute(host="slow.example.com", rate="3/h")),
+        service("s3", WebRoute(host="small.example.com", max_body=100_000)),
     )
-    assert [(await shop.get(SHOP, outside=outside)).status for outside in (True, False)] == [200, 403]
+    assert [(await shop.get(SHOP_URL, outside=outside)).status for outside in (True, False)] == [200, 403]
     assert [(await shop.get("https://slow.example.com/")).status for _ in range(4)] == [200, 200, 200, 429]
     for size, status in ((100_000, 200), (100_001, 413)):
         body = shop.folder / "body"
@@ -164,14 +166,14 @@ async def test_who_may_come_and_how_much(shop: Front) -> None:
         assert sent.status != 200
 
 
-async def test_own_pages(shop: Front) -> None:
+async def test_custom_error_pages_are_served(shop: ProxyTestbed) -> None:
     page = b"<h1>%[src] 'we' \"are\" back soon</h1>" + b" " * 30_000
-    needs = Needs(settings=WebSettings(pages={"p1": page}))
+    needs = ProxyInputs(settings=WebSettings(pages={"p1": page}))
     errors = {"503": "p1", "404": "p1"}
     await shop.lead(
-        service("s1", WebAddress(host="shop.example.com", errors=errors)),
-        service("s2", WebAddress(host="away.example.com", errors=errors), tasks=()),
-        service("s3", WebAddress(host="closed.example.com", errors=errors, maintenance=True)),
+        service("s1", WebRoute(host="shop.example.com", errors=errors)),
+        service("s2", WebRoute(host="away.example.com", errors=errors), tasks=()),
+        service("s3", WebRoute(host="closed.example.com", errors=errors, maintenance=True)),
         needs=needs,
     )
     for url, status in (
@@ -184,12 +186,15 @@ async def test_own_pages(shop: Front) -> None:
     assert "own page" in (await shop.get("https://shop.example.com/status/500")).body
 
 
-async def test_streams_and_time_limits(shop: Front) -> None:
-    await shop.lead(service("s1", WebAddress(host="shop.example.com", timeout=300_000_000)))
-    assert (await shop.get(f"{SHOP}slow")).status == 504
-    events = await shop.get(f"{SHOP}events", "-H", "Accept: text/event-stream")
+async def test_timeout_exempts_event_streams_and_websockets(shop: ProxyTestbed) -> None:
+    await shop.lead(service("s1", WebRoute(host="shop.example.com", timeout=300_000_000)))
+    assert (await shop.get(f"{SHOP_URL}slow")).status == 504
+    events = await shop.get(f"{SHOP_URL}events", "-H", "Accept: text/event-stream")
     assert events.body == "data: 0\n\ndata: 1\n\n"
-    async with through(HERE) as client, client.ws_connect("wss://shop.example.com/socket") as socket:
+    async with (
+        client_pinned_to(LOOPBACK_ADDRESS) as client,
+        client.ws_connect("wss://shop.example.com/socket") as socket,
+    ):
         await socket.send_str("one")
         assert await socket.receive_str() == "127.0.1.1 one"
         await asyncio.sleep(0.4)  # longer than the limit
@@ -197,94 +202,94 @@ async def test_streams_and_time_limits(shop: Front) -> None:
         assert await socket.receive_str() == "127.0.1.1 two"
 
 
-async def test_compression_http2_and_the_proxy_protocol(shop: Front) -> None:
+async def test_compression_http2_and_the_proxy_protocol(shop: ProxyTestbed) -> None:
     await shop.lead(
-        service("s1", WebAddress(host="shop.example.com", compress=True)),
-        service("s2", WebAddress(host="grpc.example.com", protocol="h2c", port=PORT + 1)),
-        service("s3", WebAddress(host="proxy.example.com", proxy_protocol="v1", port=PORT + 2)),
+        service("s1", WebRoute(host="shop.example.com", compress=True)),
+        service("s2", WebRoute(host="grpc.example.com", protocol="h2c", port=PORT + 1)),
+        service("s3", WebRoute(host="proxy.example.com", proxy_protocol="v1", port=PORT + 2)),
     )
-    packed = await shop.get(SHOP, "-H", "Accept-Encoding: gzip", "--output", str(shop.folder / "packed"))
+    packed = await shop.get(SHOP_URL, "-H", "Accept-Encoding: gzip", "--output", str(shop.folder / "packed"))
     assert packed.headers["content-encoding"] == "gzip"
     assert b'"path": "/"' in gzip.decompress((shop.folder / "packed").read_bytes())
     for version in ("--http2", "--http1.1"):
-        assert (await shop.get(SHOP, version)).status == 200
+        assert (await shop.get(SHOP_URL, version)).status == 200
     heard = asyncio.get_running_loop().create_future()
 
-    async def hear(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def capture_preamble(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         if not heard.done():
             heard.set_result(await reader.read(24))
         writer.close()
 
     for port, host, said in (
         (1, "grpc", b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"),
-        (2, "proxy", f"PROXY TCP4 {HERE} ".encode()),
+        (2, "proxy", f"PROXY TCP4 {LOOPBACK_ADDRESS} ".encode()),
     ):
         heard = asyncio.get_running_loop().create_future()
-        async with await asyncio.start_server(hear, "127.0.1.1", PORT + port):
+        async with await asyncio.start_server(capture_preamble, "127.0.1.1", PORT + port):
             await shop.get(f"https://{host}.example.com/")
             assert (await heard).startswith(said)
 
 
-async def test_clients_that_stay_with_their_task_and_shares(shop: Front) -> None:
+async def test_sticky_sessions_and_weighted_routes(shop: ProxyTestbed) -> None:
     await shop.lead(
-        service("s1", WebAddress(host="shop.example.com", sticky=True), tasks=TWO),
-        service("s2", WebAddress(host="canary.example.com", weight=90), tasks=TWO[:1]),
-        service("s3", WebAddress(host="canary.example.com", weight=10), tasks=TWO[1:]),
+        service("s1", WebRoute(host="shop.example.com", sticky=True), tasks=TASK_ADDRESSES),
+        service("s2", WebRoute(host="canary.example.com", weight=90), tasks=TASK_ADDRESSES[:1]),
+        service("s3", WebRoute(host="canary.example.com", weight=10), tasks=TASK_ADDRESSES[1:]),
     )
     jar = ("-b", str(shop.folder / "jar"), "-c", str(shop.folder / "jar"))
-    assert len({(await shop.get(SHOP, *jar)).seen["task"] for _ in range(4)}) == 1
-    assert {(await shop.get(SHOP)).seen["task"] for _ in range(4)} == {*TWO}
-    async with through(HERE) as client:
+    assert len({(await shop.get(SHOP_URL, *jar)).seen["task"] for _ in range(4)}) == 1
+    assert {(await shop.get(SHOP_URL)).seen["task"] for _ in range(4)} == {*TASK_ADDRESSES}
+    async with client_pinned_to(LOOPBACK_ADDRESS) as client:
         answers = [await (await client.get("https://canary.example.com/")).json() for _ in range(100)]
-    assert 85 <= [answer["task"] for answer in answers].count(TWO[0]) <= 95
+    assert 85 <= [answer["task"] for answer in answers].count(TASK_ADDRESSES[0]) <= 95
 
 
-async def test_tls_that_tasks_speak_themselves(shop: Front) -> None:
+async def test_tls_passthrough_coexists_with_terminated_routes(shop: ProxyTestbed) -> None:
     await shop.lead(
-        service("s1", WebAddress(host="own.example.com", tls="passthrough", port=PORT + 3)),
-        service("s2", WebAddress(host="shop.example.com")),
+        service("s1", WebRoute(host="own.example.com", tls="passthrough", port=PORT + 3)),
+        service("s2", WebRoute(host="shop.example.com")),
     )
     own = asyncio.get_running_loop().create_future()
 
-    async def hear(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def capture_client_hello(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         own.set_result(await reader.read(1000))
         writer.close()
 
-    async with await asyncio.start_server(hear, "127.0.1.1", PORT + 3):
+    async with await asyncio.start_server(capture_client_hello, "127.0.1.1", PORT + 3):
         await shop.get("https://own.example.com/")
         assert b"own.example.com" in await own
     assert (await shop.get("http://own.example.com/x")).headers["location"] == "https://own.example.com/x"
-    seen = (await shop.get(SHOP, outside=True)).seen["headers"]
+    seen = (await shop.get(SHOP_URL, outside=True)).seen["headers"]
     assert (seen["x-forwarded-for"], seen["x-forwarded-proto"]) == (shop.where.outside_address, "https")
-    assert (await shop.get(SHOP, "--http2")).status == 200
+    assert (await shop.get(SHOP_URL, "--http2")).status == 200
 
 
-async def test_another_service_says_who_may_come(shop: Front) -> None:
+async def test_forward_auth_delegates_access_to_login_service(shop: ProxyTestbed) -> None:
     await shop.lead(
-        service("s1", WebAddress(host="shop.example.com", login="https://login.example.com/verify")),
-        service("s2", WebAddress(host="login.example.com"), tasks=TWO[1:]),
-        service("s3", WebAddress(host="away.example.com", login=f"http://{HERE}:1/")),
+        service("s1", WebRoute(host="shop.example.com", login="https://login.example.com/verify")),
+        service("s2", WebRoute(host="login.example.com"), tasks=TASK_ADDRESSES[1:]),
+        service("s3", WebRoute(host="away.example.com", login=f"http://{LOOPBACK_ADDRESS}:1/")),
     )
-    refused = await shop.get(SHOP, "-H", "Remote-User: root")
+    refused = await shop.get(SHOP_URL, "-H", "Remote-User: root")
     assert (refused.status, refused.headers["location"]) == (
         302,
         "https://login.example.com/?to=https://shop.example.com/",
     )
-    allowed = await shop.get(f"{SHOP}a?b", "-H", "Cookie: session=tom", "-H", "Remote-User: root")
+    allowed = await shop.get(f"{SHOP_URL}a?b", "-H", "Cookie: session=tom", "-H", "Remote-User: root")
     assert (allowed.seen["path"], allowed.seen["headers"]["remote-user"]) == ("/a?b", "tom")
     assert (await shop.get("https://away.example.com/")).status == 503
 
 
-async def test_raw_lines_and_the_harm_that_they_cannot_do(shop: Front) -> None:
-    good = WebAddress(host="shop.example.com", raw=["http-request set-header X-Raw yes"])
-    bad = WebAddress(host="bad.example.com", raw=["http-request no-such-thing"])
-    worse = WebAddress(host="worse.example.com", raw=["balance no-such-thing"])
+async def test_raw_haproxy_lines_apply_and_invalid_ones_are_isolated(shop: ProxyTestbed) -> None:
+    good = WebRoute(host="shop.example.com", raw=["http-request set-header X-Raw yes"])
+    bad = WebRoute(host="bad.example.com", raw=["http-request no-such-thing"])
+    worse = WebRoute(host="worse.example.com", raw=["balance no-such-thing"])
     await shop.lead(service("s1", good), service("s2", bad), service("s3", worse))
-    assert (await shop.get(SHOP)).seen["headers"]["x-raw"] == "yes"
+    assert (await shop.get(SHOP_URL)).seen["headers"]["x-raw"] == "yes"
     assert (await shop.get("https://bad.example.com/")).status == 200
-    assert shop.proxy.refused.keys() == {"bad.example.com", "worse.example.com"}
-    assert shop.proxy.refused["bad.example.com"].startswith("'http-request' expects")
-    assert shop.proxy.trouble == ""  # the others' addresses have none
-    process = shop.proxy.processes.id
-    await shop.lead(service("s1", good), service("s2", bad), service("s3", worse, tasks=TWO))
-    assert shop.proxy.processes.id == process
+    assert shop.proxy.raw_config_errors.keys() == {"bad.example.com", "worse.example.com"}
+    assert shop.proxy.raw_config_errors["bad.example.com"].startswith("'http-request' expects")
+    assert shop.proxy.error == ""  # the others' addresses have none
+    process = shop.proxy.processes.pid
+    await shop.lead(service("s1", good), service("s2", bad), service("s3", worse, tasks=TASK_ADDRESSES))
+    assert shop.proxy.processes.pid == process

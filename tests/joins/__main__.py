@@ -6,7 +6,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.joins.run import FAULTS, joins
+from tests.joins.run import FAULTS, run_joins
 
 
 def main() -> int:
@@ -22,7 +22,9 @@ def main() -> int:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("ended by a signal"))  # with the lab taken down
     logs = given.logs or Path(tempfile.mkdtemp(prefix="shoal-joins-"))
     try:
-        joins(given.seed, given.joins, faults=[*filter(None, given.faults.split(","))], every=given.every, logs=logs)
+        run_joins(
+            given.seed, given.joins, faults=[*filter(None, given.faults.split(","))], every=given.every, logs=logs
+        )
     except Exception as error:  # noqa: BLE001 - what is wrong was said
         print(f"seed {given.seed}: {error}", file=sys.stderr)
         return 1

@@ -7,13 +7,13 @@ from typing import Any
 import msgspec
 
 from examples.lab.host import Host
-from tests.chaos.clients import call
+from tests.chaos.clients import call_api
 from tests.joins.plan import NETWORKS, Plan
 
-SERVICE = "com.docker.swarm.service.name"
+SERVICE_NAME_LABEL = "com.docker.swarm.service.name"
 
 
-class Member(msgspec.Struct, frozen=True):
+class NetworkMember(msgspec.Struct, frozen=True):
     """A container: its id, name and service, host, namespace, and network → addresses."""
 
     id: str
@@ -24,19 +24,19 @@ class Member(msgspec.Struct, frozen=True):
     addresses: Mapping[str, tuple[str, ...]]
 
 
-def members(hosts: Iterable[Host]) -> list[Member]:
+def list_members(hosts: Iterable[Host]) -> list[NetworkMember]:
     """All that run, on hosts whose daemon runs."""
-    return [_member(host, shown) for host in hosts for shown in _get(host, "/containers/json")]
+    return [_parse_member(host, shown) for host in hosts for shown in _get(host, "/containers/json")]
 
 
-def complete(found: Iterable[Member], plan: Plan, down: Iterable[str] = ()) -> str:
+def describe_plan_mismatch(found: Iterable[NetworkMember], plan: Plan, down: Iterable[str] = ()) -> str:
     """What is missing or too much of what the plan says; empty where it is all so."""
     wanted = {(name, tuple(networks)) for name, (host, networks) in plan.guests.items() if host not in down}
-    guests = {(member.name, _networks(member)) for member in found if not member.service}
+    guests = {(member.name, _network_names(member)) for member in found if not member.service}
     if wanted != guests:
         return f"guests are {sorted(guests)} instead of {sorted(wanted)}"
     for name, (replicas, networks) in plan.services.items():
-        tasks = [_networks(member) for member in found if member.service == name]
+        tasks = [_network_names(member) for member in found if member.service == name]
         if tasks != [networks] * replicas:
             return f"tasks of {name} are on {tasks} instead of {replicas} on {networks}"
     if more := {member.service for member in found if member.service} - plan.services.keys():
@@ -44,7 +44,7 @@ def complete(found: Iterable[Member], plan: Plan, down: Iterable[str] = ()) -> s
     return ""
 
 
-def vips(manager: Host) -> dict[str, dict[str, str]]:
+def service_vips(manager: Host) -> dict[str, dict[str, str]]:
     """Service → network → its address."""
     names = {network["Id"]: network["Name"] for network in _get(manager, "/networks")}
     return {
@@ -57,17 +57,17 @@ def vips(manager: Host) -> dict[str, dict[str, str]]:
 
 
 def _get(host: Host, path: str) -> Any:
-    status, answer = call(host, "GET", path)
+    status, answer = call_api(host, "GET", path)
     assert status == 200, f"{host.name} {path}: {answer}"
     return answer
 
 
-def _member(host: Host, shown: dict[str, Any]) -> Member:
+def _parse_member(host: Host, shown: dict[str, Any]) -> NetworkMember:
     networks = shown["NetworkSettings"]["Networks"]
-    return Member(
+    return NetworkMember(
         id=shown["Id"],
         name=shown["Names"][0].removeprefix("/"),
-        service=shown["Labels"].get(SERVICE, ""),
+        service=shown["Labels"].get(SERVICE_NAME_LABEL, ""),
         host=host.name,
         path=host.root / "run/shoal/netns" / shown["Id"],
         addresses={
@@ -78,5 +78,5 @@ def _member(host: Host, shown: dict[str, Any]) -> Member:
     )
 
 
-def _networks(member: Member) -> tuple[str, ...]:
+def _network_names(member: NetworkMember) -> tuple[str, ...]:
     return tuple(name for name in NETWORKS if name in member.addresses)

@@ -6,9 +6,9 @@ from collections.abc import Sequence
 import msgspec
 
 NETWORKS = ("mesh", "side")
-GUESTS = (4, 12)  # at least, at most
-SERVICES = 3
-REPLICAS = 3
+ATTACHED_CONTAINER_RANGE = (4, 12)  # at least, at most
+MAX_SERVICES = 3
+MAX_INITIAL_REPLICAS = 3
 
 
 class Event(msgspec.Struct, frozen=True):
@@ -52,9 +52,9 @@ class Plan:
     def _possible(self, hosts: Sequence[str]) -> list[Event]:
         here = {name: networks for name, (host, networks) in self.guests.items() if host in hosts}
         found = []
-        if len(self.guests) < GUESTS[1]:
-            found += [self._join(hosts)] * (3 if len(self.guests) < GUESTS[0] else 1)
-        if len(self.guests) > GUESTS[0] and here:
+        if len(self.guests) < ATTACHED_CONTAINER_RANGE[1]:
+            found += [self._join(hosts)] * (3 if len(self.guests) < ATTACHED_CONTAINER_RANGE[0] else 1)
+        if len(self.guests) > ATTACHED_CONTAINER_RANGE[0] and here:
             found.append(Event("leave", self._random.choice([*here])))
         for what, networks in (("connect", NETWORKS[:1]), ("disconnect", NETWORKS)):
             if able := [name for name, on in here.items() if on == networks]:
@@ -67,15 +67,17 @@ class Plan:
 
     def _services(self) -> list[Event]:
         found = []
-        if len(self.services) < SERVICES:
-            found.append(Event("create", f"s{self._count}", "", NETWORKS[:1], self._random.randint(1, REPLICAS)))
+        if len(self.services) < MAX_SERVICES:
+            found.append(
+                Event("create", f"s{self._count}", "", NETWORKS[:1], self._random.randint(1, MAX_INITIAL_REPLICAS))
+            )
         if self.services:
             name = self._random.choice([*self.services])
             replicas, networks = self.services[name]
-            other = self._random.choice([n for n in range(1, REPLICAS + 2) if n != replicas])
+            other = self._random.choice([n for n in range(1, MAX_INITIAL_REPLICAS + 2) if n != replicas])
             found.append(Event("scale", name, replicas=other))
             found.append(Event("networks", name, networks=NETWORKS if networks == NETWORKS[:1] else NETWORKS[:1]))
-            if len(self.services) == SERVICES:
+            if len(self.services) == MAX_SERVICES:
                 found.append(Event("remove", name))
         return found
 

@@ -8,23 +8,23 @@ import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 
-from tests.harness.machine import within
-from tests.joins.cast import Member
+from tests.harness.machine import run_in_netns
+from tests.joins.cast import NetworkMember
 from worker.network.resolver import wire
 
-PORT = 7007
-PATIENCE = 1.5  # seconds in which everything that is asked together has to be answered
-_AGAIN = 0.3
-Question = tuple[str, str]  # container's id, name
-Visit = tuple[str, str]  # container's id, address
+ECHO_PORT = 7007
+PROBE_TIMEOUT = 1.5  # seconds in which everything that is asked together has to be answered
+_RESEND_INTERVAL = 0.3
+DnsQuery = tuple[str, str]  # container's id, name
+EchoRequest = tuple[str, str]  # container's id, address
 
 
 class Probe:
     """One container's sockets: a server that echoes with the container's name, and clients for echoes and for names."""
 
-    def __init__(self, member: Member) -> None:
+    def __init__(self, member: NetworkMember) -> None:
         self.member = member
-        self.sockets = within(member.path, _open)
+        self.sockets = run_in_netns(member.path, _open_sockets)
         self.server, self.client, self.client6, self.names = self.sockets
 
     def close(self) -> None:
@@ -32,17 +32,17 @@ class Probe:
             sock.close()
 
 
-def _open() -> list[socket.socket]:
+def _open_sockets() -> list[socket.socket]:
     server, client6 = (socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) for _ in range(2))
     client, names = (socket.socket(socket.AF_INET, socket.SOCK_DGRAM) for _ in range(2))
-    server.bind(("::", PORT))
+    server.bind(("::", ECHO_PORT))
     names.connect(("127.0.0.11", 53))
     for sock in (server, client, client6, names):
         sock.setblocking(False)
     return [server, client, client6, names]
 
 
-Receive = Callable[[Probe, socket.socket], None]
+ReceiveHandler = Callable[[Probe, socket.socket], None]
 
 
 class Probes:
@@ -51,7 +51,7 @@ class Probes:
     def __init__(self) -> None:
         self._probes: dict[str, Probe] = {}
 
-    def follow(self, members: Iterable[Member]) -> None:
+    def follow(self, members: Iterable[NetworkMember]) -> None:
         known = {member.id: member for member in members}
         for id in [id for id, probe in self._probes.items() if probe.member != known.get(id)]:
             self._probes.pop(id).close()
@@ -68,19 +68,19 @@ class Probes:
         self.follow(())
 
     @property
-    def members(self) -> list[Member]:
+    def members(self) -> list[NetworkMember]:
         return [probe.member for probe in self._probes.values()]
 
-    def visit(self, visits: Sequence[Visit], patience: float = PATIENCE) -> dict[Visit, str]:
+    def visit(self, visits: Sequence[EchoRequest], patience: float = PROBE_TIMEOUT) -> dict[EchoRequest, str]:
         """Who answered at each address: names of containers, without those that do not answer."""
         asked = {os.urandom(8): visit for visit in visits}
-        found: dict[Visit, str] = {}
+        found: dict[EchoRequest, str] = {}
 
         def send(token: bytes) -> None:
             id, address = asked[token]
             probe = self._probes[id]
             with suppress(OSError):
-                (probe.client6 if ":" in address else probe.client).sendto(token, (address, PORT))
+                (probe.client6 if ":" in address else probe.client).sendto(token, (address, ECHO_PORT))
 
         def receive(probe: Probe, sock: socket.socket) -> None:
             data, sender = sock.recvfrom(512)
@@ -92,22 +92,22 @@ class Probes:
         self._exchange(send, [*asked], receive, lambda token: asked[token] in found, patience)
         return found
 
-    def ask(self, questions: Sequence[Question], kind: int = wire.A) -> dict[Question, Sequence[str] | None]:
+    def ask(self, questions: Sequence[DnsQuery], kind: int = wire.A) -> dict[DnsQuery, Sequence[str] | None]:
         """The addresses by which each name is answered; None for one that nobody has; without those that get no answer."""
-        asked: dict[bytes, Question] = {}
+        asked: dict[bytes, DnsQuery] = {}
         for number, question in enumerate(questions):
             asked[number.to_bytes(2, "big")] = question
-        found: dict[Question, Sequence[str] | None] = {}
+        found: dict[DnsQuery, Sequence[str] | None] = {}
 
         def send(id: bytes) -> None:
             container, name = asked[id]
             with suppress(OSError):
-                self._probes[container].names.send(_query(id, name, kind))
+                self._probes[container].names.send(_encode_query(id, name, kind))
 
         def receive(probe: Probe, sock: socket.socket) -> None:
             data = sock.recv(4096)
             if sock is probe.names and (question := asked.get(data[:2])) is not None:
-                found[question] = _addresses(data)
+                found[question] = _parse_addresses(data)
 
         self._exchange(send, [*asked], receive, lambda id: asked[id] in found)
         return found
@@ -116,9 +116,9 @@ class Probes:
         self,
         send: Callable[[bytes], None],
         tokens: Sequence[bytes],
-        receive: Receive,
+        receive: ReceiveHandler,
         done: Callable[[bytes], bool],
-        patience: float = PATIENCE,
+        patience: float = PROBE_TIMEOUT,
     ) -> None:
         files = {sock.fileno(): (probe, sock) for probe in self._probes.values() for sock in probe.sockets}
         poll = select.poll()
@@ -128,7 +128,7 @@ class Probes:
         left = list(tokens)
         while left and time.monotonic() - started < patience:
             if time.monotonic() >= again:
-                again = time.monotonic() + _AGAIN
+                again = time.monotonic() + _RESEND_INTERVAL
                 for token in left:
                     send(token)
                     self._drain(poll, files, receive, 0)
@@ -136,18 +136,18 @@ class Probes:
             left = [token for token in left if not done(token)]
 
     def _drain(
-        self, poll: select.poll, files: Mapping[int, tuple[Probe, socket.socket]], receive: Receive, wait: int
+        self, poll: select.poll, files: Mapping[int, tuple[Probe, socket.socket]], receive: ReceiveHandler, wait: int
     ) -> None:
         for file, _ in poll.poll(wait):
             with suppress(OSError):
                 receive(*files[file])
 
 
-def _query(id: bytes, name: str, kind: int) -> bytes:
-    return id + struct.pack(">5H", 0x0100, 1, 0, 0, 0) + wire.name_data(name) + struct.pack(">HH", kind, 1)
+def _encode_query(id: bytes, name: str, kind: int) -> bytes:
+    return id + struct.pack(">5H", 0x0100, 1, 0, 0, 0) + wire.encode_name(name) + struct.pack(">HH", kind, 1)
 
 
-def _addresses(data: bytes) -> list[str] | None:
+def _parse_addresses(data: bytes) -> list[str] | None:
     """Records all point back to the question, as our resolver writes them."""
     if data[3] & 15:
         return None

@@ -12,47 +12,47 @@ from typing import Any
 
 from examples.lab.host import Host
 from examples.lab.layout import LabError
-from examples.lab.processes import crowd
-from tests.chaos.clients import Lost, NotSent, call, fetch
-from tests.harness.lab import Formed, lab
+from examples.lab.processes import load_factor
+from tests.chaos.clients import OutcomeUnknown, RequestNotSent, call_api, fetch_raw
+from tests.harness.lab import ClusterLab, lab
 from tests.harness.services import IMAGE, SLEEP
-from tests.joins.cast import Member, complete, members, vips
+from tests.joins.cast import NetworkMember, describe_plan_mismatch, list_members, service_vips
 from tests.joins.plan import NETWORKS, Event, Plan
 from tests.joins.probes import Probes
 
-FRESH = 2.0  # seconds after a commit in which names and addresses that are gone may still be told, on a machine that is not loaded
-SETTLED = 30.0  # seconds in which a change is done everywhere
-PARTITION = (10, 60)  # seconds
+MAX_STALE_SECONDS = 2.0  # seconds after a commit in which names and addresses that are gone may still be told, on a machine that is not loaded
+SETTLE_TIMEOUT = 30.0  # seconds in which a change is done everywhere
+PARTITION_DURATION_RANGE = (10, 60)  # seconds
 FAULTS = ("daemon", "manager", "leader", "power", "partition")
-REMEMBERED = 40  # names that are gone, and are asked for still
-Say = Callable[[str], None]
+MAX_REMOVED_NAMES = 40  # names that are gone, and are asked for still
+ProgressLogger = Callable[[str], None]
 
 
-def joins(
+def run_joins(
     seed: int, count: int, *, faults: Sequence[str] = FAULTS, every: int = 20, logs: Path | None = None, **size: int
 ) -> None:
     """`count` joins and leaves, a fault after each `every` of them. Raises AssertionError with what is wrong; then `logs` gets every
     host's log. `size`: managers and workers of the lab."""
     started = time.monotonic()
 
-    def say(text: str) -> None:
+    def log_progress(text: str) -> None:
         print(f"{time.monotonic() - started:7.2f} {text}", flush=True, file=sys.stderr)
 
     with lab(**({"managers": 3, "workers": 2} | size)) as made:
         try:
-            _Run(made, seed, say).run(count, faults, every)
+            _Run(made, seed, log_progress).run(count, faults, every)
         except BaseException as error:
-            say(f"seed {seed} failed: {error}")
+            log_progress(f"seed {seed} failed: {error}")
             if logs is not None:
                 logs.mkdir(parents=True, exist_ok=True)
                 for host in made.hosts:
                     shutil.copy(host.log, logs / f"{host.name}.log")
-                say(f"logs: {logs}")
+                log_progress(f"logs: {logs}")
             raise
 
 
 class _Run:
-    def __init__(self, made: Formed, seed: int, say: Say) -> None:
+    def __init__(self, made: ClusterLab, seed: int, say: ProgressLogger) -> None:
         self._made, self._say = made, say
         self._random = random.Random(seed)
         self._plan = Plan(seed, [host.name for host in made.hosts])
@@ -115,7 +115,7 @@ class _Run:
                 body = {"Container": member.id}
                 self._ask(self._made.host(member.host), "POST", f"/networks/{network}/{event.what}", body)
             case "create":
-                self._ask(self._manager(), "POST", "/services/create", _service(event))
+                self._ask(self._manager(), "POST", "/services/create", _service_spec(event))
             case "scale":
                 self._update(event.name, lambda spec: spec["Mode"]["Replicated"].update(Replicas=event.replicas))
             case "networks":
@@ -148,14 +148,14 @@ class _Run:
             found = self._ask(manager, "GET", f"/services/{name}")
             change(found["Spec"])
             path = f"/services/{found['ID']}/update?version={found['Version']['Index']}"
-            status, answer = call(manager, "POST", path, found["Spec"], timeout=30)
+            status, answer = call_api(manager, "POST", path, found["Spec"], timeout=30)
             if status == 200:
                 return
             assert "out of sequence" in str(answer), answer
         raise AssertionError(f"service {name} cannot be updated")
 
-    def _guest(self, name: str) -> Member:
-        return next(member for member in members(self._running()) if member.name == name)
+    def _guest(self, name: str) -> NetworkMember:
+        return next(member for member in list_members(self._running()) if member.name == name)
 
     def _remember(self, names: Iterable[tuple[str, str]]) -> None:
         for name in names:
@@ -165,7 +165,7 @@ class _Run:
         for name in [*names]:
             self._remember([name])
             self._gone[name] = None
-        for old in [*self._gone][:-REMEMBERED]:
+        for old in [*self._gone][:-MAX_REMOVED_NAMES]:
             del self._gone[old]
 
     # -- what must hold
@@ -173,12 +173,12 @@ class _Run:
     def _until_fresh(self, event: Event) -> None:
         """Nothing that is gone is told any more. What counts is when a question was asked: containers that have ended never answer."""
         began = time.monotonic()
-        limit = FRESH * crowd()
+        limit = MAX_STALE_SECONDS * load_factor()
         asked, last = 0.0, list[str]()
         while wrong := self._stale():
             assert asked < limit, f"{asked:.1f} s after {event}: {wrong[:5]}"
             asked, last = time.monotonic() - began, wrong
-        if asked > FRESH:
+        if asked > MAX_STALE_SECONDS:
             self._say(f"stale for {asked:.1f} s: {last[:5]}")
         self._fresh.append(asked)
 
@@ -225,31 +225,33 @@ class _Run:
         """What runs is what the plan says."""
         last = ""
 
-        def settled() -> bool:
+        def is_settled() -> bool:
             nonlocal last
             try:
-                found = members(self._running(down))
-            except (NotSent, Lost, AssertionError) as error:
+                found = list_members(self._running(down))
+            except (RequestNotSent, OutcomeUnknown, AssertionError) as error:
                 last = str(error)
                 return False
-            last = complete(found, self._plan, down)
+            last = describe_plan_mismatch(found, self._plan, down)
             if not last:
                 self._probes.follow(found)
             return not last
 
         try:
-            self._made.cluster.until(settled, "everything runs as planned", timeout=SETTLED)
+            self._made.cluster.until(is_settled, "everything runs as planned", timeout=SETTLE_TIMEOUT)
         except LabError:
             raise AssertionError(last) from None
 
-    def _check(self, sides: Callable[[Member], object] = lambda member: None, patience: float = SETTLED) -> None:
+    def _check(
+        self, sides: Callable[[NetworkMember], object] = lambda member: None, patience: float = SETTLE_TIMEOUT
+    ) -> None:
         """Everybody reaches everybody by address and by name; with `sides` those on the same side."""
-        deadline = time.monotonic() + patience * crowd()
+        deadline = time.monotonic() + patience * load_factor()
         while wrong := self._wrong(sides):
             assert time.monotonic() < deadline, f"{len(wrong)} are wrong: {wrong[:6]}"
 
-    def _wrong(self, sides: Callable[[Member], object]) -> list[str]:
-        found, services = self._probes.members, vips(self._manager())
+    def _wrong(self, sides: Callable[[NetworkMember], object]) -> list[str]:
+        found, services = self._probes.members, service_vips(self._manager())
         wrong: list[str] = []
         for network in NETWORKS:
             here = [member for member in found if network in member.addresses]
@@ -262,7 +264,7 @@ class _Run:
             wrong += self._wrong_names(network, here, expected) + self._wrong_visits(network, here, sides)
         return wrong
 
-    def _wrong_names(self, network: str, here: Sequence[Member], expected: dict[str, list[str]]) -> list[str]:
+    def _wrong_names(self, network: str, here: Sequence[NetworkMember], expected: dict[str, list[str]]) -> list[str]:
         asked = [(member.id, f"{name}.{network}") for member in here for name in expected]
         told = self._probes.ask(asked)
         self._asked += len(asked)
@@ -273,7 +275,9 @@ class _Run:
             if told.get((id, name)) != (want := expected[name.removesuffix(f".{network}")])
         ]
 
-    def _wrong_visits(self, network: str, here: Sequence[Member], sides: Callable[[Member], object]) -> list[str]:
+    def _wrong_visits(
+        self, network: str, here: Sequence[NetworkMember], sides: Callable[[NetworkMember], object]
+    ) -> list[str]:
         wanted = {
             (one.id, address): other.name
             for one in here
@@ -292,14 +296,14 @@ class _Run:
 
     def _doctor(self, down: Sequence[str] = ()) -> None:
         """Finds no difference, on any node: one whose daemon has just come back may still be on its way to a manager."""
-        deadline = time.monotonic() + SETTLED * crowd()
+        deadline = time.monotonic() + SETTLE_TIMEOUT * load_factor()
         while missing := self._unseen(down) - set(down):
             assert time.monotonic() < deadline, f"nobody reaches {sorted(missing)}"
 
     def _unseen(self, down: Sequence[str]) -> set[str]:
         """Nodes that did not answer the doctor."""
         host = self._random.choice(self._running(down))
-        status, text = fetch(host, "POST", "/shoal/v1/doctor", {}, timeout=60)
+        status, text = fetch_raw(host, "POST", "/shoal/v1/doctor", {}, timeout=60)
         found = json.loads(text)
         assert status == 200, found
         assert not found["differences"], [f"{d['node']}: {d['text']}" for d in found["differences"]]
@@ -344,7 +348,7 @@ class _Run:
 
     def _partition(self, host: Host) -> None:
         """Whoever is on the same side reaches one another all the time; the cut off node knows what it last heard."""
-        seconds = self._random.uniform(*PARTITION)
+        seconds = self._random.uniform(*PARTITION_DURATION_RANGE)
         self._made.cut(host.name)
         try:
             ended = time.monotonic() + seconds
@@ -373,14 +377,14 @@ class _Run:
 
     def _ask(self, host: Host, method: str, path: str, body: Any = None) -> Any:
         """What a cluster between two leaders cannot answer is asked again."""
-        deadline = time.monotonic() + SETTLED * crowd()
+        deadline = time.monotonic() + SETTLE_TIMEOUT * load_factor()
         while True:
             try:
-                status, answer = call(host, method, path, body, timeout=30)
+                status, answer = call_api(host, method, path, body, timeout=30)
                 if status < 400:
                     return answer
                 problem = str(answer)
-            except (NotSent, Lost) as error:
+            except (RequestNotSent, OutcomeUnknown) as error:
                 status, problem = 503, str(error)
             problem = f"{method} {path} on {host.name}: {problem}"
             assert status == 503, problem
@@ -388,7 +392,7 @@ class _Run:
             time.sleep(0.1)
 
 
-def _service(event: Event) -> dict[str, Any]:
+def _service_spec(event: Event) -> dict[str, Any]:
     container = {"Image": IMAGE, "Command": [*SLEEP], "StopSignal": "KILL", "StopGracePeriod": 1_000_000_000}
     return {
         "Name": event.name,

@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.joins.run import joins
+from tests.joins.run import run_joins
 
 
 @pytest.mark.slow
-def test_a_few_joins_and_a_kill(tmp_path: Path) -> None:
-    joins(1, 8, faults=["daemon"], every=8, logs=tmp_path / "logs", managers=1, workers=2)
+def test_overlay_stays_consistent_through_joins_and_daemon_kill(tmp_path: Path) -> None:
+    run_joins(1, 8, faults=["daemon"], every=8, logs=tmp_path / "logs", managers=1, workers=2)

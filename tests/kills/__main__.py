@@ -4,8 +4,8 @@ import argparse
 import sys
 from pathlib import Path
 
-from tests.harness.daemon import FAST
-from tests.kills.run import kills
+from tests.harness.daemon import TMPFS_DIR
+from tests.kills.run import run_kill_rounds
 
 
 def main() -> int:
@@ -15,11 +15,11 @@ def main() -> int:
     parser.add_argument(
         "--disk",
         type=Path,
-        default=FAST,
+        default=TMPFS_DIR,
         help="where the daemon's folders are; on ext4, xfs and btrfs layers are images",
     )
     given = parser.parse_args()
-    kills(given.seed, given.rounds, given.disk)
+    run_kill_rounds(given.seed, given.rounds, given.disk)
     print(f"{given.rounds} kills left everything whole")
     return 0
 

@@ -8,10 +8,15 @@ from pathlib import Path
 
 def fsck(root: Path) -> list[str]:
     """`root`: of a daemon that has started and does nothing. Pulls and uploads that may go on later are none of it."""
-    return [*_blobs(root / "images"), *_layers(root), *_images(root / "images", root / "layers"), *_leftovers(root)]
+    return [
+        *_check_blobs(root / "images"),
+        *_check_layers(root),
+        *_check_images(root / "images", root / "layers"),
+        *_find_leftovers(root),
+    ]
 
 
-def _blobs(images: Path) -> Iterator[str]:
+def _check_blobs(images: Path) -> Iterator[str]:
     for blob in (images / "blobs" / "sha256").iterdir():
         with blob.open("rb") as file:
             found = hashlib.file_digest(file, "sha256").hexdigest()
@@ -19,7 +24,7 @@ def _blobs(images: Path) -> Iterator[str]:
             yield f"blob {blob.name} is {found}"
 
 
-def _layers(root: Path) -> Iterator[str]:
+def _check_layers(root: Path) -> Iterator[str]:
     for record in (root / "layers").glob("*/layer.json"):
         layer = json.loads(record.read_bytes())
         name = record.parent.name
@@ -32,7 +37,7 @@ def _layers(root: Path) -> Iterator[str]:
             yield f"layer {name} stands on {layer['parent']}, which is not there"
 
 
-def _images(images: Path, layers: Path) -> Iterator[str]:
+def _check_images(images: Path, layers: Path) -> Iterator[str]:
     blobs = images / "blobs" / "sha256"
     records = {record.stem for record in (images / "records").glob("*.json")}
     for image in records:
@@ -44,18 +49,18 @@ def _images(images: Path, layers: Path) -> Iterator[str]:
             chain = hashlib.sha256(f"sha256:{chain} {diff_id}".encode()).hexdigest() if chain else _hex(diff_id)
             if not (layers / chain / "layer.json").exists():
                 yield f"image {image} has no layer {chain}"
-    for tag, image in _tags(images).items():
+    for tag, image in _read_tags(images).items():
         if _hex(image) not in records:
             yield f"{tag} names {image}, which is not there"
 
 
-def _tags(images: Path) -> dict[str, str]:
+def _read_tags(images: Path) -> dict[str, str]:
     file = images / "tags.json"
     tags: dict[str, str] = json.loads(file.read_bytes()) if file.exists() else {}
     return tags
 
 
-def _leftovers(root: Path) -> Iterator[str]:
+def _find_leftovers(root: Path) -> Iterator[str]:
     for pattern in ("layers/tmp-*", "rootfs/tmp-*", "images/tmp/*"):
         yield from (f"{path} was left behind" for path in root.glob(pattern))
 

@@ -7,22 +7,22 @@ import time
 from contextlib import ExitStack
 from pathlib import Path
 
-from tests.harness.daemon import FAST, Daemon, daemon
+from tests.harness.daemon import TMPFS_DIR, Daemon, daemon
 from tests.harness.registry import docker_registry
 from tests.kills.fsck import fsck
-from tests.kills.work import OWN, UPSTREAM, Work, resolves
+from tests.kills.work import CLUSTER_REGISTRY_PORT, UPSTREAM_PORT, ImageWorkload, check_registry_images
 
 
-def kills(seed: int, rounds: int, disk: Path = FAST) -> None:
+def run_kill_rounds(seed: int, rounds: int, disk: Path = TMPFS_DIR) -> None:
     """Raises AssertionError with what is not whole. A seed means the same deeds; when each is killed the machine decides, too."""
     rng = random.Random(seed)
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(dir="/dev/shm")))
-        node = stack.enter_context(daemon("--registry", f"localhost:{OWN}", disk=disk))
-        stack.enter_context(docker_registry(node, UPSTREAM))
-        work = Work(node, folder, rng)
+        node = stack.enter_context(daemon("--registry", f"localhost:{CLUSTER_REGISTRY_PORT}", disk=disk))
+        stack.enter_context(docker_registry(node, UPSTREAM_PORT))
+        work = ImageWorkload(node, folder, rng)
         work.prepare()
-        takes = {kind: _undisturbed(work, kind) for kind in work.kinds}
+        takes = {kind: _time_uninterrupted(work, kind) for kind in work.kinds}
         for number in range(rounds):
             kind = rng.choice(work.kinds)
             after = rng.uniform(0, 1.2 * takes[kind])
@@ -32,24 +32,24 @@ def kills(seed: int, rounds: int, disk: Path = FAST) -> None:
             process.wait(60)
             node.start()
             print(f"round {number}: {kind}, killed after {after:.3f} s", file=sys.stderr, flush=True)
-            wrong = [*fsck(node.root), *resolves(node)]
+            wrong = [*fsck(node.root), *check_registry_images(node)]
             assert not wrong, "\n".join([f"after {kind}, killed after {after:.3f} s:", *wrong])
         for kind in work.kinds:
-            _undisturbed(work, kind)
-        _empties(node)
+            _time_uninterrupted(work, kind)
+        _assert_store_empties(node)
 
 
-def _undisturbed(work: Work, kind: str) -> float:
+def _time_uninterrupted(work: ImageWorkload, kind: str) -> float:
     begin = time.monotonic()
     assert work.do(kind).wait(120) == 0, f"{kind} fails"
     return time.monotonic() - begin
 
 
-def _empties(node: Daemon) -> None:
+def _assert_store_empties(node: Daemon) -> None:
     """Once all is removed, no image's bytes are left but those of the cluster's registry."""
     node.docker("rm", "holder")
     for image in set(node.docker("images", "-aq").split()):
         node.docker("rmi", "-f", image, check=False)
     node.docker("system", "prune", "-af")
     assert not list((node.root / "layers").glob("*/layer.json"))
-    assert not [*fsck(node.root), *resolves(node)]
+    assert not [*fsck(node.root), *check_registry_images(node)]

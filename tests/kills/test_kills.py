@@ -2,9 +2,9 @@
 
 import pytest
 
-from tests.kills.run import kills
+from tests.kills.run import run_kill_rounds
 
 
 @pytest.mark.slow
-def test_whatever_is_killed_what_is_left_is_whole() -> None:
-    kills(seed=1, rounds=6)
+def test_image_store_stays_consistent_after_daemon_kills() -> None:
+    run_kill_rounds(seed=1, rounds=6)

@@ -13,16 +13,16 @@ from typing import Any
 
 from tests.harness.daemon import REPO, Daemon
 from tests.harness.images import archive, busybox_archive, busybox_layer, layer
-from tests.harness.machine import within
+from tests.harness.machine import run_in_netns
 
-UPSTREAM, OWN = 5001, 5000  # ports of a registry beside the daemon, and of the cluster's own
-IMAGES = 3
+UPSTREAM_PORT, CLUSTER_REGISTRY_PORT = 5001, 5000  # ports of a registry beside the daemon, and of the cluster's own
+IMAGE_COUNT = 3
 _DOCKERFILE = (
     "FROM busybox\nRUN echo {0} >/one && rm /etc/group\nCOPY file /two\nFROM busybox\nCOPY --from=0 /two /one /\n"
 )
 
 
-class Work:
+class ImageWorkload:
     """`do` starts one of `kinds`; its process may be left to fail when the daemon dies."""
 
     def __init__(self, node: Daemon, folder: Path, rng: random.Random) -> None:
@@ -47,8 +47,8 @@ class Work:
         """Images in the upstream, and busybox here."""
         self._node.docker("load", "-i", str(busybox_archive()))
         self._node.docker("create", "--name", "holder", "busybox")  # so that busybox outlives what is pruned
-        for number in range(IMAGES):
-            name = f"localhost:{UPSTREAM}/up:{number}"
+        for number in range(IMAGE_COUNT):
+            name = f"localhost:{UPSTREAM_PORT}/up:{number}"
             layers = [busybox_layer(), *(layer({f"data-{n}": self._rng.randbytes(1 << 20)}) for n in range(4))]
             self._node.docker("load", "-i", str(self._written(archive(layers, [name]))))
             self._node.docker("push", "-q", name)
@@ -67,11 +67,15 @@ class Work:
         )
 
     def _pull(self) -> list[str]:
-        self._node.docker("rmi", "-f", f"localhost:{UPSTREAM}/up:0", check=False)
-        return ["docker", "pull", f"localhost:{UPSTREAM}/up:{self._rng.choice([0, self._rng.randrange(IMAGES)])}"]
+        self._node.docker("rmi", "-f", f"localhost:{UPSTREAM_PORT}/up:0", check=False)
+        return [
+            "docker",
+            "pull",
+            f"localhost:{UPSTREAM_PORT}/up:{self._rng.choice([0, self._rng.randrange(IMAGE_COUNT)])}",
+        ]
 
     def _push(self) -> list[str]:
-        name = f"localhost:{OWN}/app{self._count % 3}:{self._count}"
+        name = f"localhost:{CLUSTER_REGISTRY_PORT}/app{self._count % 3}:{self._count}"
         self._node.docker("load", "-i", str(self._image(name)))
         return ["docker", "push", name]
 
@@ -89,7 +93,7 @@ class Work:
         return ["docker", "image", "prune", "-af"]
 
     def _collect(self) -> list[str]:
-        tags = catalog(self._node)
+        tags = list_registry_tags(self._node)
         if some := self._rng.sample(tags, len(tags) // 2):
             self._node.shoal("registry", "rm", *(f"{repository}:{tag}" for repository, tag in some))
         return [sys.executable, "-m", "shoal", "registry", "gc", "--force", "--untagged"]
@@ -103,7 +107,7 @@ class Work:
         return path
 
 
-def catalog(node: Daemon) -> list[tuple[str, str]]:
+def list_registry_tags(node: Daemon) -> list[tuple[str, str]]:
     """(repository, tag) of all that the cluster's registry has."""
     found = []
     for repository in _get(node, "_catalog")["repositories"]:
@@ -111,11 +115,11 @@ def catalog(node: Daemon) -> list[tuple[str, str]]:
     return found
 
 
-def resolves(node: Daemon) -> list[str]:
+def check_registry_images(node: Daemon) -> list[str]:
     """What of the cluster's registry cannot be had as its tags say: every image is fetched and compared by skopeo."""
     found = []
-    for repository, tag in catalog(node):
-        name = f"docker://localhost:{OWN}/{repository}:{tag}"
+    for repository, tag in list_registry_tags(node):
+        name = f"docker://localhost:{CLUSTER_REGISTRY_PORT}/{repository}:{tag}"
         copy = ["skopeo", "copy", "-q", "--src-tls-verify=false", name, "docker-archive:/dev/stdout"]
         done = subprocess.run(node.inside(*copy), capture_output=True, check=False)
         if done.returncode:
@@ -124,8 +128,8 @@ def resolves(node: Daemon) -> list[str]:
 
 
 def _get(node: Daemon, path: str) -> Any:
-    with closing(http.client.HTTPConnection("localhost", OWN)) as connection:
-        within(Path("/run/netns", node.netns), connection.connect)
+    with closing(http.client.HTTPConnection("localhost", CLUSTER_REGISTRY_PORT)) as connection:
+        run_in_netns(Path("/run/netns", node.netns), connection.connect)
         connection.request("GET", f"/v2/{path}")
         answer = connection.getresponse()
         assert answer.status == 200, f"{path}: {answer.status}"

@@ -9,7 +9,7 @@ import pytest
 
 from tests.harness.daemon import Daemon, daemon
 from tests.harness.images import busybox_archive
-from tests.harness.reaper import NAME, reaper_archive
+from tests.harness.reaper import REAPER_IMAGE, reaper_archive
 from tests.harness.wait import until
 
 
@@ -24,18 +24,18 @@ def shoald(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
 
 
 @pytest.mark.parametrize("client", ["dockerode", "testcontainers"])
-def test_a_client(shoald: Daemon, client: str) -> None:
+def test_nodejs_client_suite_passes(shoald: Daemon, client: str) -> None:
     """In the daemon's network namespace, where its published ports are."""
     done = subprocess.run(
         shoald.inside("node", "--test", "--test-reporter=spec", f"{client}.test.js"),
         cwd=Path(__file__).parent,
-        env={**os.environ, "DOCKER_HOST": shoald.url, "RYUK_CONTAINER_IMAGE": NAME},
+        env={**os.environ, "DOCKER_HOST": shoald.url, "RYUK_CONTAINER_IMAGE": REAPER_IMAGE},
         capture_output=True,
         text=True,
         timeout=300,
         check=False,
     )
     assert done.returncode == 0, done.stdout + done.stderr
-    for helper in shoald.docker("ps", "-aq", "--filter", f"ancestor={NAME}").split():
+    for helper in shoald.docker("ps", "-aq", "--filter", f"ancestor={REAPER_IMAGE}").split():
         shoald.docker("rm", "-f", helper)
     until(lambda: not shoald.docker("ps", "-aq"), "nothing is left")

@@ -24,25 +24,25 @@ from common.model import (
     TaskStatus,
     Version,
 )
-from common.model.beyond import KNOWN
+from common.model.beyond import SUPPORTED_FEATURES
 from common.model.node import NodeResources
 from common.model.shared import Platform
 from manager.loops.all import all_loops
-from manager.loops.invariants import validate, validate_change
-from manager.loops.reaper import removal
+from manager.loops.invariants import check_invariants, check_transition
+from manager.loops.reaper import service_removal_changes
 from manager.loops.workqueue import WorkQueue
-from manager.state.health import Health, health
-from manager.state.specs import respecified
-from manager.state.trials import with_trial
+from manager.state.health import ServiceHealth, assess_health
+from manager.state.specs import apply_service_spec
+from manager.state.trials import with_canary_state
 from manager.store.base import Change, Put
 from manager.store.codec import decode_transaction, encode_transaction
-from manager.store.foreign import Foreign
+from manager.store.foreign import UnknownFields
 from manager.store.store import StateMachine
-from manager.store.transaction import Transaction, execute
+from manager.store.transaction import Transaction, apply_transaction
 from manager.store.view import LiveView
 
 replace = msgspec.structs.replace
-STEPS = (TaskState.ACCEPTED, TaskState.PREPARING, TaskState.READY, TaskState.STARTING, TaskState.RUNNING)
+STARTUP_STATES = (TaskState.ACCEPTED, TaskState.PREPARING, TaskState.READY, TaskState.STARTING, TaskState.RUNNING)
 
 
 class Simulation:
@@ -79,16 +79,16 @@ class Simulation:
 
     def commit(self, *changes: Change) -> None:
         self.now += timedelta(microseconds=1)
-        transaction = decode_transaction(encode_transaction(changes, self.now, Foreign()))
+        transaction = decode_transaction(encode_transaction(changes, self.now, UnknownFields()))
         assert isinstance(transaction, Transaction)
-        event = execute(self._machine.tables, self.view.revision + 1, transaction)
-        wrong = [text for change in event.changes for text in validate_change(change)] + validate(self.view)
+        event = apply_transaction(self._machine.tables, self.view.revision + 1, transaction)
+        wrong = [text for change in event.changes for text in check_transition(change)] + check_invariants(self.view)
         assert not wrong, wrong
         self.queue.observe(event)
 
     def settle(self) -> None:
         for _ in range(10_000):
-            batch = self.queue.next(self.view)
+            batch = self.queue.next_batch(self.view)
             if batch is None:
                 return
             self.interrupt()
@@ -139,7 +139,7 @@ class Simulation:
             return TaskState.FAILED if self.fails(task) else TaskState.COMPLETE if job else None
         if state == TaskState.PREPARING and self.rejects(task):
             return TaskState.REJECTED
-        after = next(step for step in STEPS if step.order > state.order)
+        after = next(step for step in STARTUP_STATES if step.order > state.order)
         allowed = TaskState.READY if task.desired_state == TaskState.READY else TaskState.RUNNING
         return after if after.order <= allowed.order else None
 
@@ -153,7 +153,7 @@ class Simulation:
             hostname=id,
             platform=Platform(architecture="x86_64", os="linux"),
             resources=resources,
-            task_fields=KNOWN,
+            task_fields=SUPPORTED_FEATURES,
         )
         node = Node(
             id=id, spec=NodeSpec(labels=labels or {}), description=description, status=NodeStatus(state="ready")
@@ -181,11 +181,11 @@ class Simulation:
 
     def respecify(self, id: str, spec: ServiceSpec) -> None:
         service = self.service(id)
-        changed = replace(respecified(service, spec), previous_spec=service.spec, update_status=None)
-        self.commit(Put(with_trial(self.view, service, changed)))
+        changed = replace(apply_service_spec(service, spec), previous_spec=service.spec, update_status=None)
+        self.commit(Put(with_canary_state(self.view, service, changed)))
 
     def remove(self, id: str) -> None:
-        self.commit(*removal(self.view, self.service(id)))
+        self.commit(*service_removal_changes(self.view, self.service(id)))
         self.settle()
 
     def service(self, id: str) -> Service:
@@ -193,9 +193,9 @@ class Simulation:
         assert service is not None
         return service
 
-    def health(self) -> Health:
+    def health(self) -> ServiceHealth:
         """How the service "web" is doing; that it has started is asked by what depends on it."""
-        return replace(health(self.view, self.service("web")), started=False)
+        return replace(assess_health(self.view, self.service("web")), started=False)
 
     def tasks(self, service: str) -> Sequence[Task]:
         return sorted(self.view.find(Task, "service", service), key=lambda task: (task.slot, task.created_at))

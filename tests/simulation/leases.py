@@ -15,23 +15,23 @@ from msgspec.structs import replace
 
 from common.errors import Conflict
 from common.model import SECOND, Node, NodeStatus, Version, VolumeHome, VolumeHomeSpec
-from manager.dispatcher.certainty import Sign
-from manager.dispatcher.liveness import PERIOD, Liveness
-from manager.dispatcher.readiness import Readiness
+from manager.dispatcher.certainty import SessionHeartbeat
+from manager.dispatcher.liveness import DEFAULT_GRACE_PERIOD, NodeLiveness
+from manager.dispatcher.readiness import ManagerReadiness
 from manager.remote.managers import NoManagers
 from manager.store.base import Store
-from worker.lease.deadlines import Known, leased, span, stop_at
-from worker.lease.guard import Guard
-from worker.lease.promises import Promises, Wish
-from worker.lease.terms import Term
+from worker.lease.deadlines import LeaseClock, lease_duration, select_leased_volumes, stop_signal_delay
+from worker.lease.guard import FencingWatchdog
+from worker.lease.promises import PeerLeaseServer, PromiseRequest
+from worker.lease.terms import FencingDeadline
 
-STEP = 0.2  # seconds
+STEP_SECONDS = 0.2  # seconds
 MANAGERS, NODES = ("m1", "m2", "m3"), ("a", "b", "c")
-BEAT = 1.0
-LOST = 20.0  # seconds after which a connection over a cut link is given up
+HEARTBEAT_INTERVAL = 1.0
+CONNECTION_TIMEOUT = 20.0  # seconds after which a connection over a cut link is given up
 
 
-class State:
+class CommittedState:
     """What the managers have agreed on, up to a revision."""
 
     def __init__(self, revision: int, nodes: dict[str, Node], home: VolumeHome) -> None:
@@ -47,7 +47,7 @@ class State:
 class Host:
     """`frozen`: until when it stands still. Its clock goes on, a little too fast or too slow, from wherever it began."""
 
-    def __init__(self, world: World, name: str) -> None:
+    def __init__(self, world: FencingWorld, name: str) -> None:
         self.world, self.name = world, name
         self.frozen = 0.0
         self._pace = 1 + world.rng.uniform(-0.002, 0.002)
@@ -68,7 +68,7 @@ class Host:
 class Manager(Host):
     """Also the Store that its own parts see."""
 
-    def __init__(self, world: World, name: str) -> None:
+    def __init__(self, world: FencingWorld, name: str) -> None:
         super().__init__(world, name)
         self.believes = 0  # the term in which it thinks that it leads
         self.start()
@@ -77,7 +77,7 @@ class Manager(Host):
         self.believes = 0
         self.state = self.world.states[0]
         store = cast(Store, self)
-        self.liveness = Liveness(store, self.clock, NoManagers(store), Readiness(store, self.clock))
+        self.liveness = NodeLiveness(store, self.clock, NoManagers(store), ManagerReadiness(store, self.clock))
 
     def term(self) -> int:
         return self.believes
@@ -85,20 +85,20 @@ class Manager(Host):
     def is_leader(self) -> bool:
         return self.believes > 0
 
-    def view(self) -> State:
+    def view(self) -> CommittedState:
         return self.state
 
     def step(self) -> None:
-        world, certainty = self.world, self.liveness.certainty
+        world, certainty = self.world, self.liveness.acks
         if world.reaches_quorum(self):
             self.state = world.states[-1] if world.rng.random() < 0.7 else self.state
             if self.believes != world.term:
                 self.believes = 0  # it hears of the new one
-        self.liveness.wake(PERIOD)
+        self.liveness.account_for_stalls(DEFAULT_GRACE_PERIOD)
         if self.believes and world.rng.random() < 0.15:
             asked, term = self.clock(), self.believes
             if world.reaches_quorum(self) and term == world.term:
-                world.later(self, lambda: setattr(certainty, "_led", (term, asked)))
+                world.later(self, lambda: setattr(certainty, "_confirmed", (term, asked)))
         if world.rng.random() < 0.3:
             self._pass_on()
         if self.believes:
@@ -106,25 +106,25 @@ class Manager(Host):
 
     def _pass_on(self) -> None:
         """Whom it heard, to who leads as far as it knows: that may be one that leads no more."""
-        news, signs = sorted(self.liveness._news), self.liveness.certainty.take()
-        self.liveness._news.clear()
+        news, signs = sorted(self.liveness._unforwarded), self.liveness.acks.take_pending()
+        self.liveness._unforwarded.clear()
         leaders = [other for other in self.world.managers if other.believes and other is not self]
         if self.believes or not leaders:
-            self.liveness.certainty.told(signs, self.liveness.hear(()))
+            self.liveness.acks.record_leader_receipt(signs, self.liveness.record_heartbeats(()))
             return
         leader = self.world.rng.choice(leaders)
 
-        def hear() -> None:
-            hearing = leader.liveness.hear(news)
-            self.world.send(leader, self, lambda: self.liveness.certainty.told(signs, hearing))
+        def deliver_to_leader() -> None:
+            hearing = leader.liveness.record_heartbeats(news)
+            self.world.send(leader, self, lambda: self.liveness.acks.record_leader_receipt(signs, hearing))
 
-        self.world.send(self, leader, hear)
+        self.world.send(self, leader, deliver_to_leader)
 
     def _lead(self) -> None:
         state, home = self.state, self.state.home
-        for node_id, status in self.liveness.judge(cast(Any, state), PERIOD).items():
+        for node_id, status in self.liveness.find_status_changes(cast(Any, state), DEFAULT_GRACE_PERIOD).items():
             self.world.commit(self, node=replace(state.nodes[node_id], status=status))
-        if not state.ready(home.node_id) and self.liveness.silence(home.node_id) >= home.spec.after / SECOND:
+        if not state.ready(home.node_id) and self.liveness.heartbeat_age(home.node_id) >= home.spec.after / SECOND:
             ready = [id for id in home.copies if state.ready(id)]
             if ready:
                 copies = [id for id in NODES if id != ready[0]]
@@ -135,19 +135,19 @@ class Manager(Host):
 class Session:
     def __init__(self, manager: Manager, life: int) -> None:
         self.manager, self.life = manager, life
-        self.sign = Sign()
+        self.sign = SessionHeartbeat()
         self.told: VolumeHome | None = None
 
 
 class Worker(Host):
     """`writes`: its task with the volume runs. Its guard goes on when the daemon is dead, and stands still only with the whole host."""
 
-    def __init__(self, world: World, name: str) -> None:
+    def __init__(self, world: FencingWorld, name: str) -> None:
         super().__init__(world, name)
         self.hung = 0.0  # until when its daemon stands still, or is dead
         self.writes = False
-        self.known, self.home = Known(), world.states[0].home
-        self.guard = Guard(lambda term: None, self._end)
+        self.known, self.home = LeaseClock(), world.states[0].home
+        self.guard = FencingWatchdog(lambda term: None, self._end)
         self.start()
 
     def start(self) -> None:
@@ -156,8 +156,8 @@ class Worker(Host):
         self._beat = 0.0
         self._asked = 0.0
         self._heard = self.world.now
-        self.known = Known(self.known.since([self.home]))
-        self.promises = Promises(
+        self.known = LeaseClock(self.known.lease_start([self.home]))
+        self.promises = PeerLeaseServer(
             self.world.folder / self.name,
             lambda: self.name,
             lambda: {"data": self.home},
@@ -169,19 +169,19 @@ class Worker(Host):
     def listens(self) -> bool:
         return self.moves and self.world.now >= self.hung
 
-    def _end(self, term: Term) -> bool:
+    def _end(self, term: FencingDeadline) -> bool:
         there, self.writes = self.writes, False
         return there
 
     @property
     def _volumes(self) -> dict[str, VolumeHome]:
-        return leased({"data": self.home}, self.name)
+        return select_leased_volumes({"data": self.home}, self.name)
 
     def step(self) -> None:
         if self._volumes:
-            whole = span([self.home])
-            term = Term(stop_at(whole, 10), whole, 15, "", "data", "")
-            self.guard.look([(self.known.since([self.home]), term)], self.clock())
+            whole = lease_duration([self.home])
+            term = FencingDeadline(stop_signal_delay(whole, 10), whole, 15, "", "data", "")
+            self.guard.enforce_deadlines([(self.known.lease_start([self.home]), term)], self.clock())
         if self.listens:
             self._work()
 
@@ -191,30 +191,33 @@ class Worker(Host):
             self._dial()
         elif world.now - self._heard > (2 if world.rng.random() < 0.5 else 10):
             self.session = None
-        elif world.now - self._beat > BEAT:
+        elif world.now - self._beat > HEARTBEAT_INTERVAL:
             self._beat, at = world.now, self.clock()
             world.send(self, session.manager, lambda: self._arrived(session, at))
-        if self._volumes and self.clock() - self.known.managers > span([self.home]) / 4:
+        if self._volumes and self.clock() - self.known.last_acked_heartbeat > lease_duration([self.home]) / 4:
             self._ask()
         if self.home.node_id != self.name:
             self.writes = False
-        elif self._volumes and self.known.since([self.home]) + stop_at(span([self.home]), 10) > self.clock():
-            self.writes = self.writes or self.home.number == 1 or self.promises.left("data") <= 0
+        elif (
+            self._volumes
+            and self.known.lease_start([self.home]) + stop_signal_delay(lease_duration([self.home]), 10) > self.clock()
+        ):
+            self.writes = self.writes or self.home.number == 1 or self.promises.time_remaining("data") <= 0
 
     def _dial(self) -> None:
         manager = self.world.rng.choice(self.world.managers)
         if self.world.linked(self, manager) and self.world.linked(manager, self) and self.world.reaches_quorum(manager):
             manager.state = self.world.states[-1]  # its barrier
             self.session, self._heard = Session(manager, self.world.lives[manager.name]), self.world.now
-            manager.liveness.beat(self.name)
+            manager.liveness.record_local_heartbeat(self.name)
 
     def _arrived(self, session: Session, at: float) -> None:
         """At the manager, as its session does."""
         manager, state = session.manager, session.manager.state
         if session.life != self.world.lives[manager.name]:
             return
-        manager.liveness.beat(self.name)
-        manager.liveness.certainty.note(session.sign, at)
+        manager.liveness.record_local_heartbeat(self.name)
+        manager.liveness.acks.record_heartbeat(session.sign, at)
         if session.told != state.home:
             if self.world.rng.random() < 0.5:  # it is told a little later
                 session.told = home = state.home
@@ -222,7 +225,7 @@ class Worker(Host):
             known = 0.0
         else:
             sure = state.revision >= session.sign.revision and state.ready(self.name)
-            known = session.sign.known if sure else 0.0
+            known = session.sign.acked_at if sure else 0.0
         self.world.send(manager, self, lambda: self._answered(session, known), after=session)
 
     def _told(self, session: Session, home: VolumeHome) -> None:
@@ -232,34 +235,36 @@ class Worker(Host):
     def _answered(self, session: Session, known: float) -> None:
         if self.session is session:
             self._heard = self.world.now
-            self.known.managers = max(self.known.managers, known)
+            self.known.last_acked_heartbeat = max(self.known.last_acked_heartbeat, known)
 
     def _ask(self) -> None:
         """All who could take its place, as asking.py does."""
-        if self.clock() - self._asked < span([self.home]) / 12:
+        if self.clock() - self._asked < lease_duration([self.home]) / 12:
             return
         asked = self._asked = self.clock()
         left, home = {*self.home.copies}, self.home
 
-        def ask(other: Worker) -> None:
+        def request_lease(other: Worker) -> None:
             try:
-                other.promises.give(self.name, Wish(other.name, "data", home.number, home.spec.after / SECOND))
+                other.promises.grant_promise(
+                    self.name, PromiseRequest(other.name, "data", home.number, home.spec.after / SECOND)
+                )
             except Conflict:
                 return
             other.promises._save()
-            self.world.send(other, self, lambda: promised(other.name))
+            self.world.send(other, self, lambda: on_lease_granted(other.name))
 
-        def promised(name: str) -> None:
+        def on_lease_granted(name: str) -> None:
             left.discard(name)
             if not left and self.home == home:
-                self.known.promised(home, asked)
+                self.known.record_promises(home, asked)
 
         for other in self.world.workers:
             if other.name in left:
-                self.world.send(self, other, lambda other=other: ask(other))  # type: ignore[misc]
+                self.world.send(self, other, lambda other=other: request_lease(other))  # type: ignore[misc]
 
 
-class World:
+class FencingWorld:
     def __init__(self, seed: int, folder: Path) -> None:
         self.rng = Random(seed)
         self.folder = folder
@@ -273,7 +278,7 @@ class World:
             id="v", spec=VolumeHomeSpec(name="data", after=after * SECOND), node_id="a", copies=["b", "c"]
         )
         nodes = {name: Node(id=name, status=NodeStatus(state="ready"), version=Version(index=1)) for name in NODES}
-        self.states = [State(1, nodes, home)]
+        self.states = [CommittedState(1, nodes, home)]
         self._mail: list[tuple[float, Host, Host, Callable[[], None]]] = []
         self._last: dict[int, float] = {}  # by session: when its last message arrives, as they stay in order
         self.managers = [Manager(self, name) for name in MANAGERS]
@@ -302,16 +307,16 @@ class World:
         """It is on its way for a while, and fails where the node, or the leader, is another one then."""
         term = manager.believes
 
-        def arrive() -> None:
+        def apply_commit() -> None:
             last = self.states[-1]
             current = last.nodes[node.id].version == node.version and (home is None or home.number > last.home.number)
             if term == self.term and self.reaches_quorum(manager) and current:
                 revision = last.revision + 1
                 nodes = {**last.nodes, node.id: replace(node, version=Version(index=revision))}
-                self.states.append(State(revision, nodes, home or last.home))
+                self.states.append(CommittedState(revision, nodes, home or last.home))
                 self.moves += home is not None
 
-        self.later(manager, arrive)
+        self.later(manager, apply_commit)
 
     # -- time and messages
 
@@ -329,11 +334,15 @@ class World:
         self._mail.append((arrives, one, other, action))
 
     def step(self) -> None:
-        self.now += STEP
+        self.now += STEP_SECONDS
         mail, self._mail = self._mail, []
         for letter in mail:
             arrives, one, other, action = letter
-            if arrives > self.now or (not self.linked(one, other) and self.now < arrives + LOST) or not other.listens:
+            if (
+                arrives > self.now
+                or (not self.linked(one, other) and self.now < arrives + CONNECTION_TIMEOUT)
+                or not other.listens
+            ):
                 self._mail.append(letter)
             elif self.linked(one, other):
                 action()

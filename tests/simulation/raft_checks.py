@@ -7,10 +7,10 @@ from manager.raft.core.state import State
 from tests.simulation.raft_member import Member
 
 # The index before its first entry, that one's term, the commit index, the entries.
-Log = tuple[int, int, int, list[Entry]]
+LogState = tuple[int, int, int, list[Entry]]
 
 
-class Checks:
+class SafetyChecks:
     def __init__(self) -> None:
         self.leaders: dict[int, str] = {}  # term → who led in it
         self.votes: dict[tuple[str, int], str] = {}
@@ -18,9 +18,9 @@ class Checks:
         self.committed: dict[int, Entry] = {}
         self.committed_in: dict[int, int] = {}  # index → the term in which that was first seen
         self.applied: dict[int, Entry] = {}
-        self._logs: dict[str, Log] = {}  # as they were when they were last looked at
+        self._logs: dict[str, LogState] = {}  # as they were when they were last looked at
         # Leaders' logs, the term, how many committed entries they were held against.
-        self._complete: dict[str, tuple[Log, int, int]] = {}
+        self._complete: dict[str, tuple[LogState, int, int]] = {}
 
     def vote(self, voter: str, term: int, candidate: str) -> None:
         """One vote per member and term, whatever it forgot."""
@@ -54,7 +54,7 @@ class Checks:
         if looked_at == now:  # a step changes one log at most
             return
         self._logs[member.id] = now
-        if begin := _unchanged(looked_at, now):
+        if begin := _checked_prefix_length(looked_at, now):
             before, entries = entries[begin - 1].term, entries[begin:]
         for entry in entries:
             known = self.entries.setdefault((entry.index, entry.term), (entry, before))
@@ -78,14 +78,14 @@ class Checks:
                 assert state.log.term(index) == entry.term, f"leader {member.id} lacks the committed entry {index}"
 
 
-def _unchanged(before: Log | None, now: Log) -> int:
+def _checked_prefix_length(before: LogState | None, now: LogState) -> int:
     """How many of the first entries, and what is known of them, are as they were."""
     if before is None or before[:2] != now[:2] or now[3][: len(before[3])] != before[3]:
         return 0
     return max(min(before[2] - before[0], len(before[3])), 0)
 
 
-class History:
+class ClientHistory:
     """Linearizability of what clients were told. All operations have a place in the log's order (a write its index, a
     read the index it saw); an operation that begins after another ended must have its place behind it."""
 

@@ -9,12 +9,12 @@ import msgspec
 from manager.raft.core import (
     Config,
     Core,
-    Durable,
     Entry,
     EntryKind,
     HardState,
     InstallSnapshot,
     Message,
+    PersistedState,
     Ready,
     Role,
     Settings,
@@ -22,7 +22,7 @@ from manager.raft.core import (
 )
 from manager.raft.core.messages import VoteReply
 
-PACES = (6, 9, 10, 11, 30)  # units of time between two ticks
+TICK_INTERVALS = (6, 9, 10, 11, 30)  # units of time between two ticks
 SETTINGS = Settings(election=10, heartbeat=2, batch=200, window=4, snapshot_patience=20)
 
 encode: Callable[[Any], bytes] = msgspec.msgpack.encode
@@ -37,9 +37,9 @@ class Disk:
         self.snapshot = Snapshot(config=config)
         self.entries: list[Entry] = []
 
-    def load(self) -> Durable:
+    def load(self) -> PersistedState:
         entries = [entry for entry in self.entries if entry.index > self.snapshot.index]
-        return Durable(self.hard_state, self.snapshot, entries)
+        return PersistedState(self.hard_state, self.snapshot, entries)
 
     def write(self, ready: Ready) -> None:
         assert ready.hard_state.term >= self.hard_state.term, "the term on disk goes back"
@@ -89,7 +89,7 @@ class Member:
         self.rng = rng
         self.disk = Disk(config)
         self.incarnation = "first"
-        self.tick_every = rng.choice(PACES)  # clocks of members differ
+        self.tick_every = rng.choice(TICK_INTERVALS)  # clocks of members differ
         self.disk_delay = rng.choice((1, 1, 3, 30))
         self.life = 0  # goes up with every crash: what was scheduled before is void
         self.core: Core | None = None
@@ -178,7 +178,7 @@ class Member:
         if ready.snapshot is not None:
             self.machine.restore(ready.snapshot.data)
             self.applied = ready.snapshot.index
-        self.core.persisted(ready)
+        self.core.mark_persisted(ready)
         for message in ready.replies:
             self._send(message)
         for entry in ready.committed:

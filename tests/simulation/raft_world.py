@@ -9,11 +9,11 @@ import msgspec
 
 from manager.raft.core import Config, EntryKind, Message
 from manager.raft.core.types import decode_config
-from manager.raft.membership import without
-from tests.simulation.raft_checks import Checks, History
-from tests.simulation.raft_member import PACES, SETTINGS, Member, encode
+from manager.raft.membership import without_member
+from tests.simulation.raft_checks import ClientHistory, SafetyChecks
+from tests.simulation.raft_member import SETTINGS, TICK_INTERVALS, Member, encode
 
-IDS = ("a", "b", "c", "d", "e")
+MEMBER_IDS = ("a", "b", "c", "d", "e")
 
 
 class Operation(msgspec.Struct):
@@ -21,14 +21,14 @@ class Operation(msgspec.Struct):
     begun: int  # see History.begin
 
 
-class World:
+class RaftWorld:
     """Time is in small units; a member's tick is about ten of them."""
 
     def __init__(self, seed: int) -> None:
         self.rng = Random(seed)
         self.now = 0
-        self.checks = Checks()
-        self.history = History()
+        self.checks = SafetyChecks()
+        self.history = ClientHistory()
         self.snapshot_every = self.rng.choice((5, 20, 1000))
         self.loss = self.rng.choice((0.0, 0.02, 0.2))
         self.doubling = self.rng.choice((0.0, 0.1))
@@ -39,7 +39,7 @@ class World:
         self._operations = 0
         self._first: dict[int, int] = {}  # write → the first index it was applied at
         self._writes: dict[int, tuple[Member, Operation]] = {}
-        voters = IDS[: self.rng.choice((1, 3, 3, 5))]
+        voters = MEMBER_IDS[: self.rng.choice((1, 3, 3, 5))]
         self._first_config = Config(frozenset(voters), incarnations=dict.fromkeys(voters, "first"))
         self.members = {id: self._member(id, self._first_config) for id in voters}
         self.reborn: Member | None = None  # whose disk was lost, until the group knows
@@ -140,7 +140,7 @@ class World:
         """Those who had a line to a member notice that it broke, or not."""
         for other in self.members.values():
             if other.core is not None and self.rng.random() < 0.5:
-                other.core.lost_sight(id)
+                other.core.report_disconnect(id)
                 other.pump()
 
     def break_lines(self) -> None:
@@ -168,9 +168,9 @@ class World:
         """Whoever leads adds, promotes or removes a member; while a disk is lost, only the one that had it."""
         for member in [m for m in self.members.values() if m.leads]:
             assert member.core is not None
-            config, id = member.core.state.config, self.rng.choice(IDS)
+            config, id = member.core.state.config, self.rng.choice(MEMBER_IDS)
             wanted = self._mended(config) if self.reborn else self._changed(config, id)
-            if not member.core.change(wanted):
+            if not member.core.change_config(wanted):
                 continue
             if id not in self.members and not self.reborn:
                 self.members[id] = self._member(id, Config())
@@ -179,7 +179,7 @@ class World:
     def _changed(self, config: Config, id: str) -> Config:
         incarnations = config.incarnations | {id: self.members[id].incarnation if id in self.members else "first"}
         if id in config.voters and len(config.voters) > 1:
-            return without(config, id)
+            return without_member(config, id)
         if id in config.learners or self.rng.random() < 0.3:
             return Config(config.voters | {id}, config.learners - {id}, incarnations=incarnations)
         return Config(config.voters, config.learners | {id} - config.voters, incarnations=incarnations)
@@ -189,7 +189,7 @@ class World:
         assert self.reborn is not None
         id, incarnation = self.reborn.id, self.reborn.incarnation
         if id in config.members and config.incarnations[id] != incarnation:
-            return without(config, id)
+            return without_member(config, id)
         incarnations = config.incarnations | {id: incarnation}
         if id in config.members:
             return Config(config.voters | {id}, config.learners - {id}, incarnations=incarnations)
@@ -231,7 +231,7 @@ class World:
     def transfer(self) -> None:
         for member in self.members.values():
             if member.core is not None and member.leads:
-                member.core.transfer(self.rng.choice(IDS))
+                member.core.transfer_leadership(self.rng.choice(MEMBER_IDS))
                 member.pump()
 
     def slow_disk(self) -> None:
@@ -240,7 +240,7 @@ class World:
     def skew(self) -> None:
         """A member's clock goes at another pace from now on, almost stands still, or jumps ahead."""
         member = self.rng.choice([*self.members.values()])
-        member.tick_every = self.rng.choice((*PACES, 3, 200))
+        member.tick_every = self.rng.choice((*TICK_INTERVALS, 3, 200))
         if member.core is not None and self.rng.random() < 0.3:
             for _ in range(self.rng.randrange(3 * SETTINGS.election)):
                 member.core.tick()
@@ -272,7 +272,7 @@ class World:
         self.longest_delay = 5
         for member in self.members.values():
             member.disk_delay = 1
-            member.tick_every = self.rng.choice(PACES)
+            member.tick_every = self.rng.choice(TICK_INTERVALS)
             self._restart(member)
         for _ in range(40):
             self.run(40 * SETTINGS.election)

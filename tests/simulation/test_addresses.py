@@ -11,7 +11,7 @@ from manager.store.base import Put
 from tests.simulation.cluster import Simulation, template
 
 
-def on(network: str, replicas: int) -> ServiceSpec:
+def spec_on_network(network: str, replicas: int) -> ServiceSpec:
     task = template(networks=[NetworkAttachmentConfig(target=network)])
     return ServiceSpec(
         name=f"on-{network}", task_template=task, mode=ServiceMode(replicated=Replicated(replicas=replicas))
@@ -20,7 +20,7 @@ def on(network: str, replicas: int) -> ServiceSpec:
 
 @pytest.fixture
 def cluster(monkeypatch: pytest.MonkeyPatch) -> Simulation:
-    monkeypatch.setattr(allocator, "BATCH", 5)
+    monkeypatch.setattr(allocator, "BATCH_SIZE", 5)
     made = Simulation()
     made.add_node("node", cpus=100)
     for number, name in enumerate(("small", "other")):
@@ -30,9 +30,9 @@ def cluster(monkeypatch: pytest.MonkeyPatch) -> Simulation:
     return made
 
 
-def test_more_tasks_than_fit_say_why_and_leave_others_alone(cluster: Simulation) -> None:
-    cluster.create("crowd", on("small", 40))
-    cluster.create("few", on("other", 3))
+def test_tasks_on_full_network_report_reason_without_blocking_others(cluster: Simulation) -> None:
+    cluster.create("crowd", spec_on_network("small", 40))
+    cluster.create("few", spec_on_network("other", 3))
     cluster.work()
     waiting = [task for task in cluster.tasks("crowd") if task.status.state == TaskState.NEW]
     assert len(cluster.running("few")) == 3
@@ -40,10 +40,10 @@ def test_more_tasks_than_fit_say_why_and_leave_others_alone(cluster: Simulation)
     assert all("small" in task.status.err for task in waiting)
 
 
-def test_they_run_once_addresses_are_free(cluster: Simulation) -> None:
-    cluster.create("first", on("small", 10))
+def test_waiting_tasks_run_once_addresses_are_freed(cluster: Simulation) -> None:
+    cluster.create("first", spec_on_network("small", 10))
     cluster.work()
-    cluster.create("second", msgspec.structs.replace(on("small", 10), name="second"))
+    cluster.create("second", msgspec.structs.replace(spec_on_network("small", 10), name="second"))
     cluster.work()
     assert len(cluster.running("second")) < 10
     cluster.remove("first")

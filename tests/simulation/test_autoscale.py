@@ -9,25 +9,25 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from common.model import Autoscale, Network, NetworkSpec, Node, ServiceMode, ServiceSpec, WebAddress
+from common.model import Autoscale, Network, NetworkSpec, Node, ServiceMode, ServiceSpec, WebRoute
 from common.model.service import NetworkAttachmentConfig, Replicated, Reservation, ResourceRequirements
 from common.wire import LoadReport, LoadRequest
-from manager.autoscale.following import Following
-from manager.state.scale import with_number
+from manager.autoscale.following import LoadTracker
+from manager.state.scale import with_replica_count
 from manager.store.base import Put
 from tests.simulation.cluster import Simulation, template
 
-LOOK, MINUTE, HOUR = 10, 60, 3600
-RULE = Autoscale(min=2, max=12, cpu=50)
-SHOP = [WebAddress(host="shop.example.com", port=80)]
-RECORDED = Path(__file__).parents[1] / "data" / "loads"
-Curve = Callable[[float], float]  # seconds → processors that all of the work needs
+POLL_INTERVAL, MINUTE, HOUR = 10, 60, 3600
+DEFAULT_RULE = Autoscale(min=2, max=12, cpu=50)
+SHOP_ROUTES = [WebRoute(host="shop.example.com", port=80)]
+RECORDED_LOADS_DIR = Path(__file__).parents[1] / "data" / "loads"
+LoadCurve = Callable[[float], float]  # seconds → processors that all of the work needs
 
 
-class World:
+class AutoscaleWorld:
     """Tasks have one processor each, and share the work."""
 
-    def __init__(self, curve: Curve, rule: Autoscale = RULE, web: Sequence[WebAddress] = ()) -> None:
+    def __init__(self, curve: LoadCurve, rule: Autoscale = DEFAULT_RULE, web: Sequence[WebRoute] = ()) -> None:
         self.cluster = Simulation()
         self.curve = curve
         self.time = 0
@@ -49,13 +49,13 @@ class World:
 
     def elect(self) -> None:
         """Another manager leads: it knows what is in the store."""
-        self.following = Following()
+        self.following = LoadTracker()
 
     def play(self, seconds: float) -> None:
         end = self.time + seconds
         while self.time < end:
-            self.cluster.advance(LOOK)
-            self.time += LOOK
+            self.cluster.advance(POLL_INTERVAL)
+            self.time += POLL_INTERVAL
             self._work()
             reports = {
                 node: LoadReport(
@@ -65,10 +65,10 @@ class World:
                     numbers=dict.fromkeys(asked.numbers, self.queue),
                     idle=dict.fromkeys(asked.visits, self.time - self.visits.get(node, -inf)),
                 )
-                for node, asked in self.following.requests(self.cluster.view).items()
+                for node, asked in self.following.build_requests(self.cluster.view).items()
                 if node not in self.silent
             }
-            for service in self.following.changes(self.cluster.view, reports, self.time):
+            for service in self.following.process_reports(self.cluster.view, reports, self.time):
                 self.cluster.commit(Put(service))
             self.cluster.settle()
             self.numbers.append(self.number)
@@ -80,7 +80,7 @@ class World:
         tasks, needed = self.cluster.running("web"), self.curve(self.time)
         self.short += needed > len(tasks)
         for task in tasks:
-            self._spent[task.id] += int(min(needed / len(tasks), 1) * LOOK * 1e9)
+            self._spent[task.id] += int(min(needed / len(tasks), 1) * POLL_INTERVAL * 1e9)
 
     @property
     def number(self) -> int:
@@ -92,13 +92,13 @@ class World:
         return sum(a != b for a, b in zip(self.numbers, self.numbers[1:], strict=False))
 
 
-def day(time: float) -> float:
+def daily_load(time: float) -> float:
     """Quiet nights, busy noons."""
     return 2.5 - 2.3 * sin(time / 24 / HOUR * 2 * pi + pi / 2)
 
 
-def test_a_day_is_followed_with_few_changes() -> None:
-    world = World(day)
+def test_daily_load_is_tracked_with_few_scaling_events() -> None:
+    world = AutoscaleWorld(daily_load)
     world.play(12 * HOUR)
     assert world.number == 9  # for 4.8 processors, of which each task should use half of one: a tenth more is no matter
     world.play(12 * HOUR)
@@ -107,17 +107,19 @@ def test_a_day_is_followed_with_few_changes() -> None:
 
 
 @pytest.mark.parametrize("name", ["requests", "bursts"])
-def test_recorded_load_has_its_tasks_soon_and_no_more_than_it_needs(name: str) -> None:
+def test_recorded_load_scales_up_quickly_without_overprovisioning(name: str) -> None:
     """Each value lasts for its 5 minutes; the highest one needs 5 processors."""
-    values = [*map(float, (RECORDED / f"{name}.txt").read_text().split())]
+    values = [*map(float, (RECORDED_LOADS_DIR / f"{name}.txt").read_text().split())]
     loads = [5 * value / max(values) for value in values]
-    world = World(lambda time: loads[int(time - 1) // (5 * MINUTE)])
+    world = AutoscaleWorld(lambda time: loads[int(time - 1) // (5 * MINUTE)])
     before = 0.0
     for load in loads:
         world.play(MINUTE)
         assert load / world.number <= 0.55, "after a minute tasks use what they should, or a tenth more"
         world.play(4 * MINUTE)
-        assert world.number <= max(RULE.min, ceil(max(load, before) / 0.45)), "what is over for longer keeps no task"
+        assert world.number <= max(DEFAULT_RULE.min, ceil(max(load, before) / 0.45)), (
+            "what is over for longer keeps no task"
+        )
         before = load
     falls = [look for look, (one, other) in enumerate(pairwise(world.numbers), 1) if other < one]
     assert all(min(world.numbers[look - 29 : look]) >= world.numbers[look - 1] for look in falls), (
@@ -127,8 +129,8 @@ def test_recorded_load_has_its_tasks_soon_and_no_more_than_it_needs(name: str) -
     assert world.short < len(world.numbers) / 100
 
 
-def test_a_rush_has_its_tasks_within_a_minute_and_keeps_them_for_five() -> None:
-    world = World(lambda time: 5.0 if MINUTE * 10 < time <= MINUTE * 20 else 0.2)
+def test_spike_scales_up_within_a_minute_and_down_after_five() -> None:
+    world = AutoscaleWorld(lambda time: 5.0 if MINUTE * 10 < time <= MINUTE * 20 else 0.2)
     world.play(MINUTE * 10)
     assert {*world.numbers} == {2}
     world.play(MINUTE)
@@ -141,16 +143,16 @@ def test_a_rush_has_its_tasks_within_a_minute_and_keeps_them_for_five() -> None:
 
 
 @pytest.mark.parametrize("wave", [1, 2, 5])
-def test_load_that_comes_and_goes_within_minutes_moves_no_tasks(wave: int) -> None:
-    world = World(lambda time: 4.0 if time // (wave * 30) % 2 else 0.5)
+def test_oscillating_load_does_not_cause_flapping(wave: int) -> None:
+    world = AutoscaleWorld(lambda time: 4.0 if time // (wave * 30) % 2 else 0.5)
     world.play(HOUR)
     before = world.changes
     world.play(3 * HOUR)
     assert world.changes == before
 
 
-def test_a_new_leader_ends_no_task_before_it_has_seen_enough() -> None:
-    world = World(lambda time: 4.0 if time < MINUTE * 10 else 0.1)
+def test_new_leader_waits_a_full_window_before_scaling_down() -> None:
+    world = AutoscaleWorld(lambda time: 4.0 if time < MINUTE * 10 else 0.1)
     world.play(MINUTE * 14)
     busy = world.number
     world.elect()
@@ -160,21 +162,21 @@ def test_a_new_leader_ends_no_task_before_it_has_seen_enough() -> None:
     assert world.number == 2
 
 
-def test_neither_a_file_nor_a_client_undoes_the_number() -> None:
-    world = World(lambda time: 3.0)
+def test_spec_update_does_not_override_autoscaled_replica_count() -> None:
+    world = AutoscaleWorld(lambda time: 3.0)
     world.play(MINUTE * 5)
     assert (number := world.number) >= 6
-    spec = with_number(world.cluster.service("web").spec, 1)
+    spec = with_replica_count(world.cluster.service("web").spec, 1)
     world.cluster.update("web", spec)
     assert world.number == number
-    world.cluster.update("web", replace(spec, autoscale=replace(RULE, max=4)))
+    world.cluster.update("web", replace(spec, autoscale=replace(DEFAULT_RULE, max=4)))
     assert world.number == 4
     world.cluster.update("web", replace(spec, autoscale=None))
     assert (world.number, world.cluster.service("web").scaling) == (1, None)
 
 
-def test_a_lost_node_and_nodes_that_say_nothing_end_no_task() -> None:
-    world = World(lambda time: 3.0)
+def test_missing_load_reports_and_lost_node_do_not_scale_down() -> None:
+    world = AutoscaleWorld(lambda time: 3.0)
     world.play(MINUTE * 5)
     number = world.number
     world.silent = {"node0", "node1", "node2"}
@@ -191,8 +193,8 @@ def test_a_lost_node_and_nodes_that_say_nothing_end_no_task() -> None:
     assert number - 1 <= world.number <= number + 1
 
 
-def test_nodes_of_an_earlier_release_are_named() -> None:
-    world = World(lambda time: 3.0)
+def test_nodes_without_autoscale_support_are_reported() -> None:
+    world = AutoscaleWorld(lambda time: 3.0)
     for node in [*world.cluster.view.all(Node)]:
         fields = [name for name in node.description.task_fields if name != "autoscale"]
         world.cluster.commit(Put(replace(node, description=replace(node.description, task_fields=fields))))
@@ -203,9 +205,9 @@ def test_nodes_of_an_earlier_release_are_named() -> None:
     assert world.number == 2
 
 
-def test_without_work_there_are_no_tasks_and_another_service_says_when_there_is_some() -> None:
+def test_metric_url_scales_to_and_from_zero() -> None:
     rule = Autoscale(min=0, max=8, url="http://queue/length", per_task=10)
-    world = World(lambda time: 0.0, rule)
+    world = AutoscaleWorld(lambda time: 0.0, rule)
     world.queue = 55.0
     world.play(MINUTE)
     assert world.number == 6
@@ -216,7 +218,7 @@ def test_without_work_there_are_no_tasks_and_another_service_says_when_there_is_
     assert world.number == 0
     world.elect()
     world.queue = 1.0
-    world.play(LOOK)
+    world.play(POLL_INTERVAL)
     assert world.number == 1
     world.queue = "no answer within 3 seconds"
     world.play(MINUTE * 10)
@@ -225,12 +227,12 @@ def test_without_work_there_are_no_tasks_and_another_service_says_when_there_is_
     assert (world.number, scaling.trouble) == (1, "http://queue/length: no answer within 3 seconds")
 
 
-def test_people_at_any_node_wake_a_service_that_then_follows_its_load_until_they_stay_away() -> None:
-    world = World(lambda time: 0.0, replace(RULE, min=0), SHOP)
+def test_request_at_any_node_wakes_service_which_scales_to_zero_when_idle() -> None:
+    world = AutoscaleWorld(lambda time: 0.0, replace(DEFAULT_RULE, min=0), SHOP_ROUTES)
     world.play(MINUTE)
     assert world.number == 0
     world.visits["node2"] = world.time
-    world.play(LOOK)
+    world.play(POLL_INTERVAL)
     assert world.number == 1
     world.curve, world.visits["node1"] = lambda time: 2.0, world.time + 2 * MINUTE
     world.play(2 * MINUTE)
@@ -246,8 +248,8 @@ def test_people_at_any_node_wake_a_service_that_then_follows_its_load_until_they
     assert world.number == 0
 
 
-def test_a_service_sleeps_only_after_all_nodes_have_said_for_a_while_that_nobody_comes() -> None:
-    world = World(lambda time: 0.0, Autoscale(min=0, max=1), SHOP)
+def test_scale_to_zero_requires_sustained_idle_reports_from_all_nodes() -> None:
+    world = AutoscaleWorld(lambda time: 0.0, Autoscale(min=0, max=1), SHOP_ROUTES)
     world.visits["node0"] = world.time
     world.play(MINUTE)
     world.silent = {"node1"}
@@ -259,8 +261,10 @@ def test_a_service_sleeps_only_after_all_nodes_have_said_for_a_while_that_nobody
     assert world.number == 0
 
 
-def test_a_number_keeps_the_tasks_of_a_service_that_nobody_visits_and_the_other_way_round() -> None:
-    world = World(lambda time: 0.0, Autoscale(min=0, max=8, url="http://queue/length", per_task=10), SHOP)
+def test_either_metric_or_requests_prevent_scale_to_zero() -> None:
+    world = AutoscaleWorld(
+        lambda time: 0.0, Autoscale(min=0, max=8, url="http://queue/length", per_task=10), SHOP_ROUTES
+    )
     world.queue = 30.0
     world.play(10 * MINUTE)
     assert world.number == 3
@@ -271,8 +275,8 @@ def test_a_number_keeps_the_tasks_of_a_service_that_nobody_visits_and_the_other_
     assert world.number == 0
 
 
-def test_tasks_that_are_unhealthy_for_too_much_work_get_help() -> None:
-    world = World(lambda time: 0.5)
+def test_overloaded_unhealthy_tasks_still_trigger_scale_up() -> None:
+    world = AutoscaleWorld(lambda time: 0.5)
     world.play(MINUTE * 2)
     for task in world.cluster.running("web"):
         world.cluster.commit(Put(replace(task, status=replace(task.status, healthy=False))))

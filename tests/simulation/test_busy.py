@@ -13,41 +13,41 @@ from msgspec import msgpack
 
 import manager
 from common.errors import Unavailable
-from common.model import Follow, Receiver, ReceiverSpec, RegistryAccount, RegistryAccountSpec, Stack, StackSpec
+from common.model import GitOpsSource, Receiver, ReceiverSpec, RegistryAccount, RegistryAccountSpec, Stack, StackSpec
 from manager.api.context import Context
 from manager.autoscale.autoscaler import Autoscaler
-from manager.certificates.certifier import Certifier
-from manager.dispatcher.certainty import Certainty
+from manager.certificates.certifier import CertificateController
+from manager.dispatcher.certainty import HeartbeatAcks
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.etcd.compactor import Compactor
 from manager.etcd.election import Election
-from manager.etcd.follower import Follower as Replica
-from manager.etcd.keys import Keys
-from manager.following import Follower
-from manager.logins.keeper import Keeper
+from manager.etcd.follower import LogApplier as Replica
+from manager.etcd.keys import KeyLayout
+from manager.following import GitOpsController
+from manager.logins.keeper import CredentialRefresher
 from manager.loops.all import all_loops
-from manager.loops.driver import Driver
-from manager.members import Alone, Members
-from manager.notices.messenger import Messenger
-from manager.notices.target import Target
-from manager.state.bootstrap import seed
-from manager.state.logins import Login
-from manager.state.logins import sealed as sealed_login
+from manager.loops.driver import LoopDriver
+from manager.members import MembershipController, StandaloneGroup
+from manager.notices.messenger import Notifier
+from manager.notices.target import Destination
+from manager.state.bootstrap import bootstrap_changes
+from manager.state.logins import RegistryLogin
+from manager.state.logins import seal_registry_login as sealed_login
 from manager.state.vault import Vault
 from manager.store.base import Put
-from manager.store.log import no_leader
+from manager.store.log import not_leader_error
 from manager.store.memory_log import MemoryLog
 from manager.store.store import StateStore, open_store
-from tests.harness.clockwork import Clockwork, run
+from tests.harness.clockwork import VirtualTimeLoop, run
 
 NODE = "node0"
-KEYS = Keys("/shoal/x")
+KEYS = KeyLayout("/shoal/x")
 VAULT = Vault(bytes(32))
-AGAIN = re.compile(r"while True:\n(?:(?!.*\bdef ).*\n)*?.*leadership\(True\)")
-LEASES, LEASE = 30, 10.0  # seconds
+LEADERSHIP_LOOP_PATTERN = re.compile(r"while True:\n(?:(?!.*\bdef ).*\n)*?.*leadership\(True\)")
+LEASE_COUNT, LEASE_DURATION = 30, 10.0  # seconds
 
 
-class Leased(MemoryLog):
+class LeasedLog(MemoryLog):
     """It leads by a lease, as over etcd: that is over by the clock before a timer says so."""
 
     def __init__(self) -> None:
@@ -57,25 +57,25 @@ class Leased(MemoryLog):
     def lead(self, seconds: float) -> None:
         """What the election does with a lease that it got, and never renews."""
         loop, election = asyncio.get_running_loop(), self.election
-        election._until = loop.time() + seconds
-        election._timer = loop.call_at(election._until, election._lose)
-        election._fence = 1
-        election._following.clear()
-        election._leading.set()
+        election._lease_deadline = loop.time() + seconds
+        election._timer = loop.call_at(election._lease_deadline, election._step_down)
+        election._fencing_token = 1
+        election._is_following.clear()
+        election._is_leading.set()
 
     def is_leader(self) -> bool:
-        return bool(self.election.fence())
+        return bool(self.election.fencing_token())
 
-    async def leadership(self, wanted: bool) -> None:
-        await self.election.leadership(wanted)
+    async def wait_for_leadership(self, wanted: bool) -> None:
+        await self.election.wait_for_leadership(wanted)
 
     async def propose(self, data: bytes, *, leading: bool = False) -> int:
         if leading and not self.is_leader():
-            raise no_leader()
+            raise not_leader_error()
         return await super().propose(data, leading=leading)
 
 
-class Away:
+class UnavailableRemote:
     """Whatever a part asks others for. `asked` counts."""
 
     def __init__(self) -> None:
@@ -88,59 +88,59 @@ class Away:
     txn = __call__
 
 
-def parts(
-    store: StateStore, log: Leased, loop: Clockwork, away: Away
+def leader_components(
+    store: StateStore, log: LeasedLog, loop: VirtualTimeLoop, away: UnavailableRemote
 ) -> dict[str, Callable[[], Coroutine[Any, Any, None]]]:
     """By the module that waits for the leadership."""
     client: Any = away
-    context = Context(store, Dispatcher(store, clock=loop.time), VAULT, Alone(NODE), NODE, [])
+    context = Context(store, Dispatcher(store, clock=loop.time), VAULT, StandaloneGroup(NODE), NODE, [])
     replica = Replica(client, KEYS, store._machine, lambda *_: None)  # type: ignore[arg-type]
     replica.index = 1  # a snapshot is due
     return {
-        "autoscale/autoscaler.py": Autoscaler(store, context.dispatcher.loads).run,
-        "certificates/certifier.py": Certifier(context).run,
-        "dispatcher/certainty.py": Certainty(store, loop.time).run,
+        "autoscale/autoscaler.py": Autoscaler(store, context.dispatcher.query_loads).run,
+        "certificates/certifier.py": CertificateController(context).run,
+        "dispatcher/certainty.py": HeartbeatAcks(store, loop.time).run,
         "dispatcher/liveness.py": context.dispatcher.run,
         "etcd/compactor.py": partial(Compactor(client, KEYS, log.election, store._machine, 1, 1).run, replica),  # type: ignore[arg-type]
-        "following.py": Follower(context, away, loop.time).run,
-        "logins/keeper.py": Keeper(context, away, clock=loop.time).run,
-        "loops/driver.py": Driver(store, all_loops(vault=VAULT)).run,
-        "members.py": Members(store, Alone(NODE), clock=loop.time).run,
-        "notices/messenger.py": Messenger(context, away, loop.time).run,
+        "following.py": GitOpsController(context, away, loop.time).run,
+        "logins/keeper.py": CredentialRefresher(context, away, clock=loop.time).run,
+        "loops/driver.py": LoopDriver(store, all_loops(vault=VAULT)).run,
+        "members.py": MembershipController(store, StandaloneGroup(NODE), clock=loop.time).run,
+        "notices/messenger.py": Notifier(context, away, loop.time).run,
     }
 
 
-def waiting() -> set[str]:
+def modules_awaiting_leadership() -> set[str]:
     """Modules of managers with a loop that waits for the leadership again and again."""
     folder = Path(manager.__file__).parent
     files = {str(file.relative_to(folder)): file.read_text() for file in folder.rglob("*.py")}
-    return {name for name, text in files.items() if AGAIN.search(text)}
+    return {name for name, text in files.items() if LEADERSHIP_LOOP_PATTERN.search(text)}
 
 
 @pytest.mark.parametrize("seed_", range(3))
-def test_a_lease_may_end_at_any_moment(seed_: int) -> None:
+def test_lease_expiry_at_any_time_does_not_starve_event_loop(seed_: int) -> None:
     random = Random(seed_)
 
-    async def lead(loop: Clockwork) -> None:
-        log, away = Leased(), Away()
+    async def run_leases(loop: VirtualTimeLoop) -> None:
+        log, away = LeasedLog(), UnavailableRemote()
         async with open_store(log) as store, asyncio.TaskGroup() as group:
-            await store.commit(seed(store.view(), NODE, []))
-            sealed = VAULT.seal("r", msgpack.encode(Target(address="https://192.0.2.1/")))
+            await store.commit(bootstrap_changes(store.view(), NODE, []))
+            sealed = VAULT.seal("r", msgpack.encode(Destination(address="https://192.0.2.1/")))
             receiver = Receiver(id="r", spec=ReceiverSpec(name="ops", form="webhook", after=0), sealed=sealed)
-            stack = Stack(id="s", spec=StackSpec(name="shop"), follow=Follow(url="https://192.0.2.1/shop.git"))
+            stack = Stack(id="s", spec=StackSpec(name="shop"), follow=GitOpsSource(url="https://192.0.2.1/shop.git"))
             account = RegistryAccount(
-                id="a", spec=RegistryAccountSpec(name="192.0.2.1"), sealed=sealed_login(VAULT, "a", Login())
+                id="a", spec=RegistryAccountSpec(name="192.0.2.1"), sealed=sealed_login(VAULT, "a", RegistryLogin())
             )
             await store.commit([Put(receiver), Put(stack), Put(account)])
-            work = parts(store, log, loop, away)
-            assert work.keys() == waiting(), "each of them has to be tried here"
+            work = leader_components(store, log, loop, away)
+            assert work.keys() == modules_awaiting_leadership(), "each of them has to be tried here"
             tasks = [group.create_task(each(), name=name) for name, each in work.items()]
-            for _ in range(LEASES):
-                log.lead(LEASE)
-                await log.leadership(False)
+            for _ in range(LEASE_COUNT):
+                log.lead(LEASE_DURATION)
+                await log.wait_for_leadership(False)
                 await asyncio.sleep(1.0)
-            assert away.asked > LEASES, "they work while they lead"
+            assert away.asked > LEASE_COUNT, "they work while they lead"
             for task in tasks:
                 task.cancel()
 
-    run(lead, late=lambda: random.uniform(0.0, LEASE) if random.random() < 0.01 else 0.0)
+    run(run_leases, late=lambda: random.uniform(0.0, LEASE_DURATION) if random.random() < 0.01 else 0.0)

@@ -7,20 +7,20 @@ import pytest
 from msgspec.structs import replace
 
 from common.model import Cluster, Node, NodeStatus, RegistryBlob, RegistryConfig, RegistryContent
-from common.registry import Held
-from manager.loops.base import Wake
-from manager.loops.copies import Copies
+from common.registry import HeldContent
+from manager.loops.base import Requeue
+from manager.loops.copies import BlobReplicationLoop
 from manager.loops.workqueue import WorkQueue
-from manager.registry.changing import report
+from manager.registry.changing import record_fetched_blobs
 from manager.store.base import Delete, Put
 from manager.store.memory_log import MemoryLog
 from manager.store.store import StateStore, open_store
 
-PATIENCE = 60
+NODE_DOWN_TIMEOUT = 60
 DIGESTS = [f"sha256:{n:064}" for n in range(6)]
 
 
-class World:
+class ReplicationWorld:
     """`has`: which nodes really have which bytes; a node that is down keeps them."""
 
     def __init__(self, store: StateStore, seed: int, copies: int) -> None:
@@ -29,13 +29,13 @@ class World:
         self.copies = copies
         self.now = datetime(2024, 1, 1, tzinfo=UTC)
         self.has: dict[str, set[str]] = {digest: set() for digest in DIGESTS}
-        self._queue = WorkQueue([Copies()])
+        self._queue = WorkQueue([BlobReplicationLoop()])
 
     def clock(self) -> datetime:
         return self.now
 
     async def begin(self) -> None:
-        config = RegistryConfig(copies=self.copies, patience=PATIENCE)
+        config = RegistryConfig(copies=self.copies, patience=NODE_DOWN_TIMEOUT)
         await self.store.commit([Put(Cluster(id="c", registry=config))])
         for number in range(5):
             await self.add_node(f"n{number}")
@@ -52,7 +52,7 @@ class World:
     async def decide(self) -> None:
         """All loops, and what nodes that are up do about it."""
         events = self.store.watch()
-        while (batch := self._queue.next(self.store.view())) is not None:
+        while (batch := self._queue.next_batch(self.store.view())) is not None:
             await self.store.commit(batch.changes)
             if batch.changes:
                 self._queue.observe(await anext(events))
@@ -65,7 +65,7 @@ class World:
         for id in sorted(up):
             if id in content.wanted and (has & up or id in has) and self.random.random() < 0.7:
                 has.add(id)
-                changes = report(self.store.view(), Held(node_id=id, digests=[content.id]))
+                changes = record_fetched_blobs(self.store.view(), HeldContent(node_id=id, digests=[content.id]))
                 await self.store.commit(changes)
                 if changes:
                     self._queue.observe(await anext(events))  # type: ignore[call-overload]
@@ -109,10 +109,10 @@ class World:
 
 @pytest.mark.parametrize("copies", [1, 2, 3])
 @pytest.mark.parametrize("seed", range(15))
-async def test_nothing_is_lost_and_all_comes_right(seed: int, copies: int) -> None:
+async def test_node_churn_loses_no_blobs_and_converges(seed: int, copies: int) -> None:
     clock = [datetime(2024, 1, 1, tzinfo=UTC)]
     async with open_store(MemoryLog(), lambda: clock[0]) as store:
-        world = World(store, seed, copies)
+        world = ReplicationWorld(store, seed, copies)
         await world.begin()
         for _ in range(40):
             await world.decide()
@@ -127,10 +127,10 @@ async def test_nothing_is_lost_and_all_comes_right(seed: int, copies: int) -> No
             assert set(content.holders) == set(content.wanted) <= world.has[content.id]
 
 
-async def test_a_node_is_waited_for_before_others_take_its_part() -> None:
+async def test_blobs_of_down_node_are_rereplicated_only_after_timeout() -> None:
     now = [datetime(2024, 1, 1, tzinfo=UTC)]
     async with open_store(MemoryLog(), lambda: now[0]) as store:
-        world = World(store, 0, 2)
+        world = ReplicationWorld(store, 0, 2)
         await world.begin()
         await store.commit(
             [
@@ -141,10 +141,10 @@ async def test_a_node_is_waited_for_before_others_take_its_part() -> None:
         node = store.view().get(Node, "n1")
         assert node is not None
         await store.commit([Put(replace(node, status=NodeStatus(state="down")))])
-        due = now[0] + timedelta(seconds=PATIENCE)
-        assert Copies().reconcile(store.view(), "node:n1") == [Wake("node:n1", due)]
+        due = now[0] + timedelta(seconds=NODE_DOWN_TIMEOUT)
+        assert BlobReplicationLoop().reconcile(store.view(), "node:n1") == [Requeue("node:n1", due)]
         now[0] = due
-        changes = Copies().reconcile(store.view(), "node:n1")
+        changes = BlobReplicationLoop().reconcile(store.view(), "node:n1")
         assert len(changes) == len(DIGESTS)
         for change in changes:
             assert isinstance(change, Put)

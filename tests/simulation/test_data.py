@@ -11,15 +11,15 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, ru
 
 from common.errors import Conflict
 from common.model import VolumeHome
-from manager.api.targets import restored_on
-from manager.api.volumes import sent_to
-from manager.state.homes import home_of, party
+from manager.api.targets import promote_restored_volume
+from manager.api.volumes import move_volume
+from manager.state.homes import colocated_volumes, find_placement
 from tests.simulation.cluster import Simulation
-from tests.simulation.volumes import Data, Volumes, service
+from tests.simulation.volumes import NodeData, SimulatedVolume, volume_service_spec
 
 NODES = [f"node{number}" for number in range(4)]
-NAMES = ["data", "log"]
-nodes, names = st.sampled_from(NODES), st.sampled_from(NAMES)
+VOLUME_NAMES = ["data", "log"]
+nodes, names = st.sampled_from(NODES), st.sampled_from(VOLUME_NAMES)
 
 
 def cluster_of_four() -> Simulation:
@@ -29,26 +29,26 @@ def cluster_of_four() -> Simulation:
     return cluster
 
 
-def two_volumes(**labels: str) -> tuple[Simulation, Volumes, Volumes]:
+def cluster_with_two_volumes(**labels: str) -> tuple[Simulation, SimulatedVolume, SimulatedVolume]:
     cluster = cluster_of_four()
-    cluster.create("db", service(volume=" ".join(NAMES), **labels))
-    data, log = (Volumes(cluster, name) for name in NAMES)
-    work(data, log)
+    cluster.create("db", volume_service_spec(volume=" ".join(VOLUME_NAMES), **labels))
+    data, log = (SimulatedVolume(cluster, name) for name in VOLUME_NAMES)
+    run_replication(data, log)
     return cluster, data, log
 
 
-def work(*volumes: Volumes, times: int = 1) -> None:
+def run_replication(*volumes: SimulatedVolume, times: int = 1) -> None:
     for one in volumes * times:
         one.work()
 
 
-class Model(RuleBasedStateMachine):
+class VolumeDataModel(RuleBasedStateMachine):
     """`wanted`: the version that each volume has for the service; `homes`: as they were when that was last looked at."""
 
     @initialize(copies=st.integers(0, 2))
     def begin(self, copies: int) -> None:
-        self.cluster, *both = two_volumes(copies=str(copies), after="30s")
-        self.volumes = dict(zip(NAMES, both, strict=True))
+        self.cluster, *both = cluster_with_two_volumes(copies=str(copies), after="30s")
+        self.volumes = dict(zip(VOLUME_NAMES, both, strict=True))
         self.homes = {name: one.home for name, one in self.volumes.items()}
         self.wanted = {name: one.data[one.home.node_id].version for name, one in self.volumes.items()}
         self.saved = dict(self.wanted)
@@ -60,7 +60,9 @@ class Model(RuleBasedStateMachine):
             if one.writers():
                 self.wanted[name] = one.data[one.home.node_id].version
 
-    @rule(some=st.sampled_from([NAMES, NAMES, NAMES[:1], NAMES[1:]]), times=st.integers(1, 3))
+    @rule(
+        some=st.sampled_from([VOLUME_NAMES, VOLUME_NAMES, VOLUME_NAMES[:1], VOLUME_NAMES[1:]]), times=st.integers(1, 3)
+    )
     def copy(self, some: list[str], times: int) -> None:
         for name in some * times:
             self.volumes[name].copy()
@@ -70,7 +72,7 @@ class Model(RuleBasedStateMachine):
     @rule(name=names, to=nodes)
     def move(self, name: str, to: str) -> None:
         with suppress(Conflict):
-            self.cluster.commit(*sent_to(self.cluster.view, name, to))
+            self.cluster.commit(*move_volume(self.cluster.view, name, to))
 
     @rule(name=names, seconds=st.sampled_from([1, 40]))
     def lose_the_home(self, name: str, seconds: int) -> None:
@@ -98,8 +100,8 @@ class Model(RuleBasedStateMachine):
         one = self.volumes[name]
         if on != one.home.node_id:
             with suppress(Conflict):
-                self.cluster.commit(*restored_on(self.cluster.view, name, on))
-                one.data[on] = Data(one.home.number, self.saved[name])
+                self.cluster.commit(*promote_restored_volume(self.cluster.view, name, on))
+                one.data[on] = NodeData(one.home.number, self.saved[name])
                 self.wanted[name], self.homes[name] = self.saved[name], one.home
                 one.tell()
 
@@ -112,7 +114,7 @@ class Model(RuleBasedStateMachine):
             for id in one.writers():
                 assert (id, one.data[id].version) == (one.home.node_id, self.wanted[name])
 
-    def _follow(self, name: str, before: VolumeHome, one: Volumes) -> None:
+    def _follow(self, name: str, before: VolumeHome, one: SimulatedVolume) -> None:
         """Only a lost home takes data along."""
         if one.home.number > before.number and not one.is_ready(before.node_id):
             there = (
@@ -127,66 +129,66 @@ class Model(RuleBasedStateMachine):
                 self.cluster.set_node(id, state="ready", availability="active")
             self.the_service_has_its_data()
             for _ in range(20):  # a move that was given up begins again after half an hour
-                self.copy(NAMES, 3)
+                self.copy(VOLUME_NAMES, 3)
                 if self.volumes["data"].writers():
                     return
                 self.cluster.advance(200)
             raise AssertionError("the service does not run")
 
 
-TestModel = Model.TestCase
+TestModel = VolumeDataModel.TestCase
 TestModel.settings = settings(max_examples=60, stateful_step_count=30, deadline=None)
 
 
 def test_volumes_of_one_task_move_together() -> None:
-    cluster, data, log = two_volumes()
+    cluster, data, log = cluster_with_two_volumes()
     first = data.home.node_id
     to = max({*NODES} - {first})
-    cluster.commit(*sent_to(cluster.view, "data", to))
-    work(data, times=3)
+    cluster.commit(*move_volume(cluster.view, "data", to))
+    run_replication(data, times=3)
     assert data.writers() == {first}, "it runs until the other volume has a copy there, too"
-    work(log)
-    work(data, times=3)
+    run_replication(log)
+    run_replication(data, times=3)
     assert (data.home.closed, data.home.node_id) == (True, first), "none goes before the other one can"
-    work(log)
+    run_replication(log)
     assert data.writers() == log.writers() == {to}
 
 
-def test_volumes_of_one_task_leave_a_drained_node_for_the_same_one() -> None:
-    cluster, data, log = two_volumes()
+def test_drain_moves_volumes_of_one_task_to_the_same_node() -> None:
+    cluster, data, log = cluster_with_two_volumes()
     first = data.home.node_id
     cluster.set_node(first, availability="drain")
-    work(data, log, times=4)
+    run_replication(data, log, times=4)
     assert data.writers() == {data.home.node_id} == {log.home.node_id} != {first}
 
 
-def test_volumes_that_a_task_needs_come_to_the_largest_one() -> None:
+def test_volumes_of_one_task_colocate_on_node_of_largest() -> None:
     cluster = cluster_of_four()
-    for name in NAMES:
-        cluster.create(name, service(name, name))
-    data, log = (Volumes(cluster, name) for name in NAMES)
+    for name in VOLUME_NAMES:
+        cluster.create(name, volume_service_spec(name, name))
+    data, log = (SimulatedVolume(cluster, name) for name in VOLUME_NAMES)
     log.size = 10**6
-    work(data, log)
+    run_replication(data, log)
     there = log.home.node_id
     assert data.home.node_id != there
-    cluster.create("both", service("both", "data log"))
-    work(data, log, times=4)
+    cluster.create("both", volume_service_spec("both", "data log"))
+    run_replication(data, log, times=4)
     assert [task.node_id for task in cluster.running("both")] == [there]
 
 
-def test_copies_of_one_tasks_volumes_are_on_the_same_nodes() -> None:
+def test_volumes_of_one_task_share_replica_nodes() -> None:
     cluster = cluster_of_four()
-    cluster.create("db", service(copies="1"))
-    work(data := Volumes(cluster))
-    cluster.update("db", service(volume="data log", copies="1"))
-    work(data, log := Volumes(cluster, "log"))
+    cluster.create("db", volume_service_spec(copies="1"))
+    run_replication(data := SimulatedVolume(cluster))
+    cluster.update("db", volume_service_spec(volume="data log", copies="1"))
+    run_replication(data, log := SimulatedVolume(cluster, "log"))
     assert data.home.copies == log.home.copies
 
 
-def test_slots_do_not_hold_one_another() -> None:
+def test_volumes_of_different_slots_are_not_colocated() -> None:
     cluster = cluster_of_four()
-    cluster.create("db", service(volume="data-{{.Task.Slot}} log-{{.Task.Slot}}", count=2))
+    cluster.create("db", volume_service_spec(volume="data-{{.Task.Slot}} log-{{.Task.Slot}}", count=2))
     cluster.work()
-    home = home_of(cluster.view, "log-2")
+    home = find_placement(cluster.view, "log-2")
     assert home is not None
-    assert [one.spec.name for one in party(cluster.view, home)] == ["data-2", "log-2"]
+    assert [one.spec.name for one in colocated_volumes(cluster.view, home)] == ["data-2", "log-2"]

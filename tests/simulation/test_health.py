@@ -7,27 +7,29 @@ import pytest
 
 from common.model import SECOND, ServiceMode, ServiceSpec, Task, TaskState, TaskStatus, UpdateConfig
 from common.model.service import Global, GlobalJob, Placement, Replicated, ReplicatedJob, TaskRestartPolicy
-from manager.stacks.again import started
-from manager.state.health import Health
+from manager.stacks.again import start_service
+from manager.state.health import ServiceHealth
 from manager.store.base import Put
 from tests.simulation.cluster import Simulation, template
 
 replace = msgspec.structs.replace
-TWO, NONE = (ServiceMode(replicated=Replicated(replicas=number)) for number in (2, 0))
+TWO_REPLICAS, ZERO_REPLICAS = (ServiceMode(replicated=Replicated(replicas=number)) for number in (2, 0))
 JOB = ServiceMode(replicated_job=ReplicatedJob(max_concurrent=1, total_completions=2))
-EACH, EACH_ONCE = ServiceMode(global_=Global()), ServiceMode(global_job=GlobalJob())
+GLOBAL, GLOBAL_JOB = ServiceMode(global_=Global()), ServiceMode(global_job=GlobalJob())
 NOWHERE, EVERYWHERE = (Placement(constraints=[f"node.labels.zone {how} b"]) for how in ("==", "!="))
 
 
-def spec(mode: ServiceMode = TWO, condition: str = "any", image: str = "web:1", **options: object) -> ServiceSpec:
+def spec(
+    mode: ServiceMode = TWO_REPLICAS, condition: str = "any", image: str = "web:1", **options: object
+) -> ServiceSpec:
     policy = TaskRestartPolicy(condition=condition, delay=5 * SECOND)
-    update = UpdateConfig(monitor=SECOND) if mode in (TWO, EACH) else None
+    update = UpdateConfig(monitor=SECOND) if mode in (TWO_REPLICAS, GLOBAL) else None
     return ServiceSpec(
         name="web", task_template=template(image, restart_policy=policy, **options), mode=mode, update_config=update
     )
 
 
-def play(cluster: Simulation, word: str) -> None:
+def apply_event(cluster: Simulation, word: str) -> None:
     """One part of a service's history. `updated`: no loop has seen it yet."""
     live = [task for task in cluster.tasks("web") if not task.status.state.terminal]
     match word:
@@ -35,7 +37,7 @@ def play(cluster: Simulation, word: str) -> None:
             for _ in range(5):
                 cluster.step(live[0])
         case "completes" | "fails":
-            end(cluster, live[0], TaskState.COMPLETE if word == "completes" else TaskState.FAILED)
+            finish_task(cluster, live[0], TaskState.COMPLETE if word == "completes" else TaskState.FAILED)
         case "runs":
             cluster.work()
         case "waits":
@@ -46,7 +48,7 @@ def play(cluster: Simulation, word: str) -> None:
             cluster.commit(Put(replace(cluster.service("web"), stopped=True)))
             cluster.settle()
         case "started":
-            cluster.commit(*started(cluster.view, cluster.service("web"), cluster.new_id))
+            cluster.commit(*start_service(cluster.view, cluster.service("web"), cluster.new_id))
             cluster.settle()
         case "updated":
             cluster.respecify("web", spec(image="web:2"))
@@ -54,7 +56,7 @@ def play(cluster: Simulation, word: str) -> None:
             cluster.update("web", spec(placement=EVERYWHERE))
 
 
-def end(cluster: Simulation, task: Task, state: TaskState) -> None:
+def finish_task(cluster: Simulation, task: Task, state: TaskState) -> None:
     err = "exit 1" if state is TaskState.FAILED else ""
     status = TaskStatus(state=state, timestamp=cluster.now, up_since=task.status.up_since, err=err)
     cluster.commit(Put(replace(task, status=status)))
@@ -72,55 +74,83 @@ def cluster() -> Simulation:
 @pytest.mark.parametrize(
     ("given", "story", "expected"),
     [
-        (spec(), "", Health("changing", "", wanted=2, running=0, ready=0, done=0)),
-        (spec(), "runs", Health("well", "", wanted=2, running=2, ready=2, done=0)),
-        (spec(NONE), "", Health("well", "", wanted=0, running=0, ready=0, done=0)),
-        (spec(placement=NOWHERE), "", Health("troubled", "no suitable node", wanted=2, running=0, ready=0, done=0)),
-        (spec(), "runs updated", Health("changing", "", wanted=2, running=2, ready=0, done=0)),
-        (spec(), "runs moved", Health("well", "", wanted=2, running=2, ready=2, done=0)),
-        (spec(), "runs fails", Health("troubled", "exit 1", wanted=2, running=1, ready=1, done=0)),
+        (spec(), "", ServiceHealth("changing", "", wanted=2, running=0, ready=0, done=0)),
+        (spec(), "runs", ServiceHealth("well", "", wanted=2, running=2, ready=2, done=0)),
+        (spec(ZERO_REPLICAS), "", ServiceHealth("well", "", wanted=0, running=0, ready=0, done=0)),
+        (
+            spec(placement=NOWHERE),
+            "",
+            ServiceHealth("troubled", "no suitable node", wanted=2, running=0, ready=0, done=0),
+        ),
+        (spec(), "runs updated", ServiceHealth("changing", "", wanted=2, running=2, ready=0, done=0)),
+        (spec(), "runs moved", ServiceHealth("well", "", wanted=2, running=2, ready=2, done=0)),
+        (spec(), "runs fails", ServiceHealth("troubled", "exit 1", wanted=2, running=1, ready=1, done=0)),
         (
             spec(),
             "runs completes",
-            Health("changing", "its last task ended, and another one follows", wanted=2, running=1, ready=1, done=0),
+            ServiceHealth(
+                "changing", "its last task ended, and another one follows", wanted=2, running=1, ready=1, done=0
+            ),
         ),
-        (spec(), "runs fails waits", Health("well", "", wanted=2, running=2, ready=2, done=0)),
-        (spec(condition="none"), "runs fails", Health("failed", "exit 1", wanted=2, running=1, ready=1, done=0)),
-        (spec(condition="none"), "runs completes completes", Health("well", "", wanted=2, running=0, ready=2, done=2)),
-        (spec(JOB), "starts", Health("changing", "", wanted=2, running=1, ready=0, done=0)),
-        (spec(JOB), "starts completes", Health("changing", "", wanted=2, running=0, ready=1, done=1)),
-        (spec(JOB), "runs", Health("well", "", wanted=2, running=0, ready=2, done=2)),
-        (spec(JOB, "none"), "starts fails runs", Health("failed", "exit 1", wanted=2, running=0, ready=1, done=1)),
-        (spec(EACH_ONCE), "runs", Health("well", "", wanted=3, running=0, ready=3, done=3)),
-        (spec(EACH), "runs", Health("well", "", wanted=3, running=3, ready=3, done=0)),
-        (spec(EACH), "runs cut waits", Health("well", "", wanted=2, running=2, ready=2, done=0)),
-        (spec(), "runs stopped", Health("changing", "stopping", wanted=0, running=0, ready=0, done=0)),
-        (spec(), "runs stopped runs", Health("well", "", wanted=0, running=0, ready=0, done=0)),
-        (spec(), "runs stopped runs started runs", Health("well", "", wanted=2, running=2, ready=2, done=0)),
-        (spec(), "runs stopped updated runs", Health("well", "", wanted=2, running=2, ready=2, done=0)),
-        (spec(), "runs updated stopped runs started runs", Health("well", "", wanted=2, running=2, ready=2, done=0)),
-        (spec(EACH), "runs stopped runs waits", Health("well", "", wanted=0, running=0, ready=0, done=0)),
-        (spec(EACH), "runs stopped started runs", Health("well", "", wanted=3, running=3, ready=3, done=0)),
-        (spec(JOB), "starts completes stopped runs", Health("well", "", wanted=0, running=0, ready=1, done=1)),
-        (spec(JOB), "starts completes stopped started runs", Health("well", "", wanted=2, running=0, ready=2, done=2)),
-        (spec(condition="none"), "runs fails started runs", Health("well", "", wanted=2, running=2, ready=2, done=0)),
-        (spec(EACH, placement=NOWHERE), "", Health("changing", "", wanted=0, running=0, ready=0, done=0)),
+        (spec(), "runs fails waits", ServiceHealth("well", "", wanted=2, running=2, ready=2, done=0)),
+        (spec(condition="none"), "runs fails", ServiceHealth("failed", "exit 1", wanted=2, running=1, ready=1, done=0)),
+        (
+            spec(condition="none"),
+            "runs completes completes",
+            ServiceHealth("well", "", wanted=2, running=0, ready=2, done=2),
+        ),
+        (spec(JOB), "starts", ServiceHealth("changing", "", wanted=2, running=1, ready=0, done=0)),
+        (spec(JOB), "starts completes", ServiceHealth("changing", "", wanted=2, running=0, ready=1, done=1)),
+        (spec(JOB), "runs", ServiceHealth("well", "", wanted=2, running=0, ready=2, done=2)),
+        (
+            spec(JOB, "none"),
+            "starts fails runs",
+            ServiceHealth("failed", "exit 1", wanted=2, running=0, ready=1, done=1),
+        ),
+        (spec(GLOBAL_JOB), "runs", ServiceHealth("well", "", wanted=3, running=0, ready=3, done=3)),
+        (spec(GLOBAL), "runs", ServiceHealth("well", "", wanted=3, running=3, ready=3, done=0)),
+        (spec(GLOBAL), "runs cut waits", ServiceHealth("well", "", wanted=2, running=2, ready=2, done=0)),
+        (spec(), "runs stopped", ServiceHealth("changing", "stopping", wanted=0, running=0, ready=0, done=0)),
+        (spec(), "runs stopped runs", ServiceHealth("well", "", wanted=0, running=0, ready=0, done=0)),
+        (spec(), "runs stopped runs started runs", ServiceHealth("well", "", wanted=2, running=2, ready=2, done=0)),
+        (spec(), "runs stopped updated runs", ServiceHealth("well", "", wanted=2, running=2, ready=2, done=0)),
+        (
+            spec(),
+            "runs updated stopped runs started runs",
+            ServiceHealth("well", "", wanted=2, running=2, ready=2, done=0),
+        ),
+        (spec(GLOBAL), "runs stopped runs waits", ServiceHealth("well", "", wanted=0, running=0, ready=0, done=0)),
+        (spec(GLOBAL), "runs stopped started runs", ServiceHealth("well", "", wanted=3, running=3, ready=3, done=0)),
+        (spec(JOB), "starts completes stopped runs", ServiceHealth("well", "", wanted=0, running=0, ready=1, done=1)),
+        (
+            spec(JOB),
+            "starts completes stopped started runs",
+            ServiceHealth("well", "", wanted=2, running=0, ready=2, done=2),
+        ),
+        (
+            spec(condition="none"),
+            "runs fails started runs",
+            ServiceHealth("well", "", wanted=2, running=2, ready=2, done=0),
+        ),
+        (spec(GLOBAL, placement=NOWHERE), "", ServiceHealth("changing", "", wanted=0, running=0, ready=0, done=0)),
     ],
 )
-def test_what_a_history_makes_of_it(cluster: Simulation, given: ServiceSpec, story: str, expected: Health) -> None:
+def test_health_after_event_sequence(
+    cluster: Simulation, given: ServiceSpec, story: str, expected: ServiceHealth
+) -> None:
     cluster.create("web", given)
     for word in story.split():
-        play(cluster, word)
+        apply_event(cluster, word)
     found = cluster.health()
     assert replace(found, why=found.why.partition(" (")[0]) == expected
 
 
-def test_tasks_that_run_for_a_moment_do_not_make_it_well(cluster: Simulation) -> None:
+def test_crash_looping_service_is_not_reported_healthy(cluster: Simulation) -> None:
     cluster.create("web", spec())
     cluster.work()
     told = []
     for _ in range(4):
-        play(cluster, "fails")
+        apply_event(cluster, "fails")
         for _ in range(10):
             told.append(cluster.health())
             cluster.advance(1)

@@ -6,13 +6,13 @@ from random import Random
 
 import pytest
 
-from tests.simulation.leases import MANAGERS, NODES, World
+from tests.simulation.leases import MANAGERS, NODES, FencingWorld
 
 
-class Faults:
+class FaultInjector:
     """One of them about every ten seconds, until each is healed."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: FencingWorld) -> None:
         self.world, self.rng = world, world.rng
 
     def strike(self) -> None:
@@ -77,8 +77,8 @@ class Faults:
         self.world.elect()
 
 
-def live(world: World, seconds: float, faults: bool = True) -> None:
-    end, strikes = world.now + seconds, Faults(world)
+def simulate(world: FencingWorld, seconds: float, faults: bool = True) -> None:
+    end, strikes = world.now + seconds, FaultInjector(world)
     while world.now < end:
         world.step()
         if faults and world.rng.random() < 0.01:
@@ -90,14 +90,14 @@ def live(world: World, seconds: float, faults: bool = True) -> None:
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_two_never_write(seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_volume_never_has_two_writers(seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     wall = Random(seed)
     monkeypatch.setattr(time, "time", lambda: wall.uniform(0, 2e9))  # people set clocks
-    world = World(seed, tmp_path)
-    live(world, 600)
+    world = FencingWorld(seed, tmp_path)
+    simulate(world, 600)
     world.cut.clear()
     world.slow = 0.0
-    live(world, 300, faults=False)
+    simulate(world, 300, faults=False)
     before = sum(world.written.values())
-    live(world, 5, faults=False)
+    simulate(world, 5, faults=False)
     assert sum(world.written.values()) > before, "once all is well, somebody writes"

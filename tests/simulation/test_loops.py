@@ -16,19 +16,19 @@ from common.model.service import (
     ResourceRequirements,
     TaskRestartPolicy,
 )
-from manager.api.services import rolled_back
+from manager.api.services import roll_back_service
 from manager.loops import reaper, replicated, updater
-from manager.loops.reaper import removal
-from manager.state.health import Health, health
-from manager.state.trials import approved, asked
+from manager.loops.reaper import service_removal_changes
+from manager.state.health import ServiceHealth, assess_health
+from manager.state.trials import awaits_approval, promote_canary
 from manager.store.base import Put
 from tests.simulation.cluster import Simulation, template
 
 replace = msgspec.structs.replace
-ENDED_UPDATES = (None, "completed", "paused", "rollback_completed", "rollback_paused")
+FINAL_UPDATE_STATES = (None, "completed", "paused", "rollback_completed", "rollback_paused")
 
 
-def copies(count: int) -> ServiceMode:
+def replicated_mode(count: int) -> ServiceMode:
     return ServiceMode(replicated=Replicated(replicas=count))
 
 
@@ -48,7 +48,7 @@ def random_spec(random: Random, name: str) -> ServiceSpec:
         task_template=template(
             f"web:{random.randint(1, 3)}", resources=resources, restart_policy=TaskRestartPolicy(delay=SECOND)
         ),
-        mode=ServiceMode(global_=Global()) if random.random() < 0.2 else copies(random.randint(0, 8)),
+        mode=ServiceMode(global_=Global()) if random.random() < 0.2 else replicated_mode(random.randint(0, 8)),
         update_config=update,
         rollback_config=replace(update, failure_action="pause"),
         endpoint_spec=EndpointSpec(ports=[port]) if random.random() < 0.5 else None,
@@ -61,7 +61,7 @@ def changed_spec(random: Random, spec: ServiceSpec) -> ServiceSpec:
     return replace(new, mode=spec.mode if spec.mode.global_ or new.mode.global_ else new.mode)
 
 
-class History:
+class RandomHistory:
     """One random history."""
 
     def __init__(self, seed: int) -> None:
@@ -91,7 +91,7 @@ class History:
             service = self.random.choice(services)
             self.cluster.respecify(service.id, changed_spec(self.random, service.spec))
         elif chance < 0.14 and (services := list(view.all(Service))):
-            self.cluster.commit(*removal(view, self.random.choice(services)))
+            self.cluster.commit(*service_removal_changes(view, self.random.choice(services)))
 
     def create(self) -> None:
         if self.cluster.view.count(Service) < 5:
@@ -104,13 +104,13 @@ class History:
 
     def approve(self) -> None:
         for service in list(self.cluster.view.all(Service)):
-            if asked(service):
-                self.cluster.commit(Put(approved(service, self.cluster.now)))
+            if awaits_approval(service):
+                self.cluster.commit(Put(promote_canary(service, self.cluster.now)))
 
     def back(self) -> None:
         for service in list(self.cluster.view.all(Service))[:1]:
             if service.previous_spec:
-                self.cluster.commit(Put(rolled_back(self.cluster.view, service)))
+                self.cluster.commit(Put(roll_back_service(self.cluster.view, service)))
 
     def remove(self) -> None:
         if self.random.random() < 0.3:
@@ -140,8 +140,8 @@ class History:
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_a_random_history_ends_as_wanted(seed: int) -> None:
-    history = History(seed)
+def test_random_history_converges_to_desired_state(seed: int) -> None:
+    history = RandomHistory(seed)
     for _ in range(100):
         history.step()
     history.calm()
@@ -151,10 +151,10 @@ def test_a_random_history_ends_as_wanted(seed: int) -> None:
         running = history.cluster.running(service.id)
         assert len(running) == wanted, service.spec.name
         state = service.update_status.state if service.update_status else None
-        assert state in ENDED_UPDATES
+        assert state in FINAL_UPDATE_STATES
         if state in (None, "completed", "rollback_completed"):
             assert {task.spec_version for task in running} <= {service.spec_version}
-            assert health(view, service) == Health(
+            assert assess_health(view, service) == ServiceHealth(
                 "well", "", wanted, running=wanted, ready=wanted, done=0, started=True
             )
     orphans = [task for task in view.all(Task) if view.get(Service, task.service_id) is None]
@@ -162,8 +162,8 @@ def test_a_random_history_ends_as_wanted(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_so_does_one_in_which_a_look_changes_two_tasks_at_most(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(reaper, "PART", 2)
-    monkeypatch.setattr(replicated, "BATCH", 2)
-    monkeypatch.setattr(updater, "BATCH", 2)
-    test_a_random_history_ends_as_wanted(seed)
+def test_random_history_converges_with_batch_size_two(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(reaper, "REMOVAL_BATCH_SIZE", 2)
+    monkeypatch.setattr(replicated, "MAX_TASKS_PER_RECONCILE", 2)
+    monkeypatch.setattr(updater, "MAX_TASKS_PER_RECONCILE", 2)
+    test_random_history_converges_to_desired_state(seed)

@@ -8,7 +8,7 @@ import pytest
 
 from manager.store.view import LiveView
 from tests.simulation.test_data import cluster_of_four
-from tests.simulation.volumes import Volumes, service
+from tests.simulation.volumes import SimulatedVolume, volume_service_spec
 
 
 def count_store_reads(volume_count: int, suffix: str) -> Counter[str]:
@@ -16,9 +16,9 @@ def count_store_reads(volume_count: int, suffix: str) -> Counter[str]:
     reads: Counter[str] = Counter()
     cluster, phase = cluster_of_four(), "deploy"
     sources = [f"v{number}{suffix}" for number in range(volume_count)]
-    volumes = [Volumes(cluster, source.replace("{{.Task.Slot}}", "1")) for source in sources]
+    volumes = [SimulatedVolume(cluster, source.replace("{{.Task.Slot}}", "1")) for source in sources]
 
-    def counted(method: Callable[..., Any]) -> Callable[..., Any]:
+    def with_read_counter(method: Callable[..., Any]) -> Callable[..., Any]:
         def read(*args: Any) -> Any:
             reads[phase] += 1
             return method(*args)
@@ -38,8 +38,8 @@ def count_store_reads(volume_count: int, suffix: str) -> Counter[str]:
 
     with pytest.MonkeyPatch.context() as patch:
         for name in ("get", "find", "all"):
-            patch.setattr(LiveView, name, counted(getattr(LiveView, name)))
-        cluster.create("db", service(volume=" ".join(sources), copies="1"))
+            patch.setattr(LiveView, name, with_read_counter(getattr(LiveView, name)))
+        cluster.create("db", volume_service_spec(volume=" ".join(sources), copies="1"))
         replicate()
         (primary,) = {volume.home.node_id for volume in volumes}
         (replica,) = {node for volume in volumes for node in volume.home.copies}

@@ -23,36 +23,36 @@ def cluster() -> Simulation:
     return made
 
 
-def on(cluster: Simulation, node: str) -> list[TaskState]:
+def task_states_on(cluster: Simulation, node: str) -> list[TaskState]:
     return [task.status.state for task in cluster.view.find(Task, "node", node)]
 
 
 def test_a_task_on_a_node_that_is_down_keeps_its_state_for_a_day(cluster: Simulation) -> None:
     cluster.set_node("b", state="down")
     cluster.advance(23.9 * HOUR)
-    assert on(cluster, "b") == [TaskState.RUNNING]
+    assert task_states_on(cluster, "b") == [TaskState.RUNNING]
     assert [task.node_id for task in cluster.running("web")] == ["a", "a"]
     cluster.advance(0.2 * HOUR)
-    assert on(cluster, "b") == [TaskState.ORPHANED]
+    assert task_states_on(cluster, "b") == [TaskState.ORPHANED]
 
 
-def test_a_node_that_comes_back_ends_only_what_was_replaced(cluster: Simulation) -> None:
+def test_returning_node_stops_only_replaced_tasks(cluster: Simulation) -> None:
     kept = [task.id for task in cluster.running("web") if task.node_id == "a"]
     cluster.set_node("b", state="down")
     cluster.advance(HOUR)
     replaced = [task.id for task in cluster.running("web")]
     cluster.set_node("b", state="ready")
     cluster.advance(HOUR)
-    assert on(cluster, "b") == [TaskState.SHUTDOWN]
+    assert task_states_on(cluster, "b") == [TaskState.SHUTDOWN]
     assert [task.id for task in cluster.running("web")] == replaced
     assert set(kept) <= set(replaced)
 
 
-def test_tasks_of_a_removed_node_are_orphans_at_once(cluster: Simulation) -> None:
+def test_tasks_of_removed_node_are_orphaned_immediately(cluster: Simulation) -> None:
     cluster.set_node("b", state="down")
     node = cluster.view.get(Node, "b")
     assert node is not None
     cluster.commit(Delete(node))
     cluster.advance(1)
-    assert set(on(cluster, "b")) <= {TaskState.ORPHANED}
+    assert set(task_states_on(cluster, "b")) <= {TaskState.ORPHANED}
     assert len(cluster.running("web")) == 2

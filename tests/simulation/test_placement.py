@@ -21,7 +21,7 @@ from common.model import (
 )
 from common.model.service import (
     NetworkAttachmentConfig,
-    Pin,
+    NodePin,
     Placement,
     PlacementPreference,
     Replicated,
@@ -29,9 +29,9 @@ from common.model.service import (
     ResourceRequirements,
     SpreadOver,
 )
-from common.model.shared import EXTERNAL, DiscreteGenericResource, GenericResource, Mount, VolumeOptions
+from common.model.shared import EXTERNAL_LABEL, DiscreteGenericResource, GenericResource, Mount, VolumeOptions
 from manager.loops import scheduler
-from manager.loops.reaper import removal
+from manager.loops.reaper import service_removal_changes
 from manager.store.base import Delete, Put
 from tests.simulation.cluster import Simulation, template
 
@@ -51,7 +51,7 @@ def spec(count: int = 2, name: str = "web", **options: object) -> ServiceSpec:
     return ServiceSpec(name=name, task_template=template(**options), mode=mode)
 
 
-def placed(cluster: Simulation, service: str = "web") -> Counter[str]:
+def tasks_per_node(cluster: Simulation, service: str = "web") -> Counter[str]:
     return Counter(task.node_id for task in cluster.tasks(service))
 
 
@@ -69,11 +69,11 @@ def add_network(cluster: Simulation, subnet: str = "", **options: object) -> Net
     return found
 
 
-def on_net(count: int, name: str = "web") -> ServiceSpec:
+def spec_on_network(count: int, name: str = "web") -> ServiceSpec:
     return spec(count, name, networks=[NetworkAttachmentConfig(target="net", aliases=["alias"])])
 
 
-def test_the_ingress_network_is_the_first(cluster: Simulation) -> None:
+def test_ingress_network_gets_first_subnet(cluster: Simulation) -> None:
     cluster.settle()
     ingress = cluster.view.get(Network, "ingress")
     assert ingress is not None
@@ -91,11 +91,11 @@ def test_networks_get_subnets_that_do_not_overlap_those_of_others(cluster: Simul
     assert 4096 <= given.vni != chosen.vni >= 4096
 
 
-def test_a_removed_network_leaves_its_subnet_to_its_tasks_until_they_have_ended(cluster: Simulation) -> None:
+def test_subnet_of_removed_network_is_reserved_until_its_tasks_stop(cluster: Simulation) -> None:
     old = add_network(cluster)
-    cluster.create("web", on_net(1))
+    cluster.create("web", spec_on_network(1))
     cluster.work()
-    cluster.commit(*removal(cluster.view, cluster.service("web")), Delete(old))
+    cluster.commit(*service_removal_changes(cluster.view, cluster.service("web")), Delete(old))
     new = NetworkSpec(name="new", driver="overlay")
     cluster.commit(Put(Network(id="meanwhile", spec=new)))
     cluster.settle()
@@ -109,7 +109,7 @@ def test_a_removed_network_leaves_its_subnet_to_its_tasks_until_they_have_ended(
 
 def test_services_get_a_virtual_ip_and_tasks_addresses(cluster: Simulation) -> None:
     add_network(cluster)
-    cluster.create("web", on_net(2))
+    cluster.create("web", spec_on_network(2))
     service = cluster.service("web")
     addresses = [task.networks_attachments[0].addresses for task in cluster.tasks("web")]
     assert service.endpoint.virtual_ips[0].addr == "10.0.1.2/24"
@@ -117,9 +117,9 @@ def test_services_get_a_virtual_ip_and_tasks_addresses(cluster: Simulation) -> N
     assert cluster.tasks("web")[0].networks_attachments[0].aliases == ["alias"]
 
 
-def test_a_freed_address_rests_before_it_is_given_out_again(cluster: Simulation) -> None:
+def test_freed_address_is_not_reused_immediately(cluster: Simulation) -> None:
     add_network(cluster)
-    cluster.create("web", on_net(1))
+    cluster.create("web", spec_on_network(1))
     cluster.work()
     for last in range(4, 8):
         cluster.report(
@@ -130,22 +130,22 @@ def test_a_freed_address_rests_before_it_is_given_out_again(cluster: Simulation)
         assert cluster.running("web")[0].networks_attachments[0].addresses == [f"10.0.1.{last}/24"]
 
 
-def test_a_full_network_says_so_and_heals(cluster: Simulation) -> None:
+def test_full_network_reports_error_and_recovers(cluster: Simulation) -> None:
     add_network(cluster, "10.9.0.0/29")
-    cluster.create("web", on_net(8))
+    cluster.create("web", spec_on_network(8))
     cluster.work()
     assert len(cluster.running("web")) == 4  # of 8 addresses: network, gateway, VIP and broadcast are taken
     assert errors(cluster) == {"no address is free on network net: remove tasks or use a larger subnet"}
-    cluster.create("other", on_net(1, "other"))
+    cluster.create("other", spec_on_network(1, "other"))
     cluster.work()
     assert cluster.running("other") == []
-    cluster.update("web", on_net(2))
+    cluster.update("web", spec_on_network(2))
     cluster.work()
     assert len(cluster.running("other")) == 1
     assert errors(cluster) | errors(cluster, "other") == set()
 
 
-def test_published_ports_are_chosen_kept_and_never_given_twice(cluster: Simulation) -> None:
+def test_auto_assigned_ports_are_stable_and_unique(cluster: Simulation) -> None:
     ports = EndpointSpec(ports=[PortConfig(target_port=80), PortConfig(target_port=53, protocol="udp")])
     for name in ("one", "two"):
         cluster.create(name, replace(spec(1, name), endpoint_spec=ports))
@@ -158,49 +158,49 @@ def test_published_ports_are_chosen_kept_and_never_given_twice(cluster: Simulati
 
 def test_tasks_spread_over_nodes(cluster: Simulation) -> None:
     cluster.create("web", spec(7))
-    assert sorted(placed(cluster).values()) == [2, 2, 3]
+    assert sorted(tasks_per_node(cluster).values()) == [2, 2, 3]
 
 
 def test_a_new_service_goes_to_the_nodes_with_the_least_tasks(cluster: Simulation) -> None:
     cluster.create("big", spec(1, "big"))
     cluster.create("web", spec(2))
-    assert not set(placed(cluster)) & set(placed(cluster, "big"))
+    assert not set(tasks_per_node(cluster)) & set(tasks_per_node(cluster, "big"))
 
 
 def test_tasks_spread_over_the_values_of_a_preference_first(cluster: Simulation) -> None:
     spread = PlacementPreference(spread=SpreadOver(spread_descriptor="node.labels.zone"))
     cluster.create("web", spec(8, placement=Placement(preferences=[spread])))
-    assert placed(cluster) == {"node0": 2, "node1": 2, "node2": 4}
+    assert tasks_per_node(cluster) == {"node0": 2, "node1": 2, "node2": 4}
 
 
-def test_reservations_are_kept(cluster: Simulation) -> None:
+def test_cpu_reservations_limit_placement(cluster: Simulation) -> None:
     reserved = ResourceRequirements(reservations=Reservation(nano_cpus=3 * 10**9))
     cluster.create("web", spec(5, resources=reserved))
-    assert sorted(placed(cluster)) == ["", "node0", "node1", "node2"]
+    assert sorted(tasks_per_node(cluster)) == ["", "node0", "node1", "node2"]
     assert errors(cluster) == {"no suitable node (CPUs: wants 3, at most 1 free)"}
     cluster.add_node("node3")
     cluster.settle()
-    assert placed(cluster)["node3"] == 1
+    assert tasks_per_node(cluster)["node3"] == 1
 
 
-def test_generic_resources_are_claimed(cluster: Simulation) -> None:
+def test_missing_generic_resource_blocks_placement(cluster: Simulation) -> None:
     wanted = GenericResource(discrete=DiscreteGenericResource(kind="gpu", value=1))
     cluster.create("web", spec(1, resources=ResourceRequirements(reservations=Reservation(generic_resources=[wanted]))))
     assert errors(cluster) == {"no suitable node (gpu: wants 1, none free)"}
 
 
-def test_what_is_free_is_told_once_a_minute(cluster: Simulation) -> None:
+def test_free_capacity_in_pending_error_refreshes_once_a_minute(cluster: Simulation) -> None:
     """Or each end of a task would be news for all that wait."""
 
-    def reserving(name: str, cpus: int, count: int = 1) -> ServiceSpec:
+    def spec_with_reservation(name: str, cpus: int, count: int = 1) -> ServiceSpec:
         reserved = ResourceRequirements(reservations=Reservation(nano_cpus=cpus * 10**9))
         return spec(count, name, resources=reserved)
 
-    cluster.create("others", reserving("others", 2, 3))
-    cluster.create("web", reserving("web", 5))
+    cluster.create("others", spec_with_reservation("others", 2, 3))
+    cluster.create("web", spec_with_reservation("web", 5))
     cluster.work()
     first = errors(cluster)
-    cluster.update("others", reserving("others", 2, 0))
+    cluster.update("others", spec_with_reservation("others", 2, 0))
     cluster.work()
     assert errors(cluster) == first == {"no suitable node (CPUs: wants 5, at most 2 free)"}
     cluster.advance(60)
@@ -210,17 +210,17 @@ def test_what_is_free_is_told_once_a_minute(cluster: Simulation) -> None:
 def test_host_ports_are_taken_once_on_each_node(cluster: Simulation) -> None:
     ports = [PortConfig(target_port=80, published_port=8080, publish_mode="host")]
     cluster.create("web", replace(spec(4), endpoint_spec=EndpointSpec(ports=ports)))
-    assert sorted(placed(cluster)) == ["", "node0", "node1", "node2"]
+    assert sorted(tasks_per_node(cluster)) == ["", "node0", "node1", "node2"]
     assert errors(cluster) == {"no suitable node (other tasks have port 8080/tcp on 3 nodes)"}
 
 
 def test_replicas_on_one_node_are_limited(cluster: Simulation) -> None:
     cluster.create("web", spec(4, placement=Placement(max_replicas=1)))
-    assert sorted(placed(cluster)) == ["", "node0", "node1", "node2"]
+    assert sorted(tasks_per_node(cluster)) == ["", "node0", "node1", "node2"]
     assert errors(cluster) == {"no suitable node (max replicas per node: 3 nodes have 1 task)"}
 
 
-def test_every_reason_is_named(cluster: Simulation) -> None:
+def test_scheduling_error_lists_every_reason(cluster: Simulation) -> None:
     cluster.set_node("node2", availability="drain")
     cluster.create("web", spec(1, placement=Placement(constraints=["node.labels.zone == b"])))
     expected = "no suitable node (2 nodes without node.labels.zone == b; 1 node is drained)"
@@ -228,10 +228,8 @@ def test_every_reason_is_named(cluster: Simulation) -> None:
     assert (cluster.health().state, cluster.health().why) == ("troubled", expected)
 
 
-def test_many_services_that_wait_at_once_are_placed_batch_by_batch(
-    cluster: Simulation, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(scheduler, "BATCH", 3)
+def test_unschedulable_tasks_do_not_block_later_batches(cluster: Simulation, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(scheduler, "BATCH_SIZE", 3)
     nowhere = Placement(constraints=["node.labels.zone == nowhere"])
     cluster.commit(Put(Service(id="stuck", spec=spec(8, "stuck", placement=nowhere))))
     for name in ("one", "two", "three"):
@@ -239,7 +237,7 @@ def test_many_services_that_wait_at_once_are_placed_batch_by_batch(
     cluster.settle()
     assert len(errors(cluster, "stuck")) == 1
     for name in ("one", "two", "three"):
-        assert sorted(placed(cluster, name).values()) == [1, 1, 2]
+        assert sorted(tasks_per_node(cluster, name).values()) == [1, 1, 2]
 
 
 def test_a_thousand_tasks_are_placed_quickly() -> None:
@@ -248,17 +246,17 @@ def test_a_thousand_tasks_are_placed_quickly() -> None:
         cluster.add_node(f"node{number:02}")
     begin = time.process_time()
     cluster.commit(Put(Service(id="web", spec=spec(1000))))
-    while (batch := cluster.queue.next(cluster.view)) is not None:
+    while (batch := cluster.queue.next_batch(cluster.view)) is not None:
         cluster.commit(*batch.changes)
-    assert sorted(set(placed(cluster).values())) == [20]
+    assert sorted(set(tasks_per_node(cluster).values())) == [20]
     assert time.process_time() - begin < 5
 
 
-def test_a_pinned_service_stays_at_its_node_and_says_why() -> None:
+def test_pinned_service_stays_on_its_node_and_reports_reason() -> None:
     cluster = Simulation()
     for name in ("laptop", "other"):
         cluster.add_node(name)
-    pin = Pin(node_id="laptop", reason="./data is a folder of node laptop")
+    pin = NodePin(node_id="laptop", reason="./data is a folder of node laptop")
     cluster.create("web", ServiceSpec(name="web", task_template=template(placement=Placement(pinned=pin))))
     cluster.work()
     assert [task.node_id for task in cluster.running("web")] == ["laptop"]
@@ -268,12 +266,12 @@ def test_a_pinned_service_stays_at_its_node_and_says_why() -> None:
     assert errors == ["no suitable node (./data is a folder of node laptop; 1 node is drained)"]
 
 
-def test_tasks_go_where_their_external_volume_is(cluster: Simulation) -> None:
+def test_tasks_are_placed_on_node_with_external_volume(cluster: Simulation) -> None:
     for number, volumes in enumerate(([], ["other"], [])):
         node = cluster.view.get(Node, f"node{number}")
         assert node is not None
         cluster.commit(Put(replace(node, description=replace(node.description, volumes=volumes))))
-    mount = Mount(type="volume", source="old", target="/d", volume_options=VolumeOptions(labels={EXTERNAL: ""}))
+    mount = Mount(type="volume", source="old", target="/d", volume_options=VolumeOptions(labels={EXTERNAL_LABEL: ""}))
     wanted = spec(2)
     container = replace(wanted.task_template.container_spec or ContainerSpec(), mounts=[mount])
     cluster.create("web", replace(wanted, task_template=replace(wanted.task_template, container_spec=container)))
@@ -282,4 +280,4 @@ def test_tasks_go_where_their_external_volume_is(cluster: Simulation) -> None:
     assert node is not None
     cluster.commit(Put(replace(node, description=replace(node.description, volumes=["old"]))))
     cluster.settle()
-    assert placed(cluster) == {"node1": 2}
+    assert tasks_per_node(cluster) == {"node1": 2}

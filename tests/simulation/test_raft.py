@@ -6,15 +6,15 @@ import os
 
 import pytest
 
-from tests.simulation.raft_world import World
+from tests.simulation.raft_world import RaftWorld
 
-SEEDS = int(os.environ.get("SHOAL_RAFT_SEEDS", "400"))
+SEED_COUNT = int(os.environ.get("SHOAL_RAFT_SEEDS", "400"))
 STEPS = 150
-CHUNK = 20
+SEEDS_PER_TEST = 20
 
 
-def history(seed: int) -> World:
-    world = World(seed)
+def simulate_seed(seed: int) -> RaftWorld:
+    world = RaftWorld(seed)
     try:
         world.run(500)
         world.ordeal(STEPS)
@@ -25,17 +25,17 @@ def history(seed: int) -> World:
     return world
 
 
-@pytest.mark.parametrize("first", range(0, SEEDS, CHUNK))
-def test_histories(first: int) -> None:
+@pytest.mark.parametrize("first", range(0, SEED_COUNT, SEEDS_PER_TEST))
+def test_raft_is_safe_and_recovers_under_random_faults(first: int) -> None:
     if "SHOAL_RAFT_SEED" in os.environ:
-        history(int(os.environ["SHOAL_RAFT_SEED"]))
+        simulate_seed(int(os.environ["SHOAL_RAFT_SEED"]))
         return
-    worlds = [history(seed) for seed in range(first, min(first + CHUNK, SEEDS))]
+    worlds = [simulate_seed(seed) for seed in range(first, min(first + SEEDS_PER_TEST, SEED_COUNT))]
     assert sum(len(world.history.acknowledged) for world in worlds) > 10 * len(worlds), "hardly anything was committed"
     assert sum(world.history.reads for world in worlds) > len(worlds), "hardly anything was read"
 
 
-def test_a_history_depends_on_its_seed_only() -> None:
-    one, two = history(7), history(7)
+def test_simulation_is_deterministic_for_a_seed() -> None:
+    one, two = simulate_seed(7), simulate_seed(7)
     assert one.now == two.now
     assert one.checks.applied == two.checks.applied

@@ -10,16 +10,16 @@ import pytest
 from manager.raft.core import Config, Entry, Ready
 from manager.raft.core.entries import EntryLog
 from tests.simulation.raft_member import Disk
-from tests.simulation.raft_world import World
-from tests.simulation.test_raft import history
+from tests.simulation.raft_world import RaftWorld
+from tests.simulation.test_raft import simulate_seed
 
-SEEDS = 100
+SEED_COUNT = 100
 
 
 def writes_are_not_synced(patch: pytest.MonkeyPatch) -> None:
     """Answers leave before the entries are on the disk: a crash loses what was acknowledged."""
 
-    def lost(disk: Disk, ready: Ready) -> None:
+    def write_unreliably(disk: Disk, ready: Ready) -> None:
         disk.hard_state = ready.hard_state
         if ready.snapshot is not None:
             disk.snapshot, disk.entries = ready.snapshot, []
@@ -27,7 +27,7 @@ def writes_are_not_synced(patch: pytest.MonkeyPatch) -> None:
             write(disk, ready)
 
     write = Disk.write
-    patch.setattr(Disk, "write", lost)
+    patch.setattr(Disk, "write", write_unreliably)
 
 
 def half_is_a_quorum(patch: pytest.MonkeyPatch) -> None:
@@ -35,7 +35,7 @@ def half_is_a_quorum(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Config, "quorum", property(lambda config: max(1, len(config.voters) // 2)))
 
 
-def the_log_goes_before_the_snapshot_is_there(patch: pytest.MonkeyPatch) -> None:
+def log_is_truncated_before_snapshot_is_saved(patch: pytest.MonkeyPatch) -> None:
     """A crash in between loses both."""
 
     def save_snapshot(disk: Disk, snapshot: object) -> None:
@@ -44,13 +44,13 @@ def the_log_goes_before_the_snapshot_is_there(patch: pytest.MonkeyPatch) -> None
     patch.setattr(Disk, "save_snapshot", save_snapshot)
 
 
-def a_lost_disk_goes_on_under_its_old_name(patch: pytest.MonkeyPatch) -> None:
-    def arrive(world: World, message: object, sender: str, meant: str) -> None:
+def wiped_member_keeps_its_identity(patch: pytest.MonkeyPatch) -> None:
+    def arrive(world: RaftWorld, message: object, sender: str, meant: str) -> None:
         member = world.members.get(message.to)  # type: ignore[attr-defined]
         if member is not None and member.up:
             member.receive(message)  # type: ignore[arg-type]
 
-    patch.setattr(World, "_arrive", arrive)
+    patch.setattr(RaftWorld, "_arrive", arrive)
 
 
 def conflicts_are_kept(patch: pytest.MonkeyPatch) -> None:
@@ -62,9 +62,9 @@ def conflicts_are_kept(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(EntryLog, "merge", merge)
 
 
-def histories() -> None:
-    for seed in range(SEEDS):
-        history(seed)
+def simulate_all_seeds() -> None:
+    for seed in range(SEED_COUNT):
+        simulate_seed(seed)
 
 
 @pytest.mark.parametrize(
@@ -72,12 +72,14 @@ def histories() -> None:
     [
         writes_are_not_synced,
         half_is_a_quorum,
-        the_log_goes_before_the_snapshot_is_there,
-        a_lost_disk_goes_on_under_its_old_name,
+        log_is_truncated_before_snapshot_is_saved,
+        wiped_member_keeps_its_identity,
         conflicts_are_kept,
     ],
 )
-def test_is_noticed(fault: Callable[[pytest.MonkeyPatch], None], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_simulation_detects_injected_bug(
+    fault: Callable[[pytest.MonkeyPatch], None], monkeypatch: pytest.MonkeyPatch
+) -> None:
     fault(monkeypatch)
     with pytest.raises(AssertionError, match=r"^seed \d+"):
-        histories()
+        simulate_all_seeds()

@@ -6,7 +6,7 @@ from itertools import groupby, pairwise
 import pytest
 from msgspec.structs import replace
 
-from common.compose.names import AS_PROJECT
+from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import SECOND, Cluster, ServiceMode, ServiceSpec, Task, TaskState
 from common.model.node import ClusterSpec, Orchestration
 from common.model.service import Replicated, TaskRestartPolicy
@@ -29,7 +29,7 @@ def spec(image: str = "web:1", delay: int = 5) -> ServiceSpec:
     return ServiceSpec(name="web", task_template=task, mode=ServiceMode(replicated=Replicated(replicas=1)))
 
 
-def tries(cluster: Simulation, seconds: float) -> list[float]:
+def restart_intervals(cluster: Simulation, seconds: float) -> list[float]:
     """Seconds between the tasks that ended within that time."""
     seen = {}
     end = cluster.now.timestamp() + seconds
@@ -42,24 +42,24 @@ def tries(cluster: Simulation, seconds: float) -> list[float]:
 
 
 @pytest.mark.parametrize("state", [TaskState.REJECTED, TaskState.FAILED])
-def test_tasks_that_never_get_up_wait_longer_and_longer(cluster: Simulation, state: TaskState) -> None:
+def test_tasks_that_never_start_back_off_exponentially(cluster: Simulation, state: TaskState) -> None:
     cluster.rejects = lambda task: state == TaskState.REJECTED
     cluster.fails = lambda task: True
     cluster.create("web", spec())
-    assert tries(cluster, 40 * MINUTE) == [5] * 8 + [10, 20, 40, 80, 160, *[300] * 6]
+    assert restart_intervals(cluster, 40 * MINUTE) == [5] * 8 + [10, 20, 40, 80, 160, *[300] * 6]
 
 
-def test_those_of_shoal_up_follow_at_once(cluster: Simulation) -> None:
+def test_project_tasks_restart_immediately_then_back_off(cluster: Simulation) -> None:
     """As with docker compose, and no service counts as failing before it had some time."""
     cluster.fails = lambda task: True
-    cluster.create("web", replace(spec(), task_template=template(), labels={AS_PROJECT: "true"}))
+    cluster.create("web", replace(spec(), task_template=template(), labels={COMPOSE_MODE_LABEL: "true"}))
     cluster.advance(3)
     assert cluster.health().state == "troubled"
-    assert tries(cluster, 30)[-4:] == [2, 4, 8, 16]
+    assert restart_intervals(cluster, 30)[-4:] == [2, 4, 8, 16]
     assert cluster.health().state == "failing"
 
 
-def test_tasks_that_run_for_a_moment_do_not_make_their_service_well(cluster: Simulation) -> None:
+def test_briefly_running_tasks_do_not_make_service_healthy(cluster: Simulation) -> None:
     cluster.create("web", spec(delay=1))
     cluster.work()
     told = []
@@ -74,7 +74,7 @@ def test_tasks_that_run_for_a_moment_do_not_make_their_service_well(cluster: Sim
     assert cluster.health().state == "well"
 
 
-def test_a_clock_that_is_set_back_holds_no_restart(cluster: Simulation) -> None:
+def test_clock_set_back_does_not_delay_restart(cluster: Simulation) -> None:
     cluster.create("web", spec(delay=20))
     cluster.work()
     cluster.report(cluster.running("web")[0], TaskState.FAILED)
@@ -85,21 +85,21 @@ def test_a_clock_that_is_set_back_holds_no_restart(cluster: Simulation) -> None:
     assert cluster.running("web")
 
 
-def test_a_delay_over_the_limit_stays_what_it_is(cluster: Simulation) -> None:
+def test_delay_above_backoff_cap_is_unchanged(cluster: Simulation) -> None:
     cluster.rejects = lambda task: True
     cluster.create("web", spec(delay=HOUR))
     cluster.advance(12 * HOUR - 1)
     assert cluster.tasks("web")[-1].tries == 12
 
 
-def test_without_a_delay_too_there_is_an_end_to_the_haste(cluster: Simulation) -> None:
+def test_backoff_applies_with_zero_delay(cluster: Simulation) -> None:
     cluster.rejects = lambda task: True
     cluster.create("web", spec(delay=0))
     cluster.advance(10 * MINUTE)
     assert cluster.tasks("web")[-1].tries < 20
 
 
-def test_a_task_that_got_up_starts_the_count_anew(cluster: Simulation) -> None:
+def test_stable_task_resets_attempt_count(cluster: Simulation) -> None:
     cluster.fails = lambda task: True
     cluster.create("web", spec(delay=0))
     cluster.advance(MINUTE)
@@ -111,7 +111,7 @@ def test_a_task_that_got_up_starts_the_count_anew(cluster: Simulation) -> None:
     assert cluster.tasks("web")[-1].tries == 1
 
 
-def test_the_delay_needs_no_record_of_the_task_before(cluster: Simulation) -> None:
+def test_restart_delay_applies_without_task_history(cluster: Simulation) -> None:
     known = cluster.view.get(Cluster, "cluster")
     assert known is not None
     cluster.commit(Put(replace(known, spec=ClusterSpec(orchestration=Orchestration(task_history_retention_limit=0)))))
@@ -132,7 +132,7 @@ def test_a_window_shorter_than_the_delay_counts_attempts(cluster: Simulation) ->
     assert len(cluster.tasks("web")) == 3
 
 
-def test_a_mended_spec_does_not_wait(cluster: Simulation) -> None:
+def test_spec_update_skips_restart_delay(cluster: Simulation) -> None:
     cluster.rejects = lambda task: task.spec_version.index == 1
     cluster.create("web", spec("wbe:1", delay=HOUR))
     cluster.advance(HOUR / 2)
@@ -141,22 +141,22 @@ def test_a_mended_spec_does_not_wait(cluster: Simulation) -> None:
     assert len(cluster.running("web")) == 1
 
 
-def test_a_waiting_task_tells_when_it_is_tried_and_what_ended_the_one_before(cluster: Simulation) -> None:
+def test_waiting_task_reports_previous_error_and_next_attempt_time(cluster: Simulation) -> None:
     cluster.create("web", spec(delay=MINUTE))
     first = cluster.tasks("web")[0]
     status = replace(first.status, state=TaskState.REJECTED, err="No such image: web:1", timestamp=cluster.now)
     cluster.commit(Put(replace(first, status=status)))
     cluster.settle()
     waiting = cluster.tasks("web")[-1]
-    shown = shapes.task(cluster.view, waiting)
+    shown = shapes.task_json(cluster.view, waiting)
     assert (shown["DesiredState"], shown["Status"]["State"]) == ("pending", "pending")
     assert shown["Status"]["Err"] == "No such image: web:1; next try at 00:01:00 UTC"
     cluster.advance(2 * MINUTE)
     [running] = cluster.running("web")
-    assert "Err" not in shapes.task(cluster.view, running)["Status"]
+    assert "Err" not in shapes.task_json(cluster.view, running)["Status"]
 
 
-def test_the_newest_release_before_this_one_did_not_count(cluster: Simulation) -> None:
+def test_task_without_attempt_count_keeps_its_restart_delay(cluster: Simulation) -> None:
     """What it left waiting waits on."""
     cluster.create("web", spec(delay=HOUR))
     cluster.work()

@@ -7,21 +7,21 @@ import pytest
 from msgspec.structs import replace
 
 from common.model import ContainerSpec, ServiceMode, ServiceSpec, TaskSpec, TaskState
-from common.model.service import Dependency, GlobalJob, ReplicatedJob, Run, Schedule, TaskRestartPolicy
+from common.model.service import Dependency, GlobalJob, JobRun, ReplicatedJob, Schedule, TaskRestartPolicy
 from manager.loops.all import all_loops
 from manager.loops.workqueue import WorkQueue
-from manager.state.health import health
-from manager.state.runs import COMPLETE, FAILED, RUNNING, SKIPPED, STOPPED, begun, failure_of_runs
+from manager.state.health import assess_health
+from manager.state.runs import COMPLETE, FAILED, RUNNING, SKIPPED, STOPPED, last_run_error, start_run
 from manager.state.specs import task_spec
 from manager.store.base import Put
-from manager.validation.accepted import created, updated
+from manager.validation.accepted import admit_new_service, admit_service_update
 from tests.simulation.cluster import Simulation, template
 
 HOUR, DAY = 3600, 86400
 JOB = ServiceMode(replicated_job=ReplicatedJob(max_concurrent=1, total_completions=1))
 
 
-class Jobs(Simulation):
+class JobSimulation(Simulation):
     """One node, and the service "job" as the API makes it."""
 
     def __init__(self, schedule: Schedule | None, begin: datetime, **fields: object) -> None:
@@ -31,14 +31,14 @@ class Jobs(Simulation):
         self.busy = False  # tasks run on and on
         template = TaskSpec(container_spec=ContainerSpec(image="job:1", args=["all"]))
         spec = replace(ServiceSpec(name="job", mode=JOB, schedule=schedule, task_template=template), **fields)
-        self.commit(Put(created(self.view, "job", spec)))
+        self.commit(Put(admit_new_service(self.view, "job", spec)))
         self.settle()
 
     def _next(self, task):  # type: ignore[no-untyped-def]
         state = super()._next(task)
         return None if self.busy and state is TaskState.COMPLETE else state
 
-    def runs(self) -> list[Run]:
+    def runs(self) -> list[JobRun]:
         status = self.service("job").job_status
         assert status is not None
         return status.runs
@@ -56,21 +56,21 @@ class Jobs(Simulation):
 
     def change(self, **fields: object) -> None:
         service = self.service("job")
-        self.commit(Put(updated(self.view, service, replace(service.spec, **fields))))
+        self.commit(Put(admit_service_update(self.view, service, replace(service.spec, **fields))))
         self.settle()
 
 
-def at(text: str) -> datetime:
+def utc_time(text: str) -> datetime:
     return datetime.fromisoformat(text).replace(tzinfo=UTC)
 
 
-BERLIN = Schedule(cron="30 2 * * *", timezone="Europe/Berlin")
+BERLIN_SCHEDULE = Schedule(cron="30 2 * * *", timezone="Europe/Berlin")
 
 
-def test_a_job_runs_at_its_times_and_not_when_it_is_created_or_updated() -> None:
-    cluster = Jobs(Schedule(cron="@hourly"), at("2026-01-01 00:10"))
+def test_job_runs_on_schedule_and_not_on_create_or_update() -> None:
+    cluster = JobSimulation(Schedule(cron="@hourly"), utc_time("2026-01-01 00:10"))
     assert not cluster.tasks("job")
-    assert health(cluster.view, cluster.service("job")).state == "well"
+    assert assess_health(cluster.view, cluster.service("job")).state == "well"
     cluster.advance(HOUR)
     cluster.change(labels={"a": "b"})
     assert (cluster.due(), cluster.states()) == (["01 01:00"], [COMPLETE])
@@ -85,16 +85,16 @@ def test_a_job_runs_at_its_times_and_not_when_it_is_created_or_updated() -> None
         ("2026-10-24 12:00", ["25 00:30", "26 01:30", "27 01:30"]),  # 02:30 comes twice on the 25th
     ],
 )
-def test_a_change_of_the_clocks_neither_skips_nor_doubles_a_run(begin: str, due: list[str]) -> None:
-    cluster = Jobs(BERLIN, at(begin))
+def test_daylight_saving_change_neither_skips_nor_duplicates_run(begin: str, due: list[str]) -> None:
+    cluster = JobSimulation(BERLIN_SCHEDULE, utc_time(begin))
     for _ in range(3 * 24):
         cluster.advance(HOUR)
         cluster.new_leader()
     assert cluster.due() == due
 
 
-def test_another_leader_neither_skips_nor_doubles_a_run_even_if_its_clock_differs() -> None:
-    cluster = Jobs(Schedule(cron="*/10 * * * *"), at("2026-01-01 00:05"))
+def test_new_leader_with_clock_skew_neither_skips_nor_duplicates_run() -> None:
+    cluster = JobSimulation(Schedule(cron="*/10 * * * *"), utc_time("2026-01-01 00:05"))
     for ahead in (0, -400, 500, -300, 0):
         cluster.advance(600)
         cluster.now += timedelta(seconds=ahead)
@@ -107,17 +107,17 @@ def test_another_leader_neither_skips_nor_doubles_a_run_even_if_its_clock_differ
 
 
 def test_a_clock_that_was_far_ahead_does_not_keep_the_job_waiting() -> None:
-    cluster = Jobs(Schedule(cron="@hourly"), at("2026-01-01 00:10"))
-    cluster.now = at("2027-01-01 00:10")
+    cluster = JobSimulation(Schedule(cron="@hourly"), utc_time("2026-01-01 00:10"))
+    cluster.now = utc_time("2027-01-01 00:10")
     cluster.advance(1)
-    cluster.now = at("2026-01-01 00:20")
+    cluster.now = utc_time("2026-01-01 00:20")
     cluster.new_leader()
     cluster.advance(HOUR)
     assert cluster.due() == ["01 00:00", "01 01:00"]
 
 
-def test_after_a_day_without_a_manager_the_last_missed_run_begins_once() -> None:
-    cluster = Jobs(Schedule(cron="@hourly"), at("2026-01-01 00:10"))
+def test_only_last_missed_run_starts_after_manager_outage() -> None:
+    cluster = JobSimulation(Schedule(cron="@hourly"), utc_time("2026-01-01 00:10"))
     cluster.now += timedelta(days=1)
     cluster.new_leader()
     cluster.advance(60)
@@ -128,13 +128,13 @@ def test_after_a_day_without_a_manager_the_last_missed_run_begins_once() -> None
 
 def test_a_missed_run_is_skipped_after_its_deadline() -> None:
     schedule = Schedule(cron="0 3 * * *", start_deadline=HOUR * 10**9)
-    cluster = Jobs(schedule, at("2026-01-01 00:00"))
+    cluster = JobSimulation(schedule, utc_time("2026-01-01 00:00"))
     cluster.now += timedelta(hours=5)
     cluster.new_leader()
     cluster.advance(60)
     assert cluster.states() == [SKIPPED]
     assert not cluster.tasks("job")
-    cluster.now = at("2026-01-02 03:30")
+    cluster.now = utc_time("2026-01-02 03:30")
     cluster.new_leader()
     cluster.advance(60)
     assert cluster.states() == [SKIPPED, COMPLETE]
@@ -148,8 +148,8 @@ def test_a_missed_run_is_skipped_after_its_deadline() -> None:
         ("replace", [STOPPED, STOPPED, RUNNING], 1),
     ],
 )
-def test_runs_that_would_overlap(overlap: str, states: list[str], running: int) -> None:
-    cluster = Jobs(Schedule(cron="@hourly", overlap=overlap), at("2026-01-01 00:10"))
+def test_overlap_policy_controls_concurrent_runs(overlap: str, states: list[str], running: int) -> None:
+    cluster = JobSimulation(Schedule(cron="@hourly", overlap=overlap), utc_time("2026-01-01 00:10"))
     cluster.busy = True
     cluster.advance(3 * HOUR)
     assert cluster.states() == states
@@ -161,8 +161,8 @@ def test_runs_that_would_overlap(overlap: str, states: list[str], running: int) 
     assert COMPLETE in cluster.states()
 
 
-def test_services_do_not_wait_for_the_first_run_unless_they_need_its_end() -> None:
-    cluster = Jobs(Schedule(cron="@hourly"), at("2026-01-01 00:10"))
+def test_dependents_wait_for_first_run_only_with_completed_condition() -> None:
+    cluster = JobSimulation(Schedule(cron="@hourly"), utc_time("2026-01-01 00:10"))
     for name, condition, ready in (("web", "started", True), ("report", "completed", False)):
         needs = [Dependency(service="job", condition=condition)]
         cluster.create(name, ServiceSpec(name=name, task_template=template(), depends_on=needs))
@@ -172,8 +172,8 @@ def test_services_do_not_wait_for_the_first_run_unless_they_need_its_end() -> No
     assert cluster.running("report")
 
 
-def test_a_run_goes_on_with_its_own_spec_when_the_job_is_updated() -> None:
-    cluster = Jobs(Schedule(cron="@hourly"), at("2026-01-01 00:10"))
+def test_active_run_keeps_its_spec_when_job_is_updated() -> None:
+    cluster = JobSimulation(Schedule(cron="@hourly"), utc_time("2026-01-01 00:10"))
     cluster.busy = True
     cluster.advance(HOUR)
     [task] = cluster.tasks("job")
@@ -183,22 +183,22 @@ def test_a_run_goes_on_with_its_own_spec_when_the_job_is_updated() -> None:
     assert [t.spec_version.index for t in sorted(cluster.tasks("job"), key=lambda t: t.created_at)] == [1, 2]
 
 
-def test_a_failed_run_is_told_until_one_goes_well_and_is_not_tried_again() -> None:
-    cluster = Jobs(Schedule(cron="@hourly"), at("2026-01-01 00:10"))
+def test_failed_run_is_not_retried_and_is_reported_until_next_success() -> None:
+    cluster = JobSimulation(Schedule(cron="@hourly"), utc_time("2026-01-01 00:10"))
     cluster.fails = lambda task: True
     cluster.advance(HOUR)
     assert (cluster.states(), len(cluster.tasks("job"))) == ([FAILED], 1)
-    assert failure_of_runs(cluster.service("job")).startswith("run 1 failed")
+    assert last_run_error(cluster.service("job")).startswith("run 1 failed")
     cluster.fails = lambda task: False
     cluster.advance(HOUR)
     assert cluster.states() == [FAILED, COMPLETE]
-    assert not failure_of_runs(cluster.service("job"))
+    assert not last_run_error(cluster.service("job"))
 
 
-def test_a_restart_policy_tries_again_within_the_run_also_after_an_update() -> None:
+def test_restart_policy_retries_within_run_even_after_update() -> None:
     policy = TaskRestartPolicy(condition="on-failure", delay=60 * 10**9, max_attempts=2)
     template = TaskSpec(container_spec=ContainerSpec(image="job:1"), restart_policy=policy)
-    cluster = Jobs(Schedule(cron="@daily"), at("2026-01-01 23:59"), task_template=template)
+    cluster = JobSimulation(Schedule(cron="@daily"), utc_time("2026-01-01 23:59"), task_template=template)
     cluster.fails = lambda task: True
     cluster.advance(70)
     cluster.change(task_template=replace(template, container_spec=ContainerSpec(image="job:2")))
@@ -206,16 +206,16 @@ def test_a_restart_policy_tries_again_within_the_run_also_after_an_update() -> N
     assert (cluster.states(), len(cluster.tasks("job"))) == ([FAILED], 3)
 
 
-def test_as_many_runs_are_kept_as_the_cluster_keeps_tasks_and_as_many_failed_ones() -> None:
-    cluster = Jobs(Schedule(cron="@hourly"), at("2026-01-01 00:10"))
+def test_run_history_limit_retains_failed_runs_separately() -> None:
+    cluster = JobSimulation(Schedule(cron="@hourly"), utc_time("2026-01-01 00:10"))
     cluster.fails = lambda task: cluster.now.hour <= 2
     cluster.advance(12 * HOUR)
     assert [run.number for run in cluster.runs()] == [1, 2, 8, 9, 10, 11, 12]
     assert {task.job_iteration.index for task in cluster.tasks("job") if task.job_iteration} == {1, 2, *range(8, 13)}
 
 
-def test_a_stopped_job_runs_again_with_the_next_time_after_its_start() -> None:
-    cluster = Jobs(Schedule(cron="@hourly"), at("2026-01-01 00:10"))
+def test_stopped_job_resumes_at_next_scheduled_time_after_start() -> None:
+    cluster = JobSimulation(Schedule(cron="@hourly"), utc_time("2026-01-01 00:10"))
     cluster.busy = True
     cluster.advance(HOUR)
     cluster.commit(Put(replace(cluster.service("job"), stopped=True)))
@@ -227,12 +227,12 @@ def test_a_stopped_job_runs_again_with_the_next_time_after_its_start() -> None:
     assert cluster.due() == ["01 01:00", "01 05:00"]
 
 
-def test_a_run_on_demand_has_its_own_arguments_also_for_a_job_without_schedule() -> None:
-    cluster = Jobs(None, at("2026-01-01 00:10"))
+def test_on_demand_run_of_unscheduled_job_uses_its_own_arguments() -> None:
+    cluster = JobSimulation(None, utc_time("2026-01-01 00:10"))
     cluster.advance(60)
     assert not cluster.runs()
     assert len(cluster.tasks("job")) == 1
-    cluster.commit(Put(begun(cluster.service("job"), cluster.now, args=["one"])))
+    cluster.commit(Put(start_run(cluster.service("job"), cluster.now, args=["one"])))
     cluster.advance(60)
     assert cluster.states() == [COMPLETE, COMPLETE]
     specs = [task_spec(cluster.view, task) for task in sorted(cluster.tasks("job"), key=lambda task: task.created_at)]
@@ -243,8 +243,10 @@ def test_a_run_on_demand_has_its_own_arguments_also_for_a_job_without_schedule()
     assert len(cluster.tasks("job")) == 1
 
 
-def test_a_run_on_each_node_does_not_wait_for_one_that_went_down() -> None:
-    cluster = Jobs(Schedule(cron="@hourly"), at("2026-01-01 00:10"), mode=ServiceMode(global_job=GlobalJob()))
+def test_global_job_run_fails_instead_of_waiting_for_down_node() -> None:
+    cluster = JobSimulation(
+        Schedule(cron="@hourly"), utc_time("2026-01-01 00:10"), mode=ServiceMode(global_job=GlobalJob())
+    )
     cluster.add_node("node1")
     cluster.busy = True
     cluster.advance(HOUR)

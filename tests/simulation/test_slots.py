@@ -3,12 +3,12 @@
 import msgspec
 import pytest
 
-from common.compose.names import AS_PROJECT
+from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import SECOND, Cluster, Node, NodeSpec, ServiceMode, ServiceSpec, Task, TaskState, TaskStatus
 from common.model.node import ClusterSpec, Orchestration
 from common.model.service import Global, GlobalJob, Placement, Replicated, ReplicatedJob, TaskRestartPolicy
-from common.model.task import UNHEALTHY
-from manager.state.health import Health
+from common.model.task import UNHEALTHY_ERROR
+from manager.state.health import ServiceHealth
 from manager.state.slots import new_task
 from manager.store.base import Put
 from tests.simulation.cluster import Simulation, template
@@ -26,19 +26,19 @@ def cluster() -> Simulation:
 
 def spec(mode: ServiceMode | None = None, **policy: object) -> ServiceSpec:
     restart = replace(TaskRestartPolicy(delay=SECOND), **policy)
-    return ServiceSpec(name="web", task_template=template(restart_policy=restart), mode=mode or replicas(3))
+    return ServiceSpec(name="web", task_template=template(restart_policy=restart), mode=mode or replicated_mode(3))
 
 
-def replicas(count: int) -> ServiceMode:
+def replicated_mode(count: int) -> ServiceMode:
     return ServiceMode(replicated=Replicated(replicas=count))
 
 
 def scale(cluster: Simulation, count: int) -> None:
-    cluster.update("web", replace(cluster.service("web").spec, mode=replicas(count)))
+    cluster.update("web", replace(cluster.service("web").spec, mode=replicated_mode(count)))
     cluster.work()
 
 
-def fail(cluster: Simulation, state: TaskState = TaskState.FAILED) -> Task:
+def end_first_task(cluster: Simulation, state: TaskState = TaskState.FAILED) -> Task:
     task = cluster.running("web")[0]
     cluster.report(task, state)
     cluster.settle()
@@ -58,10 +58,10 @@ def test_scaling_up_and_down(cluster: Simulation) -> None:
     assert cluster.health().state == "well"
 
 
-def test_scaling_down_takes_tasks_that_do_not_run_first_then_from_the_busiest_node(cluster: Simulation) -> None:
+def test_scaling_down_removes_tasks_from_busiest_node(cluster: Simulation) -> None:
     cluster.set_node("node1", availability="pause")
     cluster.set_node("node2", availability="pause")
-    cluster.create("web", spec(replicas(3)))
+    cluster.create("web", spec(replicated_mode(3)))
     cluster.work()
     cluster.set_node("node1", availability="active")
     scale(cluster, 4)
@@ -73,7 +73,7 @@ def test_scaling_down_takes_tasks_that_do_not_run_first_then_from_the_busiest_no
 def test_a_failed_task_is_replaced_after_its_delay(cluster: Simulation) -> None:
     cluster.create("web", spec(delay=10 * SECOND))
     cluster.work()
-    failed = fail(cluster)
+    failed = end_first_task(cluster)
     cluster.advance(9)
     waiting = next(task for task in cluster.tasks("web") if task.slot == failed.slot and task.id != failed.id)
     assert (waiting.desired_state, waiting.status.state) == (TaskState.READY, TaskState.READY)
@@ -95,29 +95,31 @@ def test_a_failed_task_is_replaced_after_its_delay(cluster: Simulation) -> None:
 def test_restart_conditions(cluster: Simulation, condition: str, state: TaskState, running: int, done: int) -> None:
     cluster.create("web", spec(condition=condition))
     cluster.work()
-    fail(cluster, state)
+    end_first_task(cluster, state)
     cluster.advance(20)
     assert len(cluster.running("web")) == running
     judged, why = ("well", "") if running + done == 3 else ("failed", "no reason is known")
-    assert cluster.health() == Health(judged, why, wanted=3, running=running, ready=running + done, done=done)
+    assert cluster.health() == ServiceHealth(judged, why, wanted=3, running=running, ready=running + done, done=done)
 
 
-@pytest.mark.parametrize(("labels", "running"), [({}, 2), ({AS_PROJECT: "true"}, 3)])
-def test_what_we_stop_as_unhealthy_has_not_ended_for_a_project(
+@pytest.mark.parametrize(("labels", "running"), [({}, 2), ({COMPOSE_MODE_LABEL: "true"}, 3)])
+def test_unhealthy_project_task_is_replaced_despite_condition_none(
     cluster: Simulation, labels: dict[str, str], running: int
 ) -> None:
     cluster.create("web", replace(spec(condition="none"), labels=labels))
     cluster.work()
     (task, *_) = cluster.running("web")
-    status = TaskStatus(state=TaskState.FAILED, timestamp=cluster.now, err=f"task: non-zero exit (137): {UNHEALTHY}")
+    status = TaskStatus(
+        state=TaskState.FAILED, timestamp=cluster.now, err=f"task: non-zero exit (137): {UNHEALTHY_ERROR}"
+    )
     cluster.commit(Put(replace(task, status=status)))
     cluster.advance(20)
     assert len(cluster.running("web")) == running
 
 
-def test_attempts_are_limited_for_good(cluster: Simulation) -> None:
+def test_exhausted_max_attempts_stops_restarts_permanently(cluster: Simulation) -> None:
     cluster.fails = lambda task: True
-    cluster.create("web", spec(replicas(1), max_attempts=7))
+    cluster.create("web", spec(replicated_mode(1), max_attempts=7))
     cluster.advance(100)
     assert cluster.running("web") == []
     newest = max(cluster.tasks("web"), key=lambda task: task.created_at)
@@ -129,18 +131,18 @@ def test_attempts_are_limited_for_good(cluster: Simulation) -> None:
 
 
 def test_attempts_outside_of_the_window_do_not_count(cluster: Simulation) -> None:
-    cluster.create("web", spec(replicas(1), max_attempts=2, window=30 * SECOND))
+    cluster.create("web", spec(replicated_mode(1), max_attempts=2, window=30 * SECOND))
     cluster.work()
     for _ in range(6):
-        fail(cluster)
+        end_first_task(cluster)
         cluster.advance(20)
         assert len(cluster.running("web")) == 1
 
 
-def test_an_update_brings_a_finished_slot_back(cluster: Simulation) -> None:
+def test_update_restarts_finished_slot(cluster: Simulation) -> None:
     cluster.create("web", spec(condition="none"))
     cluster.work()
-    fail(cluster)
+    end_first_task(cluster)
     cluster.advance(20)
     changed = replace(cluster.service("web").spec.task_template, force_update=1)
     cluster.update("web", replace(cluster.service("web").spec, task_template=changed))
@@ -149,7 +151,7 @@ def test_an_update_brings_a_finished_slot_back(cluster: Simulation) -> None:
 
 
 @pytest.mark.parametrize(("state", "availability"), [("down", None), (None, "drain")])
-def test_tasks_leave_a_node_that_cannot_hold_them(
+def test_tasks_are_rescheduled_from_down_or_drained_node(
     cluster: Simulation, state: str | None, availability: str | None
 ) -> None:
     """Whatever their policy: they have not ended."""
@@ -174,7 +176,7 @@ def test_a_paused_node_keeps_its_tasks(cluster: Simulation) -> None:
     assert {task.id for task in cluster.running("web")} == before
 
 
-def test_a_global_service_follows_the_nodes(cluster: Simulation) -> None:
+def test_global_service_tracks_added_and_drained_nodes(cluster: Simulation) -> None:
     cluster.create("web", spec(ServiceMode(global_=Global())))
     cluster.work()
     assert [task.node_id for task in cluster.running("web")] == ["node0", "node1", "node2"]
@@ -187,13 +189,13 @@ def test_a_global_service_follows_the_nodes(cluster: Simulation) -> None:
     assert sorted(task.node_id for task in cluster.running("web")) == ["node0", "node1", "node2", "node3"]
 
 
-def test_a_global_service_runs_on_where_a_node_was_cut_off(cluster: Simulation) -> None:
+def test_global_service_keeps_its_task_when_down_node_returns(cluster: Simulation) -> None:
     cluster.create("web", spec(ServiceMode(global_=Global())))
     cluster.work()
     before = cluster.running("web")
     cluster.set_node("node1", state="down")
     cluster.advance(20)
-    assert cluster.health() == Health("well", "", wanted=2, running=2, ready=2, done=0)
+    assert cluster.health() == ServiceHealth("well", "", wanted=2, running=2, ready=2, done=0)
     cluster.set_node("node1", state="ready")
     cluster.advance(20)
     assert [task.id for task in cluster.running("web")] == [task.id for task in before]
@@ -216,7 +218,7 @@ def test_an_update_does_not_wait_for_a_node_that_is_down(cluster: Simulation) ->
     assert not before & {task.id for task in after}
 
 
-def test_a_global_service_keeps_to_its_constraints(cluster: Simulation) -> None:
+def test_global_service_respects_constraints(cluster: Simulation) -> None:
     constrained = replace(template(), placement=Placement(constraints=["node.labels.zone == a"]))
     cluster.create("web", ServiceSpec(name="web", task_template=constrained, mode=ServiceMode(global_=Global())))
     cluster.work()
@@ -232,7 +234,7 @@ def test_changed_labels_move_tasks(cluster: Simulation) -> None:
     for name in ("node0", "node1"):
         relabel(cluster, name, {"zone": "a"})
     constrained = replace(template(), placement=Placement(constraints=["node.labels.zone == a"]))
-    cluster.create("web", ServiceSpec(name="web", task_template=constrained, mode=replicas(4)))
+    cluster.create("web", ServiceSpec(name="web", task_template=constrained, mode=replicated_mode(4)))
     cluster.work()
     relabel(cluster, "node0", {"zone": "b"})
     cluster.advance(20)
@@ -260,18 +262,18 @@ def test_a_job_completes_with_limited_concurrency(cluster: Simulation) -> None:
         most = max(most, len(active))
     assert [task.status.state for task in cluster.tasks("web")] == [TaskState.COMPLETE] * 5
     assert most == 2
-    assert cluster.health() == Health("well", "", wanted=5, running=0, ready=5, done=5)
+    assert cluster.health() == ServiceHealth("well", "", wanted=5, running=0, ready=5, done=5)
 
 
-def test_a_failing_job_is_tried_again(cluster: Simulation) -> None:
+def test_failed_job_task_is_retried(cluster: Simulation) -> None:
     failed: set[str] = set()
 
-    def fails(task: Task) -> bool:
+    def should_fail(task: Task) -> bool:
         if len(failed) < 2:
             failed.add(task.id)
         return task.id in failed
 
-    cluster.fails = fails
+    cluster.fails = should_fail
     cluster.create("web", spec(ServiceMode(replicated_job=ReplicatedJob(max_concurrent=1, total_completions=2))))
     cluster.advance(60)
     states = [task.status.state for task in cluster.tasks("web")]
@@ -279,19 +281,19 @@ def test_a_failing_job_is_tried_again(cluster: Simulation) -> None:
     assert states.count(TaskState.FAILED) == 2
 
 
-def test_a_task_after_one_that_ended_well_is_as_wanted(cluster: Simulation) -> None:
-    cluster.create("web", spec(replicas(1)))
+def test_service_is_healthy_after_completed_task_is_replaced(cluster: Simulation) -> None:
+    cluster.create("web", spec(replicated_mode(1)))
     cluster.work()
     cluster.report(cluster.running("web")[0], TaskState.COMPLETE)
     cluster.advance(1.5)
     assert (len(cluster.tasks("web")), cluster.health().state) == (2, "well")
 
 
-def test_a_global_job_that_failed_on_one_node_is_not_well(cluster: Simulation) -> None:
+def test_global_job_that_failed_on_one_node_is_reported_failed(cluster: Simulation) -> None:
     cluster.fails = lambda task: task.node_id == "node0"
     cluster.create("web", spec(ServiceMode(global_job=GlobalJob()), condition="none"))
     cluster.work()
-    assert cluster.health() == Health("failed", "no reason is known", wanted=3, running=0, ready=2, done=2)
+    assert cluster.health() == ServiceHealth("failed", "no reason is known", wanted=3, running=0, ready=2, done=2)
     cluster.advance(1)
     cluster.commit(Put(new_task(cluster.service("web"), "again", node_id="node0")))
     assert cluster.health().wanted == 3
@@ -303,7 +305,7 @@ def test_a_global_job_runs_once_on_each_node(cluster: Simulation) -> None:
     assert [(t.node_id, t.status.state) for t in sorted(cluster.tasks("web"), key=lambda t: t.node_id)] == [
         (f"node{number}", TaskState.COMPLETE) for number in range(3)
     ]
-    assert cluster.health() == Health("well", "", wanted=3, running=0, ready=3, done=3)
+    assert cluster.health() == ServiceHealth("well", "", wanted=3, running=0, ready=3, done=3)
 
 
 def test_history_is_kept_up_to_the_limit(cluster: Simulation) -> None:
@@ -311,10 +313,10 @@ def test_history_is_kept_up_to_the_limit(cluster: Simulation) -> None:
     assert known is not None
     limit = ClusterSpec(orchestration=Orchestration(task_history_retention_limit=3))
     cluster.commit(Put(replace(known, spec=limit)))
-    cluster.create("web", spec(replicas(1)))
+    cluster.create("web", spec(replicated_mode(1)))
     cluster.work()
     for _ in range(8):
-        fail(cluster)
+        end_first_task(cluster)
         cluster.advance(2)
     assert len(cluster.tasks("web")) == 3
 

@@ -3,9 +3,9 @@
 from typing import Any
 
 from common.model import Deployment, Volume
-from manager.stacks.deploying import deploy
-from manager.stacks.prepared import prepare
-from manager.stacks.removing import remove
+from manager.stacks.deploying import plan_deploy
+from manager.stacks.prepared import prepare_deployment
+from manager.stacks.removing import plan_stack_removal
 from manager.state.vault import Vault
 from tests.simulation.cluster import Simulation
 
@@ -18,11 +18,13 @@ def deploy_stack(
     """Deploy one service that mounts all the volumes. With `only`, the other services of the stack stay unchanged."""
     spec = {"image": "busybox", "volumes": [f"{name}:/{name}" for name in volumes], "deploy": {"replicas": 0}}
     deployment = Deployment(project={"services": {service: spec}, "volumes": volumes}, only=only or [])
-    cluster.commit(*deploy(cluster.view, prepare(stack, deployment), Vault(bytes(32)), ids=cluster.new_id).changes)
+    cluster.commit(
+        *plan_deploy(cluster.view, prepare_deployment(stack, deployment), Vault(bytes(32)), ids=cluster.new_id).changes
+    )
 
 
 def deleted_volumes(cluster: Simulation) -> set[str]:
-    changes, steps = remove(cluster.view, "shop", volumes=True)
+    changes, steps = plan_stack_removal(cluster.view, "shop", volumes=True)
     names = {change.object.spec.name for change in changes if isinstance(change.object, Volume)}
     assert names == {step.name for step in steps if step.kind == "volume"}
     return names

@@ -6,42 +6,43 @@ import pytest
 from msgspec.structs import replace
 
 from common.model import Node, Volume, VolumeHome, VolumeSpec
-from manager.loops.moves import asked
-from manager.scheduler.copies import PATIENCE, no_place
+from manager.loops.moves import request_move
+from manager.scheduler.copies import DOWN_NODE_GRACE_PERIOD, replica_shortage_reason
 from manager.store.base import Delete, Put
 from tests.simulation.cluster import Simulation
-from tests.simulation.volumes import Data, Volumes, service
+from tests.simulation.volumes import NodeData, SimulatedVolume, volume_service_spec
 
 
 @pytest.fixture
-def volumes() -> Volumes:
+def volumes() -> SimulatedVolume:
     cluster = Simulation()
     for number in range(4):
         cluster.add_node(f"node{number}")
-    cluster.create("db", service(copies="2", after="30s"))
-    made = Volumes(cluster)
+    cluster.create("db", volume_service_spec(copies="2", after="30s"))
+    made = SimulatedVolume(cluster)
     made.work()
     return made
 
 
-def waiting(volumes: Volumes) -> str:
+def pending_task_error(volumes: SimulatedVolume) -> str:
     (task,) = [task for task in volumes.cluster.tasks("db") if not task.node_id]
     return task.status.err
 
 
-def test_a_volume_has_copies_on_other_nodes(volumes: Volumes) -> None:
+def test_volume_has_replicas_on_other_nodes(volumes: SimulatedVolume) -> None:
     home = volumes.home
     assert (home.spec.copies, home.spec.after) == (2, 30 * 10**9)
     assert len({home.node_id, *home.copies}) == 3
 
 
-def test_a_copy_takes_the_place_of_a_home_that_is_silent(volumes: Volumes) -> None:
+def test_replica_is_promoted_after_failover_timeout(volumes: SimulatedVolume) -> None:
     first = volumes.home
     volumes.cluster.set_node(first.node_id, state="down")
     volumes.cluster.advance(29)
     assert volumes.home.node_id == first.node_id
-    assert f"volume data is on node {first.node_id}, which is down, and a copy takes its place after 30s" in waiting(
-        volumes
+    assert (
+        f"volume data is on node {first.node_id}, which is down, and a copy takes its place after 30s"
+        in pending_task_error(volumes)
     )
     volumes.cluster.advance(2)
     second = volumes.home
@@ -50,8 +51,8 @@ def test_a_copy_takes_the_place_of_a_home_that_is_silent(volumes: Volumes) -> No
     assert first.node_id in second.states, "it has to hear that it is the home no more"
 
 
-def test_the_only_copy_is_enough(volumes: Volumes) -> None:
-    volumes.cluster.update("db", service(copies="1", after="30s"))
+def test_failover_works_with_a_single_replica(volumes: SimulatedVolume) -> None:
+    volumes.cluster.update("db", volume_service_spec(copies="1", after="30s"))
     volumes.work()
     first = volumes.home
     volumes.cluster.set_node(first.node_id, state="down")
@@ -60,7 +61,7 @@ def test_the_only_copy_is_enough(volumes: Volumes) -> None:
     assert volumes.writers() == {volumes.home.node_id}
 
 
-def test_who_is_back_in_time_stays_the_home(volumes: Volumes) -> None:
+def test_no_failover_if_primary_returns_before_timeout(volumes: SimulatedVolume) -> None:
     home = volumes.home.node_id
     volumes.cluster.set_node(home, state="down")
     volumes.cluster.advance(29)
@@ -70,7 +71,7 @@ def test_who_is_back_in_time_stays_the_home(volumes: Volumes) -> None:
     assert volumes.writers() == {home}
 
 
-def test_the_newest_copy_is_waited_for_as_long_as_the_home(volumes: Volumes) -> None:
+def test_failover_waits_one_timeout_for_the_newest_replica(volumes: SimulatedVolume) -> None:
     home = volumes.home
     older, newer = home.copies
     volumes.cluster.set_node(older, state="down")
@@ -85,26 +86,26 @@ def test_the_newest_copy_is_waited_for_as_long_as_the_home(volumes: Volumes) -> 
     assert volumes.home.node_id == older
 
 
-def test_without_a_copy_tasks_wait(volumes: Volumes) -> None:
-    volumes.cluster.update("db", service(copies="0"))
+def test_tasks_wait_for_primary_if_volume_has_no_replicas(volumes: SimulatedVolume) -> None:
+    volumes.cluster.update("db", volume_service_spec(copies="0"))
     volumes.work()
     home = volumes.home
     assert home.copies == []
     volumes.cluster.set_node(home.node_id, state="down")
     volumes.cluster.advance(3600)
     assert volumes.home.number == 1
-    assert "which is down" in waiting(volumes)
+    assert "which is down" in pending_task_error(volumes)
 
 
-def test_copies_stay_while_the_home_is_away(volumes: Volumes) -> None:
+def test_replicas_are_kept_while_primary_is_down(volumes: SimulatedVolume) -> None:
     """Also where nobody wants them any more: nobody else has the data."""
     home = volumes.home
     volumes.cluster.set_node(home.node_id, state="down")
-    volumes.cluster.update("db", service(copies="0"))
+    volumes.cluster.update("db", volume_service_spec(copies="0"))
     assert volumes.home.copies == home.copies
 
 
-def test_a_removed_home_is_replaced_by_a_copy(volumes: Volumes) -> None:
+def test_replica_is_promoted_if_primary_node_is_removed(volumes: SimulatedVolume) -> None:
     first = volumes.home
     volumes.cluster.set_node(first.node_id, state="down")
     node = volumes.cluster.view.get(Node, first.node_id)
@@ -115,7 +116,7 @@ def test_a_removed_home_is_replaced_by_a_copy(volumes: Volumes) -> None:
     assert volumes.writers() == {volumes.home.node_id}
 
 
-def test_a_copy_on_a_lost_node_is_made_up_for(volumes: Volumes) -> None:
+def test_replica_on_lost_node_is_replaced(volumes: SimulatedVolume) -> None:
     lost = volumes.home.copies[0]
     volumes.cluster.set_node(lost, state="down")
     volumes.cluster.advance(600)
@@ -127,7 +128,7 @@ def test_a_copy_on_a_lost_node_is_made_up_for(volumes: Volumes) -> None:
     assert len(volumes.home.copies) == 2
 
 
-def has_room(volumes: Volumes, node_id: str, room: int) -> None:
+def report_free_space(volumes: SimulatedVolume, node_id: str, room: int) -> None:
     """The node tells how much."""
     node = volumes.cluster.view.get(Node, node_id)
     assert node is not None
@@ -135,35 +136,35 @@ def has_room(volumes: Volumes, node_id: str, room: int) -> None:
     volumes.work()
 
 
-def test_copies_are_where_there_is_room_for_them(volumes: Volumes) -> None:
+def test_replicas_are_placed_on_nodes_with_enough_free_space(volumes: SimulatedVolume) -> None:
     volumes.size = 40 * 10**9
     full, other = volumes.home.copies
     (spare,) = {f"node{number}" for number in range(4)} - {volumes.home.node_id, full, other}
-    has_room(volumes, spare, 30 * 10**9)
-    has_room(volumes, full, 0)
+    report_free_space(volumes, spare, 30 * 10**9)
+    report_free_space(volumes, full, 0)
     assert volumes.home.copies == [full, other], "an old copy is better than none"
-    has_room(volumes, spare, 50 * 10**9)
-    volumes.cluster.advance(PATIENCE.total_seconds())
+    report_free_space(volumes, spare, 50 * 10**9)
+    volumes.cluster.advance(DOWN_NODE_GRACE_PERIOD.total_seconds())
     assert {*volumes.home.copies} == {full, other, spare}, "as long as the new one is empty"
     volumes.work()
     volumes.work()
     assert {*volumes.home.copies} == {other, spare}
-    has_room(volumes, full, 30 * 10**9)
+    report_free_space(volumes, full, 30 * 10**9)
     assert {*volumes.home.copies} == {other, spare}
-    volumes.cluster.update("db", service(copies="3", after="30s"))
+    volumes.cluster.update("db", volume_service_spec(copies="3", after="30s"))
     volumes.work()
     assert {*volumes.home.copies} == {other, spare}
     said = f"no other node can have a copy: too little free space for 40GB: {full}"
-    assert no_place(volumes.cluster.view, volumes.home) == said
-    has_room(volumes, full, 40 * 10**9)
+    assert replica_shortage_reason(volumes.cluster.view, volumes.home) == said
+    report_free_space(volumes, full, 40 * 10**9)
     assert {*volumes.home.copies} == {full, other, spare}
-    assert no_place(volumes.cluster.view, volumes.home) == ""
+    assert replica_shortage_reason(volumes.cluster.view, volumes.home) == ""
 
 
-def test_a_volume_moves_while_its_service_runs(volumes: Volumes) -> None:
+def test_volume_moves_while_its_service_runs(volumes: SimulatedVolume) -> None:
     first = volumes.home
     (target,) = {f"node{number}" for number in range(4)} - {first.node_id, *first.copies}
-    volumes.cluster.commit(Put(asked(volumes.cluster.view, first, target)))
+    volumes.cluster.commit(Put(request_move(volumes.cluster.view, first, target)))
     volumes.rest()
     assert target in volumes.home.copies
     assert volumes.writers() == {first.node_id}
@@ -177,11 +178,11 @@ def test_a_volume_moves_while_its_service_runs(volumes: Volumes) -> None:
     assert volumes.writers() == {target}
 
 
-def test_the_former_home_keeps_its_data_as_a_copy(volumes: Volumes) -> None:
+def test_former_primary_becomes_a_replica_after_move(volumes: SimulatedVolume) -> None:
     for _ in range(2):
         first = volumes.home
         target = max({f"node{number}" for number in range(4)} - {first.node_id})
-        volumes.cluster.commit(Put(asked(volumes.cluster.view, first, target)))
+        volumes.cluster.commit(Put(request_move(volumes.cluster.view, first, target)))
         for _ in range(4):
             volumes.work()
         assert volumes.home.node_id == target
@@ -189,7 +190,7 @@ def test_the_former_home_keeps_its_data_as_a_copy(volumes: Volumes) -> None:
     assert "node3" in volumes.home.copies
 
 
-def test_a_drained_node_gives_its_volumes_away(volumes: Volumes) -> None:
+def test_volumes_move_off_a_drained_node(volumes: SimulatedVolume) -> None:
     first = volumes.home
     volumes.cluster.set_node(first.node_id, availability="drain")
     volumes.cluster.advance(1)
@@ -200,10 +201,10 @@ def test_a_drained_node_gives_its_volumes_away(volumes: Volumes) -> None:
     assert volumes.writers() == {volumes.home.node_id}
 
 
-def test_a_move_goes_back_where_its_target_is_lost(volumes: Volumes) -> None:
+def test_source_resumes_writing_while_move_target_is_down(volumes: SimulatedVolume) -> None:
     first = volumes.home
     target = first.copies[0]
-    volumes.cluster.commit(Put(asked(volumes.cluster.view, first, target)))
+    volumes.cluster.commit(Put(request_move(volumes.cluster.view, first, target)))
     volumes.rest()
     assert volumes.home.closed
     volumes.cluster.set_node(target, state="down")
@@ -216,9 +217,9 @@ def test_a_move_goes_back_where_its_target_is_lost(volumes: Volumes) -> None:
     assert volumes.writers() == {target}
 
 
-def test_a_move_that_takes_too_long_is_given_up(volumes: Volumes) -> None:
+def test_move_is_aborted_after_timeout(volumes: SimulatedVolume) -> None:
     first = volumes.home
-    volumes.cluster.commit(Put(asked(volumes.cluster.view, first, first.copies[0])))
+    volumes.cluster.commit(Put(request_move(volumes.cluster.view, first, first.copies[0])))
     volumes.rest()
     assert volumes.home.closed
     volumes.cluster.advance(301)
@@ -230,14 +231,14 @@ def test_a_move_that_takes_too_long_is_given_up(volumes: Volumes) -> None:
     assert volumes.writers() == {first.node_id}
 
 
-def test_homes_from_before_an_upgrade_are_noted(volumes: Volumes) -> None:
+def test_placement_is_recorded_for_volume_that_predates_upgrade(volumes: SimulatedVolume) -> None:
     volumes.cluster.commit(Delete(volumes.home))
-    volumes.cluster.update("db", service(copies="1"))
+    volumes.cluster.update("db", volume_service_spec(copies="1"))
     assert volumes.home.spec.copies == 1
     assert {volumes.home.node_id} == volumes.writers()
 
 
-def test_a_removed_volume_takes_copies_and_home_along(volumes: Volumes) -> None:
+def test_removing_volume_deletes_its_replicas_and_placement(volumes: SimulatedVolume) -> None:
     wish = Volume(id="wish", spec=VolumeSpec(name="data"))
     volumes.cluster.remove("db")
     volumes.cluster.commit(Put(wish))
@@ -253,7 +254,7 @@ def test_a_removed_volume_takes_copies_and_home_along(volumes: Volumes) -> None:
 
 
 @pytest.mark.parametrize("seed", range(25))
-def test_whatever_happens_there_is_one_home_with_the_newest_data(seed: int) -> None:
+def test_random_failures_leave_one_primary_with_the_newest_data(seed: int) -> None:
     """Losses, returns, drains, moves and new leaders at random: tasks run where the home is alone, and no older copy takes the place of one
     that is newer and there. Once all is well again, so is the service."""
     random = Random(seed)
@@ -262,8 +263,8 @@ def test_whatever_happens_there_is_one_home_with_the_newest_data(seed: int) -> N
     for id in nodes:
         cluster.add_node(id)
     count = random.choice((1, 2))
-    cluster.create("db", service(copies=str(count), after="30s"))
-    volumes = Volumes(cluster)
+    cluster.create("db", volume_service_spec(copies=str(count), after="30s"))
+    volumes = SimulatedVolume(cluster)
     volumes.work()
     for _ in range(60):
         before, data = volumes.home, dict(volumes.data)
@@ -274,7 +275,7 @@ def test_whatever_happens_there_is_one_home_with_the_newest_data(seed: int) -> N
             case 2:
                 cluster.set_node(id, availability=random.choice(("drain", "active", "active")))
             case 3:
-                cluster.commit(Put(asked(cluster.view, before, id)))
+                cluster.commit(Put(request_move(cluster.view, before, id)))
             case 4:
                 cluster.queue.start(cluster.view)
             case 5:
@@ -282,7 +283,7 @@ def test_whatever_happens_there_is_one_home_with_the_newest_data(seed: int) -> N
             case _:
                 volumes.work()
         volumes.rest()
-        _check_successor(volumes, before, data)
+        _check_promoted_replica(volumes, before, data)
         volumes.write()
     for id in nodes:
         cluster.set_node(id, state="ready", availability="active")
@@ -293,7 +294,7 @@ def test_whatever_happens_there_is_one_home_with_the_newest_data(seed: int) -> N
     assert len([id for id, data in volumes.data.items() if data.taken]) == count
 
 
-def _check_successor(volumes: Volumes, before: VolumeHome, before_data: dict[str, Data]) -> None:
+def _check_promoted_replica(volumes: SimulatedVolume, before: VolumeHome, before_data: dict[str, NodeData]) -> None:
     after = volumes.home
     if after.node_id == before.node_id:
         return

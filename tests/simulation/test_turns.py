@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from common.compose.names import AS_PROJECT
+from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import (
     ContainerSpec,
     Node,
@@ -17,12 +17,12 @@ from common.model import (
 )
 from common.model.service import Placement, Replicated
 from common.model.shared import Mount
-from manager.api.notes import note
-from manager.state.health import health
+from manager.api.notes import task_status_message
+from manager.state.health import assess_health
 from manager.state.specs import task_spec
 from manager.store.base import Delete, Put
 from tests.simulation.cluster import Simulation, template
-from tests.simulation.volumes import Volumes, service
+from tests.simulation.volumes import SimulatedVolume, volume_service_spec
 
 NODES = ("node0", "node1", "node2")
 
@@ -42,7 +42,7 @@ def spec(count: int = 3, volume: str = "", **fields: object) -> ServiceSpec:
             container_spec=ContainerSpec(image="db:1", mounts=[Mount(type="volume", source=volume, target="/d")])
         )
     mode = ServiceMode(replicated=Replicated(replicas=count))
-    return replace(ServiceSpec(name="db", labels={AS_PROJECT: ""}, task_template=task, mode=mode), **fields)
+    return replace(ServiceSpec(name="db", labels={COMPOSE_MODE_LABEL: ""}, task_template=task, mode=mode), **fields)
 
 
 def scale(cluster: Simulation, count: int) -> None:
@@ -62,14 +62,14 @@ def bring_up(cluster: Simulation, slot: int) -> Task:
     return task
 
 
-def tell_health(cluster: Simulation, task: Task, *, healthy: bool) -> None:
+def report_health(cluster: Simulation, task: Task, *, healthy: bool) -> None:
     present = cluster.view.get(Task, task.id) or task
     status = TaskStatus(state=TaskState.RUNNING, timestamp=cluster.now, healthy=healthy)
     cluster.commit(Put(replace(present, status=status)))
     cluster.settle()
 
 
-def note_volumes(cluster: Simulation) -> dict[int, str]:
+def report_volumes(cluster: Simulation) -> dict[int, str]:
     """Each node says that it has the volumes of its tasks. Returns slots' nodes."""
     homes = {task.slot: task.node_id for task in cluster.running("db")}
     for name in NODES:
@@ -80,7 +80,7 @@ def note_volumes(cluster: Simulation) -> dict[int, str]:
     return homes
 
 
-def test_each_replica_waits_until_the_one_before_is_healthy(cluster: Simulation) -> None:
+def test_replica_starts_only_after_earlier_slots_are_healthy(cluster: Simulation) -> None:
     cluster.create("db", spec(one_by_one=True))
     assert slots(cluster) == [1]
     first = bring_up(cluster, 1)
@@ -88,14 +88,14 @@ def test_each_replica_waits_until_the_one_before_is_healthy(cluster: Simulation)
     second = bring_up(cluster, 2)
     assert (first.slot, second.slot, slots(cluster)) == (1, 2, [1, 2, 3])
     bring_up(cluster, 3)
-    tell_health(cluster, second, healthy=False)
+    report_health(cluster, second, healthy=False)
     scale(cluster, 5)
     assert slots(cluster) == [1, 2, 3]
-    tell_health(cluster, second, healthy=True)
+    report_health(cluster, second, healthy=True)
     assert slots(cluster) == [1, 2, 3, 4]
 
 
-def test_they_stop_in_reverse(cluster: Simulation) -> None:
+def test_replicas_stop_in_reverse_order(cluster: Simulation) -> None:
     cluster.create("db", spec(one_by_one=True))
     cluster.work()
     scale(cluster, 0)
@@ -105,12 +105,12 @@ def test_they_stop_in_reverse(cluster: Simulation) -> None:
     assert slots(cluster) == []
 
 
-def test_replicas_with_data_start_together(cluster: Simulation) -> None:
+def test_replicas_with_existing_volumes_start_together(cluster: Simulation) -> None:
     """A database may be healthy only while most of its members run."""
     cluster.create("db", spec(volume="data-{{.Task.Slot}}", one_by_one=True))
     assert slots(cluster) == [1]
     cluster.work()
-    homes = note_volumes(cluster)
+    homes = report_volumes(cluster)
     scale(cluster, 0)
     cluster.work()
     scale(cluster, 5)
@@ -120,7 +120,7 @@ def test_replicas_with_data_start_together(cluster: Simulation) -> None:
     assert slots(cluster) == [1, 2, 3, 4, 5]
 
 
-def test_a_dead_node_does_not_hold_up_a_stop(cluster: Simulation) -> None:
+def test_down_node_does_not_block_ordered_shutdown(cluster: Simulation) -> None:
     cluster.create("db", spec(one_by_one=True))
     cluster.work()
     [last] = [task for task in cluster.tasks("db") if task.slot == 3]
@@ -131,11 +131,11 @@ def test_a_dead_node_does_not_hold_up_a_stop(cluster: Simulation) -> None:
     assert slots(cluster) == []
 
 
-def test_a_number_stays_with_its_volume(cluster: Simulation) -> None:
+def test_slot_stays_on_the_node_with_its_volume(cluster: Simulation) -> None:
     """Through an update, other numbers of replicas, the loss of a node, its return and its removal."""
     cluster.create("db", spec(volume="data-{{.Task.Slot}}"))
     cluster.work()
-    homes = note_volumes(cluster)
+    homes = report_volumes(cluster)
     assert {*homes.values()} == {*NODES}
 
     before = cluster.service("db").spec
@@ -170,15 +170,15 @@ def test_a_number_stays_with_its_volume(cluster: Simulation) -> None:
 
 
 @pytest.mark.parametrize("spare", [True, False])
-def test_a_member_of_a_database_begins_anew_where_its_node_is_silent(cluster: Simulation, spare: bool) -> None:
+def test_member_is_reprovisioned_with_empty_volume_if_its_node_is_down(cluster: Simulation, spare: bool) -> None:
     """Only where a node takes it: else one that comes back is the home still."""
     if spare:
         cluster.add_node("node3")
-    wanted = service(volume="data-{{.Task.Slot}}", count=3, after="30s", anew="on")
+    wanted = volume_service_spec(volume="data-{{.Task.Slot}}", count=3, after="30s", anew="on")
     task = replace(wanted.task_template, placement=Placement(max_replicas=1))
     cluster.create("db", replace(wanted, task_template=task))
     cluster.work()
-    homes = note_volumes(cluster)
+    homes = report_volumes(cluster)
     cluster.set_node(homes[2], state="down")
     cluster.advance(29)
     [waiting] = [task for task in cluster.tasks("db") if not task.node_id]
@@ -196,55 +196,55 @@ def test_a_member_of_a_database_begins_anew_where_its_node_is_silent(cluster: Si
     assert (home.released, home.node_id) == (False, after[2])
 
 
-def renewed(cluster: Simulation) -> None:
+def update_image(cluster: Simulation) -> None:
     """The service gets another image."""
     before = cluster.service("db").spec
     container = replace(before.task_template.container_spec or ContainerSpec(), image="db:2")
     cluster.update("db", replace(before, task_template=replace(before.task_template, container_spec=container)))
 
 
-def images(cluster: Simulation) -> dict[int, str]:
+def running_images(cluster: Simulation) -> dict[int, str]:
     """Of the replicas that run."""
     specs = {task.slot: task_spec(cluster.view, task) for task in cluster.running("db")}
     return {slot: spec.container_spec.image for slot, spec in specs.items() if spec and spec.container_spec}
 
 
-def test_an_update_waits_while_another_replica_is_not_healthy(cluster: Simulation) -> None:
+def test_update_waits_while_another_replica_is_unhealthy(cluster: Simulation) -> None:
     cluster.create("db", spec(volume="data-{{.Task.Slot}}", one_by_one=True))
     cluster.work()
-    homes = note_volumes(cluster)
+    homes = report_volumes(cluster)
     cluster.set_node(homes[2], state="down")
     cluster.advance(30)
-    renewed(cluster)
+    update_image(cluster)
     cluster.advance(600)
-    assert {slot: images(cluster)[slot] for slot in (1, 3)} == {1: "db:1", 3: "db:1"}
-    now = health(cluster.view, cluster.service("db"))
+    assert {slot: running_images(cluster)[slot] for slot in (1, 3)} == {1: "db:1", 3: "db:1"}
+    now = assess_health(cluster.view, cluster.service("db"))
     said = f"waits for db.2 to be healthy: no suitable node (volume data-2 is on node {homes[2]}, which is down"
     assert (now.state, now.why[: len(said)]) == ("troubled", said)
     [first] = [task for task in cluster.running("db") if task.slot == 1]
-    assert said in note(cluster.view, first)
+    assert said in task_status_message(cluster.view, first)
 
     cluster.set_node(homes[2], state="ready")
     cluster.advance(60)
-    assert images(cluster) == {1: "db:2", 2: "db:2", 3: "db:2"}
-    assert health(cluster.view, cluster.service("db")).state == "well"
+    assert running_images(cluster) == {1: "db:2", 2: "db:2", 3: "db:2"}
+    assert assess_health(cluster.view, cluster.service("db")).state == "well"
 
 
-def test_an_update_replaces_first_what_is_not_healthy(cluster: Simulation) -> None:
+def test_update_replaces_unhealthy_replica_first(cluster: Simulation) -> None:
     """It may be what heals it."""
     cluster.create("db", spec(one_by_one=True))
     cluster.work()
     [sick] = [task for task in cluster.running("db") if task.slot == 2]
-    tell_health(cluster, sick, healthy=False)
-    renewed(cluster)
+    report_health(cluster, sick, healthy=False)
+    update_image(cluster)
     assert [
         task.slot for task in cluster.tasks("db") if task.id not in {sick.id} and task.status.state != "running"
     ] == [2]
     cluster.advance(60)
-    assert images(cluster) == {1: "db:2", 2: "db:2", 3: "db:2"}
+    assert running_images(cluster) == {1: "db:2", 2: "db:2", 3: "db:2"}
 
 
-def test_replicas_leave_drained_nodes_one_after_another(cluster: Simulation) -> None:
+def test_replicas_leave_drained_nodes_one_at_a_time(cluster: Simulation) -> None:
     for name in ("spare0", "spare1"):
         cluster.add_node(name)
     task = replace(template(), placement=Placement(max_replicas=1))
@@ -252,15 +252,15 @@ def test_replicas_leave_drained_nodes_one_after_another(cluster: Simulation) -> 
     cluster.work()
     at = {task.slot: task.node_id for task in cluster.running("db")}
     [last] = [task for task in cluster.running("db") if task.slot == 3]
-    tell_health(cluster, last, healthy=False)
+    report_health(cluster, last, healthy=False)
     for slot in (1, 2):
         cluster.set_node(at[slot], availability="drain")
     cluster.advance(60)
     assert {task.slot: task.node_id for task in cluster.running("db")} == at, "one is not healthy: the others stay"
     [first] = [task for task in cluster.running("db") if task.slot == 1]
-    assert note(cluster.view, first) == "waits for db.3 to be healthy: its health check fails"
+    assert task_status_message(cluster.view, first) == "waits for db.3 to be healthy: its health check fails"
 
-    tell_health(cluster, last, healthy=True)
+    report_health(cluster, last, healthy=True)
     left = [task for task in cluster.tasks("db") if task.desired_state is TaskState.SHUTDOWN]
     assert [task.slot for task in left] == [1], "the others wait for it"
     cluster.advance(60)
@@ -269,16 +269,16 @@ def test_replicas_leave_drained_nodes_one_after_another(cluster: Simulation) -> 
     assert not {after[1], after[2]} & {at[1], at[2]}
 
 
-def test_volumes_leave_a_drained_node_while_all_other_members_are_up(cluster: Simulation) -> None:
+def test_volumes_leave_drained_node_only_while_other_members_are_healthy(cluster: Simulation) -> None:
     for name in ("spare0", "spare1"):
         cluster.add_node(name)
-    wanted = service(volume="data-{{.Task.Slot}}", count=3)
+    wanted = volume_service_spec(volume="data-{{.Task.Slot}}", count=3)
     task = replace(wanted.task_template, placement=Placement(max_replicas=1))
     cluster.create("db", replace(wanted, task_template=task, one_by_one=True))
     cluster.work()
-    volumes = [Volumes(cluster, f"data-{slot}") for slot in (1, 2, 3)]
+    volumes = [SimulatedVolume(cluster, f"data-{slot}") for slot in (1, 2, 3)]
 
-    def live(rounds: int) -> None:
+    def run_rounds(rounds: int) -> None:
         for _ in range(rounds):
             for volume in volumes:
                 volume.work()
@@ -286,15 +286,15 @@ def test_volumes_leave_a_drained_node_while_all_other_members_are_up(cluster: Si
             assert ended <= 1, "members end one after another"
             cluster.advance(5)
 
-    live(3)
+    run_rounds(3)
     at = [volume.home.node_id for volume in volumes]
     [last] = [task for task in cluster.running("db") if task.slot == 3]
-    tell_health(cluster, last, healthy=False)
+    report_health(cluster, last, healthy=False)
     for name in at[:2]:
         cluster.set_node(name, availability="drain")
-    live(20)
+    run_rounds(20)
     assert [volume.home.node_id for volume in volumes] == at
     assert [volume.home.closed for volume in volumes] == [False] * 3
-    tell_health(cluster, last, healthy=True)
-    live(30)
+    report_health(cluster, last, healthy=True)
+    run_rounds(30)
     assert [volume.home.node_id in ("spare0", "spare1") for volume in volumes] == [True, True, False]

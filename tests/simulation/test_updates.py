@@ -19,7 +19,7 @@ from common.model import (
 )
 from common.model.service import ContainerSpec, Placement, Replicated, TaskRestartPolicy
 from common.model.shared import BindOptions, Mount
-from common.model.task import UNHEALTHY
+from common.model.task import UNHEALTHY_ERROR
 from manager.store.base import Put
 from tests.simulation.cluster import Simulation, template
 
@@ -51,19 +51,19 @@ def running_images(cluster: Simulation) -> list[str]:
     return ["new" if task.spec_version == new else "old" for task in cluster.running("web")]
 
 
-def state(cluster: Simulation) -> str:
+def update_state(cluster: Simulation) -> str:
     status = cluster.service("web").update_status
     return status.state if status else ""
 
 
-def start(cluster: Simulation, before: ServiceSpec, after: ServiceSpec) -> None:
+def start_update(cluster: Simulation, before: ServiceSpec, after: ServiceSpec) -> None:
     cluster.create("web", before)
     cluster.work()
     assert len(cluster.running("web")) == 4
     cluster.update("web", after)
 
 
-def rounds(cluster: Simulation) -> Iterator[list[str]]:
+def step_rounds(cluster: Simulation) -> Iterator[list[str]]:
     """What runs after each single round of all workers."""
     for _ in range(100):
         moved = [cluster.step(task) for task in list(cluster.view.all(Task))]
@@ -73,32 +73,32 @@ def rounds(cluster: Simulation) -> Iterator[list[str]]:
             return
 
 
-def test_stop_first_never_has_more_than_its_parallelism_missing(cluster: Simulation) -> None:
-    start(cluster, spec(), spec("web:2", parallelism=2))
-    counts = [len(images) for images in rounds(cluster)]
+def test_stop_first_stops_at_most_parallelism_tasks(cluster: Simulation) -> None:
+    start_update(cluster, spec(), spec("web:2", parallelism=2))
+    counts = [len(images) for images in step_rounds(cluster)]
     assert min(counts) == 2
     assert running_images(cluster) == ["new"] * 4
 
 
-def test_start_first_never_has_fewer_than_wanted(cluster: Simulation) -> None:
-    start(cluster, spec(), spec("web:2", order="start-first"))
-    counts = [len(images) for images in rounds(cluster)]
+def test_start_first_never_drops_below_desired_replicas(cluster: Simulation) -> None:
+    start_update(cluster, spec(), spec("web:2", order="start-first"))
+    counts = [len(images) for images in step_rounds(cluster)]
     assert min(counts) == 4
     assert running_images(cluster) == ["new"] * 4
 
 
-def test_an_update_is_completed_when_its_last_task_was_watched(cluster: Simulation) -> None:
-    start(cluster, spec(), spec("web:2", parallelism=0))
+def test_update_completes_after_monitor_period_of_last_task(cluster: Simulation) -> None:
+    start_update(cluster, spec(), spec("web:2", parallelism=0))
     cluster.work()
-    assert (state(cluster), cluster.health().state) == ("updating", "changing")
+    assert (update_state(cluster), cluster.health().state) == ("updating", "changing")
     cluster.advance(1.1)
-    assert (state(cluster), cluster.health().state) == ("completed", "well")
+    assert (update_state(cluster), cluster.health().state) == ("completed", "well")
     cluster.respecify("web", spec("web:3"))
     assert (cluster.health().state, cluster.health().running, cluster.health().ready) == ("changing", 4, 0)
 
 
-def test_the_delay_lies_between_two_batches(cluster: Simulation) -> None:
-    start(cluster, spec(), spec("web:2", parallelism=2, delay=10 * SECOND))
+def test_update_delay_separates_batches(cluster: Simulation) -> None:
+    start_update(cluster, spec(), spec("web:2", parallelism=2, delay=10 * SECOND))
     cluster.work()
     assert running_images(cluster).count("new") == 2
     cluster.advance(9)
@@ -107,20 +107,20 @@ def test_the_delay_lies_between_two_batches(cluster: Simulation) -> None:
     assert running_images(cluster).count("new") == 4
 
 
-def test_an_update_does_not_wait_for_a_nodes_wrong_clock(cluster: Simulation) -> None:
+def test_update_is_not_delayed_by_node_clock_skew(cluster: Simulation) -> None:
     """A node says when a task failed: this one's clock is an hour ahead."""
-    start(cluster, spec(), spec("web:2", delay=SECOND, failure_action="continue"))
+    start_update(cluster, spec(), spec("web:2", delay=SECOND, failure_action="continue"))
     version = cluster.service("web").spec_version
     [first] = [task for task in cluster.tasks("web") if task.spec_version == version]
     cluster.now += timedelta(hours=1)
     cluster.report(first, TaskState.REJECTED)
     cluster.now -= timedelta(hours=1)
     cluster.advance(30)
-    assert state(cluster) == "completed"
+    assert update_state(cluster) == "completed"
 
 
-def test_an_unhealthy_task_holds_the_update_up(cluster: Simulation) -> None:
-    start(cluster, spec(), spec("web:2"))
+def test_update_waits_for_new_task_to_become_healthy(cluster: Simulation) -> None:
+    start_update(cluster, spec(), spec("web:2"))
     task = drive_first_new(cluster)
     cluster.commit(Put(replace(task, status=TaskStatus(state=TaskState.RUNNING, timestamp=cluster.now, healthy=False))))
     cluster.settle()
@@ -144,15 +144,17 @@ def test_an_unhealthy_task_holds_the_update_up(cluster: Simulation) -> None:
         (UpdateConfig(monitor=SECOND, failure_action="rollback"), 4, "rollback_completed"),
     ],
 )
-def test_a_task_that_goes_on_unhealthy(cluster: Simulation, config: UpdateConfig | None, new: int, ended: str) -> None:
+def test_update_config_decides_outcome_if_new_task_stays_unhealthy(
+    cluster: Simulation, config: UpdateConfig | None, new: int, ended: str
+) -> None:
     """An update takes it as it is, unless its update_config says what a failure does. After a rollback, the old spec is the present one."""
-    start(cluster, replace(spec(), update_config=config), replace(spec("web:2"), update_config=config))
+    start_update(cluster, replace(spec(), update_config=config), replace(spec("web:2"), update_config=config))
     task = drive_first_new(cluster)
-    sick = TaskStatus(state=TaskState.RUNNING, timestamp=cluster.now, healthy=False, err=UNHEALTHY)
+    sick = TaskStatus(state=TaskState.RUNNING, timestamp=cluster.now, healthy=False, err=UNHEALTHY_ERROR)
     cluster.commit(Put(replace(task, status=sick)))
     cluster.settle()
     cluster.advance(30)
-    assert (running_images(cluster).count("new"), state(cluster)) == (new, ended)
+    assert (running_images(cluster).count("new"), update_state(cluster)) == (new, ended)
     assert cluster.health().state == ("well" if ended == "rollback_completed" else "failed")
 
 
@@ -170,9 +172,9 @@ def drive_first_new(cluster: Simulation) -> Task:
 
 def test_a_failing_update_pauses(cluster: Simulation) -> None:
     cluster.fails = lambda task: task.spec_version.index == 2
-    start(cluster, spec(), spec("web:2", failure_action="pause"))
+    start_update(cluster, spec(), spec("web:2", failure_action="pause"))
     cluster.work(rounds=60)
-    assert state(cluster) == "paused"
+    assert update_state(cluster) == "paused"
     assert running_images(cluster).count("old") >= 2, "the update went on after the first failure"
     status = cluster.service("web").update_status
     assert status is not None
@@ -182,14 +184,14 @@ def test_a_failing_update_pauses(cluster: Simulation) -> None:
 
 def test_a_failing_update_rolls_back_to_the_old_version(cluster: Simulation) -> None:
     cluster.fails = lambda task: task.spec_version.index == 2
-    start(cluster, spec(), spec("web:2", failure_action="rollback"))
+    start_update(cluster, spec(), spec("web:2", failure_action="rollback"))
     before = {task.id for task in cluster.tasks("web")}
     cluster.advance(30)
     service = cluster.service("web")
     assert service.spec.task_template == spec().task_template
     assert service.spec_version.index == 1
     assert service.previous_spec is None
-    assert state(cluster) == "rollback_completed"
+    assert update_state(cluster) == "rollback_completed"
     assert len(cluster.running("web")) == 4
     assert sum(task.id in before for task in cluster.running("web")) >= 2
 
@@ -203,9 +205,9 @@ def test_failures_below_the_ratio_do_not_stop_an_update(cluster: Simulation) -> 
         return task.id in first
 
     cluster.fails = fails
-    start(cluster, spec(), spec("web:2", max_failure_ratio=0.3))
+    start_update(cluster, spec(), spec("web:2", max_failure_ratio=0.3))
     cluster.advance(30)
-    assert state(cluster) == "completed"
+    assert update_state(cluster) == "completed"
     assert running_images(cluster) == ["new"] * 4
 
 
@@ -221,7 +223,7 @@ def test_failures_below_the_ratio_do_not_stop_an_update(cluster: Simulation) -> 
         lambda s: replace(s, task_template=replace(s.task_template, placement=Placement(constraints=["node.id != x"]))),
     ],
 )
-def test_changes_that_need_no_new_tasks_restart_none(cluster: Simulation, change: object) -> None:
+def test_changes_that_do_not_affect_containers_keep_tasks_running(cluster: Simulation, change: object) -> None:
     cluster.create("web", spec())
     cluster.work()
     before = {task.id for task in cluster.running("web")}
@@ -232,7 +234,7 @@ def test_changes_that_need_no_new_tasks_restart_none(cluster: Simulation, change
     assert cluster.health().state == "well"
 
 
-def test_constraints_that_a_node_does_not_meet_move_its_tasks(cluster: Simulation) -> None:
+def test_new_constraint_moves_tasks_off_nonmatching_nodes(cluster: Simulation) -> None:
     cluster.create("web", spec())
     cluster.work()
     constrained = replace(spec().task_template, placement=Placement(constraints=["node.id == node1"]))
@@ -241,16 +243,16 @@ def test_constraints_that_a_node_does_not_meet_move_its_tasks(cluster: Simulatio
     assert {task.node_id for task in cluster.running("web")} == {"node1"}
 
 
-def placed_at_most(count: int, image: str = "web:1", **update: object) -> ServiceSpec:
+def spec_with_max_replicas(count: int, image: str = "web:1", **update: object) -> ServiceSpec:
     made = spec(image, **update)
     return replace(made, task_template=replace(made.task_template, placement=Placement(max_replicas=count)))
 
 
-def test_tasks_that_no_node_takes_hold_no_place_in_the_batch(cluster: Simulation) -> None:
-    cluster.create("web", placed_at_most(1))
+def test_unschedulable_tasks_do_not_block_update(cluster: Simulation) -> None:
+    cluster.create("web", spec_with_max_replicas(1))
     cluster.work()
     assert len(cluster.running("web")) == 2
-    cluster.update("web", placed_at_most(1, "web:2"))
+    cluster.update("web", spec_with_max_replicas(1, "web:2"))
     cluster.advance(10)
     assert running_images(cluster) == ["new"] * 2
     status = cluster.service("web").update_status
@@ -263,13 +265,13 @@ def test_tasks_that_no_node_takes_hold_no_place_in_the_batch(cluster: Simulation
 
 @pytest.mark.parametrize("order", ["stop-first", "start-first"])
 @pytest.mark.parametrize("condition", ["any", "none"])
-def test_an_update_that_goes_on_over_failures_ends_and_names_them(
+def test_update_with_continue_action_completes_and_reports_failures(
     cluster: Simulation, order: str, condition: str
 ) -> None:
     cluster.rejects = lambda task: task.spec_version.index == 2
     before, after = spec(), spec("wbe:2", failure_action="continue", order=order)
     policy = TaskRestartPolicy(condition=condition, delay=SECOND)
-    start(cluster, before, replace(after, task_template=template("wbe:2", restart_policy=policy)))
+    start_update(cluster, before, replace(after, task_template=template("wbe:2", restart_policy=policy)))
     cluster.advance(60)
     status = cluster.service("web").update_status
     assert status is not None
@@ -277,7 +279,7 @@ def test_an_update_that_goes_on_over_failures_ends_and_names_them(
     assert status.message.startswith("update completed; tasks that failed: 4: ")
 
 
-def with_port(image: str, **update: object) -> ServiceSpec:
+def spec_with_host_port(image: str, **update: object) -> ServiceSpec:
     port = PortConfig(target_port=80, published_port=8080, publish_mode="host")
     return replace(spec(image, 2, **update), endpoint_spec=EndpointSpec(ports=[port]))
 
@@ -290,21 +292,21 @@ def with_port(image: str, **update: object) -> ServiceSpec:
         ("continue", "completed", ["new"] * 2),
     ],
 )
-def test_an_update_ends_where_the_old_task_holds_what_the_new_one_needs(
+def test_start_first_update_terminates_if_old_task_holds_host_port(
     cluster: Simulation, action: str, ends: str, images: list[str]
 ) -> None:
-    cluster.create("web", with_port("web:1"))
+    cluster.create("web", spec_with_host_port("web:1"))
     cluster.work()
-    cluster.update("web", with_port("web:2", order="start-first", failure_action=action))
+    cluster.update("web", spec_with_host_port("web:2", order="start-first", failure_action=action))
     cluster.advance(60)
-    assert (state(cluster), running_images(cluster)) == (ends, images)
+    assert (update_state(cluster), running_images(cluster)) == (ends, images)
     status = cluster.service("web").update_status
     assert status is not None
     assert action == "continue" or "no suitable node (other tasks have port 8080/tcp on" in status.message
 
 
-def test_a_pause_says_what_the_task_said_last(cluster: Simulation) -> None:
-    start(cluster, spec(), spec("web:2"))
+def test_paused_update_message_includes_task_error(cluster: Simulation) -> None:
+    start_update(cluster, spec(), spec("web:2"))
     task = drive_first_new(cluster)
     error = "task: non-zero exit (1): no such table: users"
     cluster.commit(Put(replace(task, status=TaskStatus(state=TaskState.FAILED, timestamp=cluster.now, err=error))))
@@ -314,19 +316,19 @@ def test_a_pause_says_what_the_task_said_last(cluster: Simulation) -> None:
     assert status.message == f"update paused due to failure or early termination of task {task.id}: {error}"
 
 
-def test_a_second_update_overtakes_the_first(cluster: Simulation) -> None:
-    start(cluster, spec(), spec("web:2", delay=100 * SECOND))
+def test_second_update_supersedes_the_first(cluster: Simulation) -> None:
+    start_update(cluster, spec(), spec("web:2", delay=100 * SECOND))
     cluster.work()
     cluster.update("web", spec("web:3", parallelism=0))
     cluster.advance(10)
     assert running_images(cluster) == ["new"] * 4
-    assert state(cluster) == "completed"
+    assert update_state(cluster) == "completed"
 
 
-def test_past_templates_go_with_the_last_task_that_runs_them(cluster: Simulation) -> None:
+def test_past_templates_are_dropped_with_their_last_task(cluster: Simulation) -> None:
     for number in range(2, 9):
         if number == 2:
-            start(cluster, spec(), spec("web:2", parallelism=0))
+            start_update(cluster, spec(), spec("web:2", parallelism=0))
         else:
             cluster.update("web", spec(f"web:{number}", parallelism=0))
         cluster.advance(10)
@@ -335,13 +337,13 @@ def test_past_templates_go_with_the_last_task_that_runs_them(cluster: Simulation
 
 
 @pytest.mark.parametrize("order", ["stop-first", "start-first"])
-def test_a_new_program_that_soon_ends_well_is_no_failure(cluster: Simulation, order: str) -> None:
+def test_new_task_that_completes_quickly_does_not_fail_update(cluster: Simulation, order: str) -> None:
     once = TaskRestartPolicy(condition="none")
     before, after = (
         replace(one, task_template=replace(one.task_template, restart_policy=once))
         for one in (spec(order=order), spec("web:2", order=order))
     )
-    start(cluster, before, after)
+    start_update(cluster, before, after)
     for _ in range(100):
         for task in cluster.tasks("web"):
             starting = (
@@ -351,17 +353,21 @@ def test_a_new_program_that_soon_ends_well_is_no_failure(cluster: Simulation, or
         cluster.settle()
     cluster.advance(5)
     states = [task.status.state for task in cluster.tasks("web")]
-    assert (state(cluster), states.count(TaskState.COMPLETE), len(states)) == ("completed", 4, 8)
+    assert (update_state(cluster), states.count(TaskState.COMPLETE), len(states)) == ("completed", 4, 8)
 
 
-def test_a_change_that_no_running_task_notices_needs_no_new_version(cluster: Simulation) -> None:
-    def with_folder(*, create: bool, condition: str) -> ServiceSpec:
+def test_change_invisible_to_running_tasks_starts_no_update(cluster: Simulation) -> None:
+    def spec_with_bind_mount(*, create: bool, condition: str) -> ServiceSpec:
         options = BindOptions(create_mountpoint=True) if create else None
         mounts = [Mount(type="bind", source="/data", target="/data", bind_options=options)]
         policy = TaskRestartPolicy(condition=condition)
         container = ContainerSpec(image="web:1", mounts=mounts)
         return replace(spec(), task_template=template(restart_policy=policy, container_spec=container))
 
-    start(cluster, with_folder(create=False, condition="any"), with_folder(create=True, condition="none"))
+    start_update(
+        cluster,
+        spec_with_bind_mount(create=False, condition="any"),
+        spec_with_bind_mount(create=True, condition="none"),
+    )
     cluster.advance(60)
-    assert (running_images(cluster), len(cluster.tasks("web")), state(cluster)) == (["new"] * 4, 4, "")
+    assert (running_images(cluster), len(cluster.tasks("web")), update_state(cluster)) == (["new"] * 4, 4, "")

@@ -7,14 +7,14 @@ import msgspec
 from common.model import EPOCH, ContainerSpec, Node, ServiceMode, ServiceSpec, Task, TaskSpec, VolumeHome, VolumeState
 from common.model.service import Replicated
 from common.model.shared import Mount, VolumeOptions
-from manager.state.homes import mounts
+from manager.state.homes import task_mounts_volume
 from manager.store.base import Put
 from tests.simulation.cluster import Simulation
 
 replace = msgspec.structs.replace
 
 
-class Data(msgspec.Struct, frozen=True):
+class NodeData(msgspec.Struct, frozen=True):
     """`version` counts what was written, `number` is that of the home by which it was. `taken`: of a copy, when it was made."""
 
     number: int
@@ -22,7 +22,7 @@ class Data(msgspec.Struct, frozen=True):
     taken: datetime | None = None
 
 
-def service(name: str = "db", volume: str = "data", count: int = 1, **labels: str) -> ServiceSpec:
+def volume_service_spec(name: str = "db", volume: str = "data", count: int = 1, **labels: str) -> ServiceSpec:
     """With labels such as copies="2". `volume`: one name, or several with spaces between."""
     options = VolumeOptions(labels={f"shoal.{key}": value for key, value in labels.items()})
     mounts = [Mount(type="volume", source=one, target=f"/{one}", volume_options=options) for one in volume.split()]
@@ -31,13 +31,13 @@ def service(name: str = "db", volume: str = "data", count: int = 1, **labels: st
     return ServiceSpec(name=name, labels={"shoal.as-project": ""}, task_template=template, mode=mode)
 
 
-class Volumes:
+class SimulatedVolume:
     """The nodes' folders of one volume. Nodes that are not ready do nothing, and nobody hears what they have."""
 
     def __init__(self, cluster: Simulation, name: str = "data") -> None:
         self.cluster = cluster
         self.name = name
-        self.data: dict[str, Data] = {}
+        self.data: dict[str, NodeData] = {}
         self.size = 0
         self._version = 0
         self._handed = 0
@@ -51,7 +51,7 @@ class Volumes:
         """Nodes where a task runs with the volume."""
         view = self.cluster.view
         tasks = (task for task in view.all(Task) if task.status.state == "running" and self.is_ready(task.node_id))
-        return {task.node_id for task in tasks if mounts(view, task, self.name)}
+        return {task.node_id for task in tasks if task_mounts_volume(view, task, self.name)}
 
     def write(self) -> None:
         """Whoever may does."""
@@ -59,10 +59,10 @@ class Volumes:
         for id in self.writers():
             assert id == home.node_id, f"a task writes on {id}, and the home is {home.node_id}"
             assert not home.closed
-            known = self.data.get(id, Data(0, 0))
+            known = self.data.get(id, NodeData(0, 0))
             assert known.number <= home.number
             self._version += 1
-            self.data[id] = Data(home.number, self._version)
+            self.data[id] = NodeData(home.number, self._version)
 
     def copy(self) -> None:
         """Each node does what the home says: takes over, drops what it need not have, gets a copy."""
@@ -73,10 +73,10 @@ class Volumes:
         source = self.data.get(home.node_id)
         if source is None or not self.is_ready(home.node_id):
             return
-        source = self.data[home.node_id] = Data(home.number, source.version)
+        source = self.data[home.node_id] = NodeData(home.number, source.version)
         for id in home.copies:
             if self.is_ready(id):
-                self.data[id] = Data(source.number, source.version, self.cluster.now)
+                self.data[id] = NodeData(source.number, source.version, self.cluster.now)
         if home.closed and self.is_ready(home.moving) and home.node_id not in self.writers():
             self._handed = home.closing
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from examples.lab.host import Host
-from tests.harness.lab import Formed, ask, containers, lab
+from tests.harness.lab import ClusterLab, call_host_api, lab, service_containers
 
 SERVE_HOSTNAME = ["sh", "-c", "mkdir /www && hostname >/www/index.html && exec httpd -f -p 80 -h /www"]
 CREATOR_FILE = "/var/lib/shoal/volumes/shop_data/_data/creator"
@@ -27,12 +27,12 @@ volumes:
 
 
 @pytest.fixture
-def three_nodes() -> Iterator[Formed]:
+def three_nodes() -> Iterator[ClusterLab]:
     with lab(managers=3, workers=0) as formed:
         yield formed
 
 
-def test_overlay_network_and_services_survive_leader_failover(three_nodes: Formed) -> None:
+def test_overlay_network_and_services_survive_leader_failover(three_nodes: ClusterLab) -> None:
     cluster, leader = three_nodes.cluster, three_nodes.cluster.leader()
     client, server = (host for host in three_nodes.hosts if host is not leader)
     leader.docker("network", "create", "--driver", "overlay", "backend")
@@ -42,8 +42,10 @@ def test_overlay_network_and_services_survive_leader_failover(three_nodes: Forme
         cluster.until_running(name, 1)
 
     def server_responds() -> bool:
-        response = client.docker("exec", *containers(client, "client"), "timeout", "10", "wget", "-qO-", "server")
-        return response.strip() in containers(server, "server")
+        response = client.docker(
+            "exec", *service_containers(client, "client"), "timeout", "10", "wget", "-qO-", "server"
+        )
+        return response.strip() in service_containers(server, "server")
 
     cluster.until(server_responds, "the client reaches the server over the overlay network")
     leader.kill()
@@ -53,7 +55,7 @@ def test_overlay_network_and_services_survive_leader_failover(three_nodes: Forme
     cluster.until(server_responds, "the overlay network still carries traffic")
 
 
-def test_replicated_volume_fails_over_with_its_data(three_nodes: Formed, tmp_path: Path) -> None:
+def test_replicated_volume_fails_over_with_its_data(three_nodes: ClusterLab, tmp_path: Path) -> None:
     cluster, manager = three_nodes.cluster, three_nodes.managers[0]
     (tmp_path / "compose.yaml").write_text(COMPOSE_FILE)
     manager.shoal("up", "--detach", "--file", str(tmp_path / "compose.yaml"), "--project-name", "shop")
@@ -72,6 +74,6 @@ def test_replicated_volume_fails_over_with_its_data(three_nodes: Formed, tmp_pat
 
 def count_replicas(manager: Host, since: float) -> int:
     """Count the replicas whose snapshot was taken after the Unix time `since`."""
-    [volume] = ask(manager, "/shoal/v1/cluster/volumes")
+    [volume] = call_host_api(manager, "/shoal/v1/cluster/volumes")
     snapshot_times = [datetime.fromisoformat(replica["Taken"]) for replica in volume["Copies"] if replica["Taken"]]
     return sum(taken_at.timestamp() > since for taken_at in snapshot_times)

@@ -18,7 +18,7 @@ _MEMORY = 640  # MiB: containers with limits of their own, and room for the page
 @pytest.fixture(scope="session")
 def vm() -> Iterator[Host]:
     folder = Folder.named(f"vm-{os.getpid()}")
-    vms = image.equip(Path(os.environ.get("SHOAL_VMS", image.CACHE)), folder.group, memory=_MEMORY, cpus=2)
+    vms = image.prepare_vms(Path(os.environ.get("SHOAL_VMS", image.CACHE)), folder.group, memory=_MEMORY, cpus=2)
     lab = Lab.up(folder, Blueprint(managers=1, workers=0, vms=vms))
     try:
         yield lab.host("manager1")

@@ -12,10 +12,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from common.needs import NEEDS
+from common.needs import REQUIREMENTS
 from examples.lab.vms import image
-from examples.lab.vms.accelerator import choose
-from examples.lab.vms.files import Image
+from examples.lab.vms.accelerator import choose_accelerator
+from examples.lab.vms.files import VmImage
 from tests.distributions import debian
 from tests.harness.machine import run
 from tests.harness.ports import free_port
@@ -27,10 +27,10 @@ _PACKAGES = ("kmod", "openssh-server", "policycoreutils", "selinux-policy-defaul
 _SELINUX = " security=selinux selinux=1"  # the policy is there, and used where the kernel is told to
 _MEMORY = 768  # MiB
 _DISK = "4G"  # sparse
-_BOOT = 300.0  # seconds: where no KVM is, a busy machine takes one or two minutes
+_BOOT_TIMEOUT = 300.0  # seconds: where no KVM is, a busy machine takes one or two minutes
 # What `shoald setup` is to bring lies in a repository on the disk, the proxy at least: the machine asks nobody outside.
-_NEEDED = [need.apt for need in NEEDS]
-_REPOSITORY = """
+_REQUIRED_PACKAGES = [need.apt for need in REQUIREMENTS]
+_REPOSITORY_SCRIPT = """
 apt-get -qq purge --yes haproxy
 apt-get -qq clean
 apt-get -qq install --yes --no-install-recommends --download-only "$@"
@@ -50,32 +50,34 @@ echo 'deb [trusted=yes] file:/opt/packages ./' >/etc/apt/sources.list
 _NETWORK = "[Match]\nName=eth0\n[Network]\nDHCP=yes\n"
 
 
-def built() -> Image:
+def ensure_vm_image() -> VmImage:
     """What the machine boots from; made where there is none, in some minutes. The wheel in it is some older one."""
-    root = debian.built("trixie")
-    parts = [Path(__file__), Path(image.__file__), image.GUEST / "initramfs", root / "opt/wheels/asked"]
-    key = hashlib.sha256(b"\0".join([*(part.read_bytes() for part in parts), repr(_NEEDED).encode()])).hexdigest()[:12]
+    root = debian.ensure_rootfs("trixie")
+    parts = [Path(__file__), Path(image.__file__), image.GUEST_FILES_DIR / "initramfs", root / "opt/wheels/asked"]
+    key = hashlib.sha256(
+        b"\0".join([*(part.read_bytes() for part in parts), repr(_REQUIRED_PACKAGES).encode()])
+    ).hexdigest()[:12]
     final, work = CACHE / f"systemd-{key}", CACHE / f"new-systemd-{os.getpid()}"
     if not final.exists():
         CACHE.mkdir(exist_ok=True)
         for old in CACHE.glob("systemd-*"):
             shutil.rmtree(old)
         try:
-            _make(Image(work), root, work / "tree")
+            _build_image(VmImage(work), root, work / "tree")
             work.rename(final)
         finally:
             shutil.rmtree(work, ignore_errors=True)
-    return Image(final)
+    return VmImage(final)
 
 
-def _make(made: Image, root: Path, tree: Path) -> None:
+def _build_image(made: VmImage, root: Path, tree: Path) -> None:
     made.folder.mkdir(mode=0o700)
     run("cp", "--archive", str(root), str(tree), timeout=600)
     inside = ["chroot", str(tree), "env", "DEBIAN_FRONTEND=noninteractive"]
     run(*inside, "apt-get", "install", "--yes", "--no-install-recommends", *_PACKAGES, timeout=900)
     image.add_kernel(made, tree)
-    image.add_keys(made, tree)
-    run(*inside, "sh", "-ec", _REPOSITORY, "sh", *_NEEDED, timeout=600)
+    image.add_ssh_keys(made, tree)
+    run(*inside, "sh", "-ec", _REPOSITORY_SCRIPT, "sh", *_REQUIRED_PACKAGES, timeout=600)
     run(*inside, "groupdel", "shoal")
     (tree / "etc/systemd/network/eth0.network").write_text(_NETWORK)
     (tree / "etc/fstab").write_text("")
@@ -85,10 +87,10 @@ def _make(made: Image, root: Path, tree: Path) -> None:
     shutil.rmtree(tree)
 
 
-class Installed:
+class SystemdVm:
     """Commands run in it as root, with Shoal's programs on the PATH."""
 
-    def __init__(self, made: Image, folder: Path, *, selinux: bool = False) -> None:
+    def __init__(self, made: VmImage, folder: Path, *, selinux: bool = False) -> None:
         self._image = made
         self._further = _SELINUX if selinux else ""
         self._ssh_port, self.port = free_port(), free_port()
@@ -99,7 +101,7 @@ class Installed:
     def qemu(self) -> list[str]:
         forwards = f"hostfwd=tcp:127.0.0.1:{self._ssh_port}-:22,hostfwd=tcp:127.0.0.1:{self.port}-:{PORT}"
         return [
-            "qemu-system-x86_64", "-M", "q35", "-accel", choose(self._image), "-cpu", "max", "-m", str(_MEMORY), "-smp", "2",
+            "qemu-system-x86_64", "-M", "q35", "-accel", choose_accelerator(self._image), "-cpu", "max", "-m", str(_MEMORY), "-smp", "2",
             "-nodefaults", "-display", "none", "-serial", f"file:{self.console}",
             "-kernel", str(self._image.kernel), "-initrd", str(self._image.initramfs),
             "-append", "console=ttyS0 panic=-1 net.ifnames=0 mitigations=off tsc=reliable no_timer_check init=/lib/systemd/systemd"
@@ -114,7 +116,7 @@ class Installed:
             "UserKnownHostsFile": self._image.known_hosts, "StrictHostKeyChecking": "yes", "LogLevel": "ERROR",
         }  # fmt: skip
         words = [word for name, value in options.items() for word in ("-o", f"{name}={value}")]
-        path = f"PATH={debian.PROGRAMS}:/usr/sbin:/usr/bin:/sbin:/bin"
+        path = f"PATH={debian.SHOAL_BIN}:/usr/sbin:/usr/bin:/sbin:/bin"
         there = shlex.join(["env", path, *command])
         return ["ssh", "-F", "none", *words, "-p", str(self._ssh_port), "root@127.0.0.1", "--", there]
 
@@ -131,7 +133,7 @@ class Installed:
 
     def wait(self, before: str = "") -> None:
         """Until it is up, in another boot than `before`, and systemd has started all that it starts."""
-        until(lambda: self.boot_id() not in ("", before), "one can log in", timeout=_BOOT, every=1)
+        until(lambda: self.boot_id() not in ("", before), "one can log in", timeout=_BOOT_TIMEOUT, every=1)
         assert self.run("sh", "-c", "systemctl is-system-running --wait || systemctl --failed") == "running\n"
 
     def copy(self, file: Path) -> str:
@@ -143,8 +145,8 @@ class Installed:
 
 
 @contextmanager
-def machine(folder: Path, *, selinux: bool = False) -> Iterator[Installed]:
-    made = Installed(built(), folder, selinux=selinux)
+def boot_systemd_vm(folder: Path, *, selinux: bool = False) -> Iterator[SystemdVm]:
+    made = SystemdVm(ensure_vm_image(), folder, selinux=selinux)
     qemu = subprocess.Popen(made.qemu(), stdin=subprocess.DEVNULL)
     try:
         made.wait()

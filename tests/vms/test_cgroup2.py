@@ -32,13 +32,13 @@ def clean(vm: Host, client: docker.DockerClient) -> Iterator[None]:
     assert left == ""
 
 
-def group(vm: Host, container: Container, *files: str) -> list[str]:
+def read_cgroup_files(vm: Host, container: Container, *files: str) -> list[str]:
     """The texts of files of the container's group, each in one line."""
     show = f"cd /sys/fs/cgroup/docker/{container.id} && for file in {' '.join(files)}; do echo $(cat $file); done"
     return vm.run("sh", "-c", show).splitlines()
 
 
-def update(client: docker.DockerClient, container: Container, **limits: Any) -> None:
+def update_limits(client: docker.DockerClient, container: Container, **limits: Any) -> None:
     """docker-py does not know all of them."""
     api = client.api
     assert api._result(api._post_json(api._url("/containers/{0}/update", container.id), data=limits), True) == {
@@ -46,14 +46,14 @@ def update(client: docker.DockerClient, container: Container, **limits: Any) -> 
     }
 
 
-def test_the_machine_is_one_of_version_2(client: docker.DockerClient) -> None:
+def test_info_reports_cgroup_v2(client: docker.DockerClient) -> None:
     info = client.info()
     assert (info["CgroupVersion"], info["Warnings"], info["OomKillDisable"]) == ("2", [], False)
     assert all(info[name] for name in ("MemoryLimit", "SwapLimit", "CpuCfsQuota", "CPUShares", "CPUSet", "PidsLimit"))
     assert {"name=apparmor", "name=cgroupns"} <= set(info["SecurityOptions"])
 
 
-def test_limits_reach_the_kernel_and_change(vm: Host, client: docker.DockerClient) -> None:
+def test_limits_are_applied_and_can_be_updated(vm: Host, client: docker.DockerClient) -> None:
     container = client.containers.run(
         "busybox", SLEEP, detach=True, mem_limit="64m", memswap_limit="96m", mem_reservation="32m", cpu_shares=512,
         cpu_quota=50_000, cpu_period=100_000, cpuset_cpus="1", pids_limit=20, blkio_weight=300,
@@ -70,7 +70,7 @@ def test_limits_reach_the_kernel_and_change(vm: Host, client: docker.DockerClien
         "io.weight",
         "io.max",
     )
-    assert group(vm, container, *files) == [
+    assert read_cgroup_files(vm, container, *files) == [
         str(64 * MB), str(32 * MB), str(32 * MB), "20", "50000 100000", "1", "20", "default 2930",
         f"254:0 rbps={MB} wbps=max riops=max wiops=100",
     ]  # fmt: skip
@@ -78,11 +78,11 @@ def test_limits_reach_the_kernel_and_change(vm: Host, client: docker.DockerClien
         mem_limit="128m", memswap_limit="256m", mem_reservation="20m", cpu_shares=2048, cpu_quota=20_000, cpu_period=50_000,
         cpuset_cpus="0-1", blkio_weight=500,
     )  # fmt: skip
-    update(client, container, PidsLimit=30)
+    update_limits(client, container, PidsLimit=30)
     changed = [str(128 * MB), str(128 * MB), str(20 * MB), "79", "20000 50000", "0-1", "30", "default 4950"]
-    assert group(vm, container, *files[:-1]) == changed
-    update(client, container, MemorySwap=-1, PidsLimit=-1)
-    swap, pids = group(vm, container, "memory.swap.max", "pids.max")
+    assert read_cgroup_files(vm, container, *files[:-1]) == changed
+    update_limits(client, container, MemorySwap=-1, PidsLimit=-1)
+    swap, pids = read_cgroup_files(vm, container, "memory.swap.max", "pids.max")
     assert (swap, pids) == ("max", "max")
     exit_code, seen = container.exec_run(
         ["sh", "-c", "cat /proc/self/cgroup /sys/fs/cgroup/memory.max; mkdir /sys/fs/cgroup/x"]
@@ -91,14 +91,14 @@ def test_limits_reach_the_kernel_and_change(vm: Host, client: docker.DockerClien
     assert seen.splitlines()[:2] == [b"0::/", str(128 * MB).encode()]
 
 
-def test_counters_are_dockers(vm: Host, client: docker.DockerClient) -> None:
+def test_stats_match_dockers_format(vm: Host, client: docker.DockerClient) -> None:
     script = "dd if=/dev/vda of=/dev/null bs=1M count=8; dd if=/dev/zero of=/file bs=1M count=4 conv=fsync; while :; do :; done"
     container = client.containers.run(
         "busybox", ["sh", "-c", script], detach=True, devices=["/dev/vda:/dev/vda:r"], cpu_quota=50_000, mem_limit="64m",
         pids_limit=20,
     )  # fmt: skip
     until(lambda: "4+0 records out" in container.logs().decode(), "it has read and written")
-    until(lambda: _counted(container.stats(stream=False)), "its reads are counted")
+    until(lambda: _has_io_stats(container.stats(stream=False)), "its reads are counted")
     samples = container.stats(stream=True, decode=True)
     first, second, third = (next(samples) for _ in range(3))
     assert first["pids_stats"] == {"current": 1, "limit": 20}
@@ -117,7 +117,7 @@ def test_counters_are_dockers(vm: Host, client: docker.DockerClient) -> None:
     assert third["networks"]["eth0"].keys() >= {"rx_bytes", "tx_bytes"}
 
 
-def _counted(sample: dict[str, Any]) -> bool:
+def _has_io_stats(sample: dict[str, Any]) -> bool:
     values = {entry["op"]: entry["value"] for entry in sample["blkio_stats"]["io_service_bytes_recursive"] or []}
     return values.get("read", 0) > 4 * MB and values.get("write", 0) >= 4 * MB
 
@@ -130,7 +130,7 @@ def _cpu_share(earlier: dict[str, Any], later: dict[str, Any]) -> float:
     return share
 
 
-def test_our_command_line_shows_them(vm: Host, client: docker.DockerClient) -> None:
+def test_cli_shows_stats_and_processes(vm: Host, client: docker.DockerClient) -> None:
     client.containers.run("busybox", SLEEP, detach=True, name="shown", mem_limit="64m")
     assert "64MiB" in vm.shoal("stats", "--no-stream", "shown")
     assert "sleep 100000" in vm.shoal("top", "shown")
@@ -138,24 +138,24 @@ def test_our_command_line_shows_them(vm: Host, client: docker.DockerClient) -> N
     assert "80MiB" in vm.shoal("stats", "--no-stream", "shown")
 
 
-def test_pausing(vm: Host, client: docker.DockerClient) -> None:
+def test_pause_freezes_the_cgroup(vm: Host, client: docker.DockerClient) -> None:
     container = client.containers.run("busybox", SLEEP, detach=True)
     container.pause()
-    assert "frozen 1" in group(vm, container, "cgroup.events")[0]
+    assert "frozen 1" in read_cgroup_files(vm, container, "cgroup.events")[0]
     container.reload()
     assert container.status == "paused"
     assert container.stats(stream=False)["memory_stats"]["usage"] > 0
     with pytest.raises(APIError, match="paused"):
         container.exec_run("true")
     container.unpause()
-    assert "frozen 0" in group(vm, container, "cgroup.events")[0]
+    assert "frozen 0" in read_cgroup_files(vm, container, "cgroup.events")[0]
     assert container.exec_run(["echo", "thawed"]).output == b"thawed\n"
     container.pause()
     container.kill()  # reaches a frozen process as well
     assert container.wait()["StatusCode"] == 137
 
 
-def test_memory_runs_out(client: docker.DockerClient) -> None:
+def test_oom_kills_are_reported(client: docker.DockerClient) -> None:
     began = int(time.time()) - 1
     container = client.containers.run(
         "busybox", ["tail", "/dev/zero"], detach=True, mem_limit="32m", memswap_limit="32m"
@@ -166,25 +166,25 @@ def test_memory_runs_out(client: docker.DockerClient) -> None:
     script = "tail /dev/zero; sleep 100000"
     parent = client.containers.run("busybox", ["sh", "-c", script], detach=True, mem_limit="32m", memswap_limit="32m")
 
-    def told() -> bool:
+    def is_oom_reported() -> bool:
         parent.reload()
         return bool(parent.attrs["State"]["OOMKilled"] and parent.attrs["State"]["Running"])
 
-    until(told, "a child's death is told while the container runs on")
+    until(is_oom_reported, "a child's death is told while the container runs on")
     assert parent.stats(stream=False)["memory_stats"]["failcnt"] >= 1
     events = client.events(since=began, until=int(time.time()) + 1, decode=True, filters={"event": "oom"})
     assert {event["Actor"]["ID"] for event in events} == {container.id, parent.id}
 
 
-def test_processes_run_out(vm: Host, client: docker.DockerClient) -> None:
+def test_pids_limit_is_enforced(vm: Host, client: docker.DockerClient) -> None:
     container = client.containers.run("busybox", SLEEP, detach=True, pids_limit=8)
     script = "for i in 1 2 3 4 5 6 7 8 9; do sleep 60 & done"
     assert b"can't fork" in container.exec_run(["sh", "-c", script]).output
-    assert group(vm, container, "pids.events")[0] != "max 0"
+    assert read_cgroup_files(vm, container, "pids.events")[0] != "max 0"
     assert 1 < len(container.top()["Processes"]) <= 8
 
 
-def test_devices_go_through_a_program_in_the_kernel(client: docker.DockerClient) -> None:
+def test_device_access_is_enforced_by_the_bpf_filter(client: docker.DockerClient) -> None:
     def run(script: str, **options: Any) -> bytes:
         output: bytes = client.containers.run("busybox", ["sh", "-c", script], remove=True, stderr=True, **options)
         return output
@@ -199,7 +199,7 @@ def test_devices_go_through_a_program_in_the_kernel(client: docker.DockerClient)
     assert run("echo x >/dev/null && head -c 3 /dev/zero | wc -c") == b"3\n"
 
 
-def test_namespaces_of_groups(client: docker.DockerClient) -> None:
+def test_cgroup_namespace_modes(client: docker.DockerClient) -> None:
     def run(**options: Any) -> bytes:
         output: bytes = client.containers.run("busybox", ["cat", "/proc/self/cgroup"], remove=True, **options)
         return output
@@ -210,7 +210,7 @@ def test_namespaces_of_groups(client: docker.DockerClient) -> None:
     assert client.containers.run("busybox", mkdir, remove=True, privileged=True) == b"made\n"
 
 
-def test_the_daemon_is_killed_and_comes_back(vm: Host, client: docker.DockerClient) -> None:
+def test_containers_survive_a_daemon_crash(vm: Host, client: docker.DockerClient) -> None:
     run = client.containers.run
     page = "echo hello >/index.html; exec httpd -f -h / -p 80"
     web = run("busybox", ["sh", "-c", page], detach=True, ports={"80/tcp": 8080}, mem_limit="64m")
@@ -223,13 +223,13 @@ def test_the_daemon_is_killed_and_comes_back(vm: Host, client: docker.DockerClie
         "the port answers",
         every=0.5,
     )
-    pid = group(vm, short, "cgroup.procs")[0].split()[0]
+    pid = read_cgroup_files(vm, short, "cgroup.procs")[0].split()[0]
     vm.run("touch", "/run/shoald.off")
     try:
         vm.run("pkill", "-9", "-P", "1", "-f", "shoal daemon")
         assert subprocess.run(fetch, capture_output=True, check=False).stdout == b"hello\n"
         vm.run("touch", f"/proc/{pid}/root/go")
-        until(lambda: group(vm, short, "cgroup.procs") == [""], "one ends meanwhile", every=0.2)
+        until(lambda: read_cgroup_files(vm, short, "cgroup.procs") == [""], "one ends meanwhile", every=0.2)
     finally:
         vm.run("rm", "/run/shoald.off")
         vm.wait()

@@ -7,32 +7,32 @@ from pathlib import Path
 
 import pytest
 
-from common.kernel_limits import LIMITS
+from common.kernel_limits import KERNEL_LIMITS
 from common.version import VERSION
 from tests.distributions import debian
 from tests.distributions.debian import REPO
 from tests.harness.machine import run
 from tests.harness.wait import until
-from tests.vms.installed import PORT, Installed, machine
+from tests.vms.installed import PORT, SystemdVm, boot_systemd_vm
 
 pytestmark = pytest.mark.slow
-NEWER = f"{VERSION.split('.dev')[0]}.post1"
-IMAGE = """
+UPGRADE_VERSION = f"{VERSION.split('.dev')[0]}.post1"
+IMPORT_IMAGE_SCRIPT = """
 mkdir -p /tmp/image/bin
 cp "$(command -v busybox)" /tmp/image/bin/
 for applet in sh echo httpd sleep; do ln -s busybox /tmp/image/bin/$applet; done
 tar -C /tmp/image -c . | shoal import - box
 """
-SERVE = "echo served >/index.html; exec httpd -f -p 80 -h /"
+HTTPD_SCRIPT = "echo served >/index.html; exec httpd -f -p 80 -h /"
 
 
 @pytest.fixture(scope="module")
-def here(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Installed]:
-    with machine(tmp_path_factory.mktemp("installed")) as made:
+def here(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SystemdVm]:
+    with boot_systemd_vm(tmp_path_factory.mktemp("installed")) as made:
         yield made
 
 
-def wheel(version: str, folder: Path) -> Path:
+def build_wheel(version: str, folder: Path) -> Path:
     """This tree's, as it will be called once it is released."""
     tree = folder / "tree"
     shutil.copytree(
@@ -47,14 +47,14 @@ def wheel(version: str, folder: Path) -> Path:
     return next(folder.glob("shoal-*.whl"))
 
 
-def install(here: Installed, version: str, folder: Path) -> None:
+def install(here: SystemdVm, version: str, folder: Path) -> None:
     """Install the wheel and run `shoald setup`, as docs/install.md describes.
 
     pip runs outside the machine, in the root file system that the machine's disk was made from: under emulation, compiling the modules
     takes minutes.
     """
     archive = folder / "installed.tar"
-    debian.pack_installed_files(wheel(version, folder), archive)
+    debian.pack_installed_files(build_wheel(version, folder), archive)
     unpack = 'rm -rf /opt/shoal/lib/python3*/site-packages/shoal* && tar --extract --directory=/opt/shoal --file="$1"'
     here.run("sh", "-c", unpack, "sh", here.copy(archive))
     here.run("shoald", "setup", "--yes")
@@ -62,13 +62,13 @@ def install(here: Installed, version: str, folder: Path) -> None:
     assert here.run("systemctl", "is-active", "shoald") == "active\n"
 
 
-def low(here: Installed) -> list[str]:
+def low_kernel_limits(here: SystemdVm) -> list[str]:
     """The kernel's limits that are below what Shoal wants."""
-    values = here.run("cat", *(str(limit.path) for limit in LIMITS)).split()
-    return [limit.name for limit, value in zip(LIMITS, values, strict=True) if int(value) < limit.least]
+    values = here.run("cat", *(str(limit.path) for limit in KERNEL_LIMITS)).split()
+    return [limit.name for limit, value in zip(KERNEL_LIMITS, values, strict=True) if int(value) < limit.least]
 
 
-def served(here: Installed) -> bool:
+def is_serving(here: SystemdVm) -> bool:
     try:
         with urllib.request.urlopen(f"http://127.0.0.1:{here.port}/", timeout=20) as answer:
             return bool(answer.read() == b"served\n")
@@ -76,74 +76,74 @@ def served(here: Installed) -> bool:
         return False
 
 
-def pid(here: Installed, name: str) -> str:
+def container_pid(here: SystemdVm, name: str) -> str:
     return here.run("shoal", "inspect", "--format", "{{.State.Pid}}", name).strip()
 
 
-def limits(here: Installed) -> list[str]:
+def web_cgroup_limits(here: SystemdVm) -> list[str]:
     """Of the container `web`, as the kernel has them."""
     show = "cd /sys/fs/cgroup/docker/$(shoal inspect --format '{{.Id}}' web) && cat memory.max pids.max"
     return here.run("sh", "-c", show).splitlines()
 
 
-def test_from_the_first_command_to_the_last(here: Installed, tmp_path_factory: pytest.TempPathFactory) -> None:
-    installs(here, tmp_path_factory.mktemp("first"))
-    goes_on_under_systemd(here)
-    comes_back_after_a_boot(here)
-    is_upgraded(here, tmp_path_factory.mktemp("newer"))
-    is_removed(here)
+def test_install_restart_reboot_upgrade_and_remove(here: SystemdVm, tmp_path_factory: pytest.TempPathFactory) -> None:
+    check_install(here, tmp_path_factory.mktemp("first"))
+    check_daemon_restart(here)
+    check_reboot(here)
+    check_upgrade(here, tmp_path_factory.mktemp("newer"))
+    check_removal(here)
 
 
-def installs(here: Installed, folder: Path) -> None:
-    assert low(here) == [limit.name for limit in LIMITS]
+def check_install(here: SystemdVm, folder: Path) -> None:
+    assert low_kernel_limits(here) == [limit.name for limit in KERNEL_LIMITS]
     install(here, VERSION, folder)
-    assert low(here) == []
+    assert low_kernel_limits(here) == []
     assert not here.succeeds("systemctl", "is-enabled", "haproxy"), "the package's own service does not run"
     assert "Missing" not in here.run("shoald", "setup")
     assert here.run("shoal", "node", "ls", "--format", "{{.Hostname}} {{.Status}}") == "installed Ready\n"
-    here.run("sh", "-ec", IMAGE)
+    here.run("sh", "-ec", IMPORT_IMAGE_SCRIPT)
     here.run(
         "shoal", "run", "--detach", "--name", "web", "--restart", "always", "--publish", f"{PORT}:80", "--memory", "64m",
-        "--pids-limit", "20", "box", "sh", "-c", SERVE,
+        "--pids-limit", "20", "box", "sh", "-c", HTTPD_SCRIPT,
     )  # fmt: skip
-    until(lambda: served(here), "the container serves", every=0.5)
+    until(lambda: is_serving(here), "the container serves", every=0.5)
 
 
-def goes_on_under_systemd(here: Installed) -> None:
+def check_daemon_restart(here: SystemdVm) -> None:
     """systemd minds neither containers nor their limits, whatever it does with its own groups."""
-    before = pid(here, "web")
+    before = container_pid(here, "web")
     here.run("systemctl", "daemon-reload")
     here.run("systemctl", "restart", "shoald")
     until(lambda: here.succeeds("shoal", "info"), "shoald answers again", timeout=120, every=1)
-    assert pid(here, "web") == before
-    assert limits(here) == [str(64 << 20), "20"]
+    assert container_pid(here, "web") == before
+    assert web_cgroup_limits(here) == [str(64 << 20), "20"]
     here.run("systemctl", "kill", "--signal", "KILL", "--kill-whom", "main", "shoald")
     until(lambda: here.succeeds("shoal", "info"), "systemd has started it again", timeout=120, every=1)
-    assert pid(here, "web") == before
+    assert container_pid(here, "web") == before
 
 
-def comes_back_after_a_boot(here: Installed) -> None:
+def check_reboot(here: SystemdVm) -> None:
     before = here.boot_id()
     here.run("shoal", "service", "create", "--name", "steady", "box", "sleep", "100000")
     here.succeeds("systemctl", "reboot")
     here.wait(before)
-    assert low(here) == []
-    until(lambda: served(here), "the container serves after the boot", timeout=120, every=1)
+    assert low_kernel_limits(here) == []
+    until(lambda: is_serving(here), "the container serves after the boot", timeout=120, every=1)
     running = ["shoal", "service", "ps", "--filter", "desired-state=running", "--format", "{{.CurrentState}}", "steady"]
     until(lambda: here.run(*running).startswith("Running"), "so does the service", timeout=120, every=1)
 
 
-def is_upgraded(here: Installed, folder: Path) -> None:
-    before = pid(here, "web")
-    install(here, NEWER, folder)
-    assert here.run("shoald", "--version").split()[-1] == NEWER
+def check_upgrade(here: SystemdVm, folder: Path) -> None:
+    before = container_pid(here, "web")
+    install(here, UPGRADE_VERSION, folder)
+    assert here.run("shoald", "--version").split()[-1] == UPGRADE_VERSION
     version = ["shoal", "node", "ls", "--format", "{{.EngineVersion}}"]
-    until(lambda: NEWER in here.run(*version), "the node tells its new version", every=1)
-    assert pid(here, "web") == before
-    assert served(here)
+    until(lambda: UPGRADE_VERSION in here.run(*version), "the node tells its new version", every=1)
+    assert container_pid(here, "web") == before
+    assert is_serving(here)
 
 
-def is_removed(here: Installed) -> None:
+def check_removal(here: SystemdVm) -> None:
     here.run("shoal", "service", "rm", "steady")
     here.run("shoal", "rm", "--force", "web")
     until(lambda: not here.run("shoal", "ps", "--all", "--quiet"), "no container is left", every=1)

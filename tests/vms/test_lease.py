@@ -7,8 +7,8 @@ from examples.lab.hosts import Host
 from tests.harness.wait import until
 
 pytestmark = pytest.mark.slow
-STUBBORN = "trap 'echo heard' TERM; echo ready; (sleep 100000 & wait) & while :; do sleep 0.2; done"
-GUARD = """
+IGNORE_SIGTERM_SCRIPT = "trap 'echo heard' TERM; echo ready; (sleep 100000 & wait) & while :; do sleep 0.2; done"
+WRITE_DEADLINE_SCRIPT = """
 import os, signal, sys, time  # a start of Python may take 20 seconds here
 from pathlib import Path
 from worker.lease.guard import WAKE
@@ -24,14 +24,23 @@ os.mkfifo(folder / WAKE)
 """
 
 
-def test_a_container_that_stands_still_hears_its_signal_and_then_ends(vm: Host, client: docker.DockerClient) -> None:
-    container = client.containers.run("busybox", ["sh", "-c", STUBBORN], detach=True)
+def test_frozen_container_receives_its_stop_signal_and_is_then_killed(vm: Host, client: docker.DockerClient) -> None:
+    container = client.containers.run("busybox", ["sh", "-c", IGNORE_SIGTERM_SCRIPT], detach=True)
     try:
         until(lambda: b"ready" in container.logs(), "it runs", every=0.5)
         container.pause()
         container.reload()
         folder, pid = f"/run/guard-{container.id[:12]}", str(container.attrs["State"]["Pid"])
-        vm.run("env", "PYTHONPATH=/opt/shoal", "python3", "-c", GUARD, f"/docker/{container.id}", pid, folder)
+        vm.run(
+            "env",
+            "PYTHONPATH=/opt/shoal",
+            "python3",
+            "-c",
+            WRITE_DEADLINE_SCRIPT,
+            f"/docker/{container.id}",
+            pid,
+            folder,
+        )
         start = f"PYTHONPATH=/opt/shoal python3 -S -P -m worker.lease.guard {folder} </dev/null >{folder}/log 2>&1"
         vm.run("sh", "-c", start)
         assert container.wait(timeout=300)["StatusCode"] == 137

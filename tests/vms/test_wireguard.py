@@ -15,23 +15,23 @@ from examples.lab.layout import LabError
 from tests.harness.wait import until
 
 pytestmark = pytest.mark.slow
-ONE, TWO = "10.88.0.1", "10.88.0.2"
+FIRST_NODE_IP, SECOND_NODE_IP = "10.88.0.1", "10.88.0.2"
 TEXT = f"secret-{os.urandom(8).hex()}"  # what every container answers
 WEB = ["sh", "-c", f"mkdir /www; echo {TEXT} >/www/index.html; exec httpd -f -p 80 -h /www"]
 SOCKET = "/run/two.sock"
-DAEMON = f"""
+START_DAEMON_SCRIPT = f"""
 ip netns add two
 ip link add wire type veth peer name wire netns two
-ip address add {ONE}/24 dev wire; ip link set wire up
-ip -n two address add {TWO}/24 dev wire; ip -n two link set wire up; ip -n two link set lo up
+ip address add {FIRST_NODE_IP}/24 dev wire; ip link set wire up
+ip -n two address add {SECOND_NODE_IP}/24 dev wire; ip -n two link set wire up; ip -n two link set lo up
 nsenter --net=/run/netns/two setsid /opt/shoal/guest/shoal daemon --root /var/lib/two --state /run/two \
     --hosts unix://{SOCKET} </dev/null >/var/log/two.log 2>&1 &
 echo $! >/run/two.pid
 """
-PATIENCE = 240.0  # seconds: the machine's processor is slow
+WAIT_TIMEOUT = 240.0  # seconds: the machine's processor is slow
 
 
-class Second:
+class SecondDaemon:
     """The daemon in the other namespace, by its API."""
 
     def __init__(self, vm: Host) -> None:
@@ -55,19 +55,24 @@ class Second:
 
 
 @pytest.fixture
-def second(vm: Host, client: docker.DockerClient) -> Iterator[Second]:
+def second(vm: Host, client: docker.DockerClient) -> Iterator[SecondDaemon]:
     """A second node of the cluster that the first one makes."""
-    there = Second(vm)
-    vm.run("sh", "-c", DAEMON)
+    there = SecondDaemon(vm)
+    vm.run("sh", "-c", START_DAEMON_SCRIPT)
     try:
-        until(there.answers, "the second daemon answers", timeout=PATIENCE)
+        until(there.answers, "the second daemon answers", timeout=WAIT_TIMEOUT)
         with suppress(APIError):  # here and below: a manager may need longer than an answer may take
-            client.swarm.init(advertise_addr=ONE)
-        token = until(lambda: worker_token(client), "the first daemon is a manager", timeout=PATIENCE)
-        join = {"RemoteAddrs": [f"{ONE}:2377"], "JoinToken": token, "ListenAddr": "0.0.0.0:2377", "AdvertiseAddr": TWO}
+            client.swarm.init(advertise_addr=FIRST_NODE_IP)
+        token = until(lambda: worker_token(client), "the first daemon is a manager", timeout=WAIT_TIMEOUT)
+        join = {
+            "RemoteAddrs": [f"{FIRST_NODE_IP}:2377"],
+            "JoinToken": token,
+            "ListenAddr": "0.0.0.0:2377",
+            "AdvertiseAddr": SECOND_NODE_IP,
+        }
         with suppress(LabError):
             there.ask("POST", "/swarm/join", join)
-        until(lambda: ready(client) == 2, "the second one has joined", timeout=PATIENCE)
+        until(lambda: ready_node_count(client) == 2, "the second one has joined", timeout=WAIT_TIMEOUT)
         url = "http://d/images/busybox/get"
         vm.run("sh", "-c", f"curl -sS --unix-socket /run/shoal/shoal.sock {url} >/tmp/image.tar")
         vm.run("curl", "-sS", "--unix-socket", SOCKET, "-T", "/tmp/image.tar", "-X", "POST", "http://two/images/load")
@@ -87,25 +92,27 @@ def worker_token(client: docker.DockerClient) -> str:
     return ""
 
 
-def ready(client: docker.DockerClient) -> int:
+def ready_node_count(client: docker.DockerClient) -> int:
     """How many nodes are; 0 while there is no manager that could tell."""
     with suppress(APIError):
         return sum(node.attrs["Status"]["State"] == "ready" for node in client.nodes.list())
     return 0
 
 
-def kinds(vm: Host) -> list[str]:
+def wireguard_devices(vm: Host) -> list[str]:
     """The kinds of both nodes' WireGuard devices."""
     show = "ip -d -o link show | grep -E ' wg-shoal' || true; ip -n two -d -o link show | grep -E ' wg-shoal' || true"
     return [line.split(": ")[1] for line in vm.run("sh", "-c", show).splitlines() if "wireguard" in line]
 
 
-def source(vm: Host) -> str:
+def tunnel_address(vm: Host) -> str:
     """The first node's address inside the tunnel, which follows from its key."""
     return vm.run("sh", "-c", "ip -6 route show | grep 'dev wg-shoal src'").partition(" src ")[2].split()[0]
 
 
-def test_containers_meet_over_the_kernels_wireguard(vm: Host, client: docker.DockerClient, second: Second) -> None:
+def test_containers_communicate_over_kernel_wireguard(
+    vm: Host, client: docker.DockerClient, second: SecondDaemon
+) -> None:
     network = client.networks.create("back", driver="overlay", attachable=True, options={"encrypted": ""})
     mine = client.containers.run("busybox", WEB, detach=True, network="back", name="mine")
     theirs = second.start("back", "theirs")
@@ -116,16 +123,16 @@ def test_containers_meet_over_the_kernels_wireguard(vm: Host, client: docker.Doc
         shown = second.ask("GET", f"/containers/{theirs}/json")["NetworkSettings"]["Networks"]["back"]
         targets = shown["IPAddress"], mine.attrs["NetworkSettings"]["Networks"]["back"]["IPAddress"]
 
-        def speak() -> bool:
-            return [hear(vm, *pair) for pair in zip(pids, targets, strict=True)] == [TEXT, TEXT]
+        def can_reach_each_other() -> bool:
+            return [fetch_from_container(vm, *pair) for pair in zip(pids, targets, strict=True)] == [TEXT, TEXT]
 
-        until(speak, "each reaches the other", timeout=PATIENCE)
-        assert len(kinds(vm)) == 2
+        until(can_reach_each_other, "each reaches the other", timeout=WAIT_TIMEOUT)
+        assert len(wireguard_devices(vm)) == 2
         assert "wireguard-go" not in vm.run("ps", "-A", "-o", "comm")
-        before = source(vm)
+        before = tunnel_address(vm)
         vm.run("/opt/shoal/guest/shoal", "network", "rotate-keys")
-        until(lambda: source(vm) != before, "the first node has another key", timeout=PATIENCE)
-        until(speak, "each reaches the other still", timeout=PATIENCE)
+        until(lambda: tunnel_address(vm) != before, "the first node has another key", timeout=WAIT_TIMEOUT)
+        until(can_reach_each_other, "each reaches the other still", timeout=WAIT_TIMEOUT)
         assert "No differences on 2 nodes" in vm.run("/opt/shoal/guest/shoal", "network", "doctor")
         vm.run("sh", "-c", "kill $(cat /run/tcpdump.pid)")
         assert vm.run("sh", "-c", f"grep -c {TEXT} /tmp/seen || true").strip() == "0"
@@ -135,11 +142,11 @@ def test_containers_meet_over_the_kernels_wireguard(vm: Host, client: docker.Doc
     finally:
         mine.remove(force=True)
         second.ask("DELETE", f"/containers/{theirs}?force=1")
-        until(lambda: not kinds(vm), "both devices are gone", timeout=PATIENCE)
+        until(lambda: not wireguard_devices(vm), "both devices are gone", timeout=WAIT_TIMEOUT)
         network.remove()
 
 
-def hear(vm: Host, pid: int, target: str) -> str:
+def fetch_from_container(vm: Host, pid: int, target: str) -> str:
     """What the container with this process hears from an address; nothing where there is no answer."""
     ask = f"nsenter -t {pid} -n curl -sS --max-time 10 http://{target}/"
     return vm.run("sh", "-c", f"{ask} 2>/dev/null || true").strip()

@@ -7,17 +7,17 @@ from aiohttp import web
 from common import http
 from common.errors import NotFound, Unsupported
 
-_PLUGINS = "plugins are not supported: the drivers of volumes, networks and logs are built in"
-_CHECKPOINTS = "checkpoints of containers are not supported"
-_REFUSED = (
-    ("GET", "/containers/{id}/checkpoints", _CHECKPOINTS),
-    ("POST", "/containers/{id}/checkpoints", _CHECKPOINTS),
-    ("DELETE", "/containers/{id}/checkpoints/{name}", _CHECKPOINTS),
-    ("GET", "/plugins/privileges", _PLUGINS),
-    ("POST", "/plugins/pull", _PLUGINS),
-    ("POST", "/plugins/create", _PLUGINS),
+_PLUGINS_MESSAGE = "plugins are not supported: the drivers of volumes, networks and logs are built in"
+_CHECKPOINTS_MESSAGE = "checkpoints of containers are not supported"
+_UNSUPPORTED_ROUTES = (
+    ("GET", "/containers/{id}/checkpoints", _CHECKPOINTS_MESSAGE),
+    ("POST", "/containers/{id}/checkpoints", _CHECKPOINTS_MESSAGE),
+    ("DELETE", "/containers/{id}/checkpoints/{name}", _CHECKPOINTS_MESSAGE),
+    ("GET", "/plugins/privileges", _PLUGINS_MESSAGE),
+    ("POST", "/plugins/pull", _PLUGINS_MESSAGE),
+    ("POST", "/plugins/create", _PLUGINS_MESSAGE),
 )
-_PLUGIN = (
+_PLUGIN_ACTIONS = (
     ("GET", "json"),
     ("POST", "enable"),
     ("POST", "disable"),
@@ -30,24 +30,24 @@ _PLUGIN = (
 def routes() -> list[web.RouteDef]:
     """To be added before the images' own, whose names match almost everything."""
     return [
-        *[web.route(method, path, _refuse(sentence)) for method, path, sentence in _REFUSED],
-        *[web.route(method, f"/plugins/{{name:.+}}/{verb}", _no_plugin) for method, verb in _PLUGIN],
-        web.delete("/plugins/{name:.+}", _no_plugin),
-        web.get("/plugins", _plugins),
+        *[web.route(method, path, _unsupported_handler(sentence)) for method, path, sentence in _UNSUPPORTED_ROUTES],
+        *[web.route(method, f"/plugins/{{name:.+}}/{verb}", _plugin_not_found) for method, verb in _PLUGIN_ACTIONS],
+        web.delete("/plugins/{name:.+}", _plugin_not_found),
+        web.get("/plugins", _list_plugins),
     ]
 
 
-def _refuse(sentence: str) -> http.Handler:
+def _unsupported_handler(sentence: str) -> http.Handler:
     async def refuse(_: web.Request) -> web.StreamResponse:
         raise Unsupported(sentence)
 
     return refuse
 
 
-async def _plugins(_: web.Request) -> web.Response:
-    return http.answer([])
+async def _list_plugins(_: web.Request) -> web.Response:
+    return http.json_response([])
 
 
-async def _no_plugin(request: web.Request) -> web.Response:
+async def _plugin_not_found(request: web.Request) -> web.Response:
     name = request.match_info["name"]
     raise NotFound(f'plugin "{name}" not found', ("plugin", name))

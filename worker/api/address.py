@@ -6,25 +6,25 @@ from aiohttp import web
 
 from common import http
 from common.settings import Settings
-from worker.membership.addresses import joined
+from worker.membership.addresses import join_host_port
 from worker.membership.membership import Membership
 
-_ANY = ("0.0.0.0", "::")
+_WILDCARD_ADDRESSES = ("0.0.0.0", "::")
 
 
 def routes(settings: Settings, membership: Membership) -> list[web.RouteDef]:
     async def address(_: web.Request) -> web.Response:
         """`Host` is "" where it does not listen on TCP."""
-        return http.answer({"Host": reached_at(settings, membership)})
+        return http.json_response({"Host": advertised_tcp_host(settings, membership)})
 
     return [web.get("/shoal/v1/address", address, allow_head=False)]
 
 
-def reached_at(settings: Settings, membership: Membership) -> str:
+def advertised_tcp_host(settings: Settings, membership: Membership) -> str:
     for host in settings.hosts:
         name, _, port = host.removeprefix("tcp://").rpartition(":")
         if host.startswith("tcp://"):
             bound = name.strip("[]")
-            own = membership.info()["NodeAddr"] if bound in _ANY else bound
-            return f"tcp://{joined(next(iter(settings.tls_names), own), int(port))}"
+            own = membership.swarm_info()["NodeAddr"] if bound in _WILDCARD_ADDRESSES else bound
+            return f"tcp://{join_host_port(next(iter(settings.tls_names), own), int(port))}"
     return ""

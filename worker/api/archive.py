@@ -20,18 +20,18 @@ from common import http
 from common.errors import Conflict, InvalidArgument, NotFound
 from common.ids import hex_id
 from common.model.container import ContainerConfig
-from worker.api.uploads import upload
+from worker.api.uploads import stream_request_body
 from worker.build.changes import merge_config
 from worker.engine.container.container import Container
 from worker.engine.container.record import MountPoint
 from worker.images.jobs import run_job, stream_job
 from worker.node.node import Engine
-from worker.node.users import namespace_of
-from worker.runtime.users import lookup
+from worker.node.users import user_namespace_path
+from worker.runtime.users import resolve_user
 
 
 def routes(engine: Engine) -> list[web.RouteDef]:
-    files, whole = _Files(engine), _Whole(engine)
+    files, whole = _PathEndpoints(engine), _RootfsEndpoints(engine)
     return [
         web.head("/containers/{id}/archive", files.stat),
         web.get("/containers/{id}/archive", files.get, allow_head=False),
@@ -43,60 +43,65 @@ def routes(engine: Engine) -> list[web.RouteDef]:
     ]
 
 
-class _Removal(msgspec.Struct, frozen=True, rename="pascal"):
+class _RemovePathsRequest(msgspec.Struct, frozen=True, rename="pascal"):
     paths: list[str]
 
 
-class _Files:
+class _PathEndpoints:
     """Single paths inside a container, running or not."""
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
 
     async def stat(self, request: web.Request) -> web.Response:
-        container, path = self._target(request)
-        with _naming(request, container):
-            async with _view(self._engine, container) as view:
+        container, path = self._container_and_path(request)
+        with _annotate_not_found(request, container):
+            async with _container_root(self._engine, container) as view:
                 status = await run_job("stat", path=path, **view)
-        return web.Response(headers=_status_header(status))
+        return web.Response(headers=_path_stat_header(status))
 
     async def get(self, request: web.Request) -> web.StreamResponse:
-        container, path = self._target(request)
-        with _naming(request, container):
+        container, path = self._container_and_path(request)
+        with _annotate_not_found(request, container):
             async with (
-                _view(self._engine, container) as view,
-                stream_job("get", path=path, sparse=http.flag(request, "sparse"), **view) as (status, chunks),
+                _container_root(self._engine, container) as view,
+                stream_job("get", path=path, sparse=http.query_bool(request, "sparse"), **view) as (status, chunks),
             ):
-                return await http.stream(
-                    request, chunks, "application/x-tar", headers=_status_header(status), whole=True
+                return await http.stream_response(
+                    request, chunks, "application/x-tar", headers=_path_stat_header(status), whole=True
                 )
 
     async def put(self, request: web.Request) -> web.Response:
-        container, path = self._target(request)
-        keep = {"keep_kind": http.flag(request, "noOverwriteDirNonDir"), "keep_links": http.flag(request, "keepLinks")}
-        async with _view(self._engine, container) as view:
+        container, path = self._container_and_path(request)
+        keep = {
+            "keep_kind": http.query_bool(request, "noOverwriteDirNonDir"),
+            "keep_links": http.query_bool(request, "keepLinks"),
+        }
+        async with _container_root(self._engine, container) as view:
             owner = None
-            if http.flag(request, "copyUIDGID") and container.config.user:
-                user = await asyncio.to_thread(lookup, Path(view["root"]), container.config.user)
+            if http.query_bool(request, "copyUIDGID") and container.config.user:
+                user = await asyncio.to_thread(resolve_user, Path(view["root"]), container.config.user)
                 owner = (user.uid, user.gid)
-            with _naming(request, container):
-                await run_job("put", upload(request), frames=True, path=path, owner=owner, **keep, **view)
-        self._engine.events.publish("container", "extract-to-dir", container.id, {**container.attributes, "path": path})
-        return http.empty(200)
+            with _annotate_not_found(request, container):
+                await run_job("put", stream_request_body(request), frames=True, path=path, owner=owner, **keep, **view)
+        self._engine.events.publish(
+            "container", "extract-to-dir", container.id, {**container.event_attributes, "path": path}
+        )
+        return http.empty_response(200)
 
     async def remove(self, request: web.Request) -> web.Response:
         """Not in Docker's API, which can remove files of a running container only, by a program in it."""
         container = self._engine.containers.get(request.match_info["id"])
-        wanted = await http.body(request, _Removal)
+        wanted = await http.read_json(request, _RemovePathsRequest)
 
         async def paths() -> AsyncIterator[bytes]:
             yield msgspec.json.encode(wanted.paths)
 
-        async with _view(self._engine, container) as view:
+        async with _container_root(self._engine, container) as view:
             await run_job("remove", paths(), **view)
-        return http.empty()
+        return http.empty_response()
 
-    def _target(self, request: web.Request) -> tuple[Container, str]:
+    def _container_and_path(self, request: web.Request) -> tuple[Container, str]:
         container = self._engine.containers.get(request.match_info["id"])
         path = request.query.get("path", "")
         if not path or "\0" in path:
@@ -104,7 +109,7 @@ class _Files:
         return container, path
 
 
-class _Whole:
+class _RootfsEndpoints:
     """Whole root file systems."""
 
     def __init__(self, engine: Engine) -> None:
@@ -112,21 +117,21 @@ class _Whole:
 
     async def export(self, request: web.Request) -> web.StreamResponse:
         container = self._engine.containers.get(request.match_info["id"])
-        self._engine.events.publish("container", "export", container.id, container.attributes)
+        self._engine.events.publish("container", "export", container.id, container.event_attributes)
         async with aclosing(self._engine.images.export(container.id)) as chunks:
-            return await http.stream(request, chunks, "application/x-tar", whole=True)
+            return await http.stream_response(request, chunks, "application/x-tar", whole=True)
 
     async def changes(self, request: web.Request) -> web.Response:
         container = self._engine.containers.get(request.match_info["id"])
         found = await self._engine.images.changes(container.id)
-        return http.answer([{"Path": change.path, "Kind": change.kind} for change in found] or None)
+        return http.json_response([{"Path": change.path, "Kind": change.kind} for change in found] or None)
 
     async def commit(self, request: web.Request) -> web.Response:
         override = await _optional_config(request)
         container = self._engine.containers.get(request.query.get("container", ""))
         repository, tag = request.query.get("repo", ""), request.query.get("tag", "")
         config = merge_config(container.config, request.query.getall("changes", []), override)
-        async with _paused(self._engine, container, wanted=http.flag(request, "pause", True)):
+        async with _frozen(self._engine, container, wanted=http.query_bool(request, "pause", True)):
             image = await self._engine.images.commit(
                 container.id,
                 config,
@@ -134,24 +139,24 @@ class _Whole:
                 comment=request.query.get("comment", ""),
                 author=request.query.get("author", ""),
             )
-        attributes = {**container.attributes, "comment": request.query.get("comment", ""), "imageID": image.id}
+        attributes = {**container.event_attributes, "comment": request.query.get("comment", ""), "imageID": image.id}
         self._engine.events.publish("container", "commit", container.id, attributes)
-        return http.answer({"Id": image.id}, 201)
+        return http.json_response({"Id": image.id}, 201)
 
 
 async def _optional_config(request: web.Request) -> ContainerConfig | None:
     """Clients without an override send no body, or null."""
-    return None if (await request.read()).strip() in (b"", b"null") else await http.body(request, ContainerConfig)
+    return None if (await request.read()).strip() in (b"", b"null") else await http.read_json(request, ContainerConfig)
 
 
 @asynccontextmanager
-async def _paused(engine: Engine, container: Container, *, wanted: bool) -> AsyncIterator[None]:
+async def _frozen(engine: Engine, container: Container, *, wanted: bool) -> AsyncIterator[None]:
     """Its processes stand still meanwhile, so that no file is half written; not seen by users as paused."""
     if not (wanted and container.running) or container.paused:
         yield
         return
     async with container.lock:
-        stands = await _stands(engine, container)
+        stands = await _try_freeze(engine, container)
         try:
             yield
         finally:
@@ -160,7 +165,7 @@ async def _paused(engine: Engine, container: Container, *, wanted: bool) -> Asyn
                     await engine.runtime.resume(container.id)
 
 
-async def _stands(engine: Engine, container: Container) -> bool:
+async def _try_freeze(engine: Engine, container: Container) -> bool:
     """Whether it could be paused: one that ends just now writes no more."""
     if not container.running:
         return False
@@ -172,7 +177,7 @@ async def _stands(engine: Engine, container: Container) -> bool:
 
 
 @asynccontextmanager
-async def _view(engine: Engine, container: Container) -> AsyncIterator[dict[str, Any]]:
+async def _container_root(engine: Engine, container: Container) -> AsyncIterator[dict[str, Any]]:
     """How a child process reaches the container's files: through its first process, or mounted with its volumes.
 
     What is read stays until the end, even where the container is removed meanwhile.
@@ -181,7 +186,7 @@ async def _view(engine: Engine, container: Container) -> AsyncIterator[dict[str,
     binds: list[dict[str, Any]] = []
     taken: list[MountPoint] = []
     try:
-        async with engine.images.parts.roots.visit(container.id) as root:
+        async with engine.images.components.roots.temporary_mount(container.id) as root:
             for point in container.record.mounts:
                 if point.type in ("tmpfs", "image"):
                     continue
@@ -191,8 +196,8 @@ async def _view(engine: Engine, container: Container) -> AsyncIterator[dict[str,
                     source = str(await engine.volumes.acquire(point.name, user))
                 bind = {"source": source, "inside": point.subpath, "target": point.destination}
                 binds.append({**bind, "read_only": not point.rw})
-            users = namespace_of(engine.images.parts.roots.users_in(container.id))
-            with _seen_by(container) as seen:
+            users = user_namespace_path(engine.images.components.roots.mounted_user_namespace(container.id))
+            with _process_root(container) as seen:
                 if seen:
                     yield {"root": seen, "users": users}
                 else:
@@ -207,7 +212,7 @@ async def _view(engine: Engine, container: Container) -> AsyncIterator[dict[str,
 
 
 @contextmanager
-def _seen_by(container: Container) -> Iterator[str]:
+def _process_root(container: Container) -> Iterator[str]:
     """The root as the container's first process sees it, kept open: the process may end meanwhile. "" where there is none."""
     try:
         root = os.open(f"/proc/{container.pid}/root", os.O_PATH | os.O_CLOEXEC) if container.running else -1
@@ -221,7 +226,7 @@ def _seen_by(container: Container) -> Iterator[str]:
 
 
 @contextmanager
-def _naming(request: web.Request, container: Container) -> Iterator[None]:
+def _annotate_not_found(request: web.Request, container: Container) -> Iterator[None]:
     """A path that is not there is reported with its container, by the name that the client has for it."""
     try:
         yield
@@ -231,5 +236,5 @@ def _naming(request: web.Request, container: Container) -> Iterator[None]:
         ) from None
 
 
-def _status_header(status: dict[str, Any]) -> dict[str, str]:
+def _path_stat_header(status: dict[str, Any]) -> dict[str, str]:
     return {"X-Docker-Container-Path-Stat": base64.b64encode(msgspec.json.encode(status)).decode()}

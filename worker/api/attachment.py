@@ -17,14 +17,21 @@ from pathlib import Path
 from typing import Protocol
 
 from common.errors import InvalidArgument
-from worker.runtime.base import Streams
-from worker.runtime.spool import Overflow, Spool
+from worker.runtime.base import StdioStreams
+from worker.runtime.spool import Spool, SpoolOverflow
 
-DEFAULT = "ctrl-p,ctrl-q"  # the key strokes that end an attachment and leave the process running
-_CONTROL = {chr(code + 96): code for code in range(1, 27)} | {"@": 0, "[": 27, "\\": 28, "]": 29, "^": 30, "_": 31}
+DEFAULT_DETACH_KEYS = "ctrl-p,ctrl-q"  # the key strokes that end an attachment and leave the process running
+_CONTROL_CODES = {chr(code + 96): code for code in range(1, 27)} | {
+    "@": 0,
+    "[": 27,
+    "\\": 28,
+    "]": 29,
+    "^": 30,
+    "_": 31,
+}
 
 
-class Client(Protocol):
+class AttachClient(Protocol):
     """The other end: worker.api.http.Hijacked, or a web socket."""
 
     async def read(self) -> bytes:
@@ -32,10 +39,10 @@ class Client(Protocol):
 
     async def send(self, data: bytes) -> None: ...
 
-    async def frame(self, stream: int, data: bytes) -> None: ...
+    async def send_frame(self, stream: int, data: bytes) -> None: ...
 
 
-class Ending(Enum):
+class AttachOutcome(Enum):
     """Why an attachment is over."""
 
     ENDED = auto()  # the process closed its output, all of it was sent
@@ -45,7 +52,7 @@ class Ending(Enum):
 
 
 @dataclass(frozen=True)
-class Wishes:
+class AttachOptions:
     """What the client asked for. `half_close`: the end of its input is the end of the process's stdin."""
 
     multiplexed: bool
@@ -58,22 +65,22 @@ class Wishes:
 class Attachment:
     """`run()` once; the streams are closed afterwards. `spool` is the folder for what slow clients have not fetched."""
 
-    def __init__(self, client: Client, streams: Streams, wishes: Wishes, spool: Path) -> None:
+    def __init__(self, client: AttachClient, streams: StdioStreams, wishes: AttachOptions, spool: Path) -> None:
         self._client = client
         self._streams = streams
-        self._wishes = wishes
+        self._options = wishes
         self._spool = Spool(spool)
-        self._over: asyncio.Future[Ending] = asyncio.get_running_loop().create_future()
+        self._outcome: asyncio.Future[AttachOutcome] = asyncio.get_running_loop().create_future()
 
-    async def run(self, connection: int | None = None) -> Ending:
+    async def run(self, connection: int | None = None) -> AttachOutcome:
         """`connection` is the client's socket, where its going away can be seen there."""
         try:
-            with hang_up(connection, lambda: self._end(Ending.GONE)):
+            with watch_hangup(connection, lambda: self._finish(AttachOutcome.GONE)):
                 async with asyncio.TaskGroup() as group:
-                    tasks = [group.create_task(self._drain()), group.create_task(self._send())]
-                    if self._wishes.stdin:
-                        tasks.append(group.create_task(self._input()))
-                    ending = await self._over
+                    tasks = [group.create_task(self._spool_output()), group.create_task(self._send_output())]
+                    if self._options.stdin:
+                        tasks.append(group.create_task(self._copy_input()))
+                    ending = await self._outcome
                     for task in tasks:
                         task.cancel()
             return ending
@@ -81,51 +88,51 @@ class Attachment:
             self._spool.close()
             self._streams.close()
 
-    def _end(self, ending: Ending) -> None:
-        if not self._over.done():
-            self._over.set_result(ending)
+    def _finish(self, ending: AttachOutcome) -> None:
+        if not self._outcome.done():
+            self._outcome.set_result(ending)
 
-    async def _drain(self) -> None:
+    async def _spool_output(self) -> None:
         try:
             while (piece := await self._streams.read()) is not None:
-                if piece[0] in self._wishes.outputs:
+                if piece[0] in self._options.outputs:
                     self._spool.put(*piece)
-            self._spool.end()
-        except Overflow:
-            self._end(Ending.SLOW)
+            self._spool.write_eof()
+        except SpoolOverflow:
+            self._finish(AttachOutcome.SLOW)
 
-    async def _send(self) -> None:
+    async def _send_output(self) -> None:
         try:
             while (piece := await self._spool.get()) is not None:
-                await (self._client.frame(*piece) if self._wishes.multiplexed else self._client.send(piece[1]))
-            self._end(Ending.ENDED)
+                await (self._client.send_frame(*piece) if self._options.multiplexed else self._client.send(piece[1]))
+            self._finish(AttachOutcome.ENDED)
         except ConnectionError:
-            self._end(Ending.GONE)
+            self._finish(AttachOutcome.GONE)
 
-    async def _input(self) -> None:
+    async def _copy_input(self) -> None:
         """The client's input to the process. Its end is no end of the attachment: output goes on."""
-        keys = DetachFilter(self._wishes.keys) if self._wishes.keys else None
+        keys = DetachFilter(self._options.keys) if self._options.keys else None
         try:
             while data := await self._client.read():
                 passed, detached = keys.feed(data) if keys else (data, False)
-                await self._pass_on(passed)
+                await self._write_stdin(passed)
                 if detached:
-                    self._end(Ending.DETACHED)
+                    self._finish(AttachOutcome.DETACHED)
                     return
         except ConnectionError:
-            self._end(Ending.GONE)
+            self._finish(AttachOutcome.GONE)
             return
-        if self._wishes.half_close:
+        if self._options.half_close:
             self._streams.close_stdin()
 
-    async def _pass_on(self, data: bytes) -> None:
+    async def _write_stdin(self, data: bytes) -> None:
         """Write to stdin. Where the process has ended, what is left of its output is still sent."""
         with contextlib.suppress(ConnectionError):
             await self._streams.write(data)
 
 
 @contextmanager
-def hang_up(connection: int | None, callback: Callable[[], None]) -> Iterator[None]:
+def watch_hangup(connection: int | None, callback: Callable[[], None]) -> Iterator[None]:
     """Call `callback` when the socket's other end is closed for good (a half-closed one is not)."""
     if connection is None:
         yield
@@ -134,22 +141,24 @@ def hang_up(connection: int | None, callback: Callable[[], None]) -> Iterator[No
     with select.epoll() as poll:
         poll.register(connection, 0)  # a hang-up is always told
 
-        def hung_up() -> None:
+        def on_hangup() -> None:
             loop.remove_reader(poll.fileno())
             callback()
 
-        loop.add_reader(poll.fileno(), hung_up)
+        loop.add_reader(poll.fileno(), on_hangup)
         try:
             yield
         finally:
             loop.remove_reader(poll.fileno())
 
 
-def parse_keys(text: str) -> bytes:
+def parse_detach_keys(text: str) -> bytes:
     """The bytes of "ctrl-p,ctrl-q" or "a,b". Raises InvalidArgument with Docker's words."""
     keys = bytearray()
     for key in text.split(","):
-        control = 127 if key == "DEL" else _CONTROL.get(key.removeprefix("ctrl-")) if key.startswith("ctrl-") else None
+        control = (
+            127 if key == "DEL" else _CONTROL_CODES.get(key.removeprefix("ctrl-")) if key.startswith("ctrl-") else None
+        )
         if control is not None:
             keys.append(control)
         elif len(key) == 1 and key.isascii():

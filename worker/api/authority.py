@@ -8,7 +8,7 @@ from worker.node.node import Engine
 
 
 def routes(engine: Engine) -> list[web.RouteDef]:
-    async def authority(_: web.Request) -> web.Response:
-        return web.Response(text=engine.networks.web.authority.certificate, content_type="application/x-pem-file")
+    async def get_ca_certificate(_: web.Request) -> web.Response:
+        return web.Response(text=engine.networks.web.local_ca.certificate, content_type="application/x-pem-file")
 
-    return [web.get("/shoal/v1/web/authority", authority, allow_head=False)]
+    return [web.get("/shoal/v1/web/authority", get_ca_certificate, allow_head=False)]

@@ -10,14 +10,14 @@ from aiohttp import web
 from common import http
 from common.model import Target
 from common.model.base import EngineSpec
-from worker.api.registries import messages
-from worker.backups.backups import Backups, Place
+from worker.api.registries import stream_json_messages
+from worker.backups.backups import BackupOperations, TargetRef
 
-PATH = "/shoal/v1/volumes"
-Messages = AsyncGenerator[dict[str, Any], None]
+VOLUMES_PATH = "/shoal/v1/volumes"
+ProgressMessages = AsyncGenerator[dict[str, Any], None]
 
 
-class Request(EngineSpec, frozen=True, kw_only=True, omit_defaults=True):
+class BackupRequestBase(EngineSpec, frozen=True, kw_only=True, omit_defaults=True):
     """`target`: a folder, an address of restic's, or the name of one; of a backup also empty, for that of the volume's plan. `key`: of a
     repository that this node does not know yet. `on`: the node that does the work. `account`: the target as another node knows it."""
 
@@ -27,21 +27,21 @@ class Request(EngineSpec, frozen=True, kw_only=True, omit_defaults=True):
     account: Target | None = None
 
     @property
-    def place(self) -> Place:
+    def resolved_target(self) -> TargetRef:
         return self.account or self.target
 
 
-class BackupRequest(Request, frozen=True, kw_only=True):
+class BackupRequest(BackupRequestBase, frozen=True, kw_only=True):
     volume: str
 
 
-class SnapshotsRequest(Request, frozen=True, kw_only=True):
+class SnapshotsRequest(BackupRequestBase, frozen=True, kw_only=True):
     """`volume`: "" for all."""
 
     volume: str = ""
 
 
-class RestoreRequest(Request, frozen=True, kw_only=True):
+class RestoreRequest(BackupRequestBase, frozen=True, kw_only=True):
     """`to`: the new volume's name, if not the old one. `at`: a time as `since` of logs. `node`: whose snapshots, the beginning of an id.
     `set_aside`: a volume of that name gets another one."""
 
@@ -52,37 +52,37 @@ class RestoreRequest(Request, frozen=True, kw_only=True):
     set_aside: bool = False
 
 
-class CheckRequest(Request, frozen=True, kw_only=True):
+class CheckRequest(BackupRequestBase, frozen=True, kw_only=True):
     """`data`: read all data, too."""
 
     data: bool = False
 
 
-class Worker(Protocol):
+class BackupExecutor(Protocol):
     """Who does what users ask for: this node, or the one with the volume."""
 
-    def back_up(self, asked: BackupRequest) -> Messages: ...
+    def back_up(self, asked: BackupRequest) -> ProgressMessages: ...
 
-    def restore(self, asked: RestoreRequest) -> Messages: ...
+    def restore(self, asked: RestoreRequest) -> ProgressMessages: ...
 
-    def check(self, asked: CheckRequest) -> Messages: ...
+    def check(self, asked: CheckRequest) -> ProgressMessages: ...
 
     async def snapshots(self, asked: SnapshotsRequest) -> Any: ...
 
 
-class Here:
+class LocalBackupExecutor:
     """This node, for its own users."""
 
-    def __init__(self, backups: Backups) -> None:
+    def __init__(self, backups: BackupOperations) -> None:
         self._backups = backups
 
-    def back_up(self, asked: BackupRequest) -> Messages:
-        return self._backups.back_up(asked.volume, asked.place, asked.key)
+    def back_up(self, asked: BackupRequest) -> ProgressMessages:
+        return self._backups.back_up(asked.volume, asked.resolved_target, asked.key)
 
-    def restore(self, asked: RestoreRequest) -> Messages:
+    def restore(self, asked: RestoreRequest) -> ProgressMessages:
         return self._backups.restore(
             asked.volume,
-            asked.place,
+            asked.resolved_target,
             to=asked.to,
             at=asked.at,
             node=asked.node,
@@ -90,32 +90,32 @@ class Here:
             set_aside=asked.set_aside,
         )
 
-    def check(self, asked: CheckRequest) -> Messages:
-        return self._backups.check(asked.place, data=asked.data, key=asked.key)
+    def check(self, asked: CheckRequest) -> ProgressMessages:
+        return self._backups.check(asked.resolved_target, data=asked.data, key=asked.key)
 
     async def snapshots(self, asked: SnapshotsRequest) -> Any:
-        return await self._backups.snapshots(asked.place, asked.volume, asked.key)
+        return await self._backups.list_snapshots(asked.resolved_target, asked.volume, asked.key)
 
 
-def work_routes(worker: Worker) -> list[web.RouteDef]:
+def backup_routes(worker: BackupExecutor) -> list[web.RouteDef]:
     """Progress comes as JSON lines, like a pull's."""
 
     async def back_up(request: web.Request) -> web.StreamResponse:
-        return await messages(request, worker.back_up(await http.body(request, BackupRequest)))
+        return await stream_json_messages(request, worker.back_up(await http.read_json(request, BackupRequest)))
 
     async def snapshots(request: web.Request) -> web.Response:
         """A POST, because an address may hold a password."""
-        return http.answer(await worker.snapshots(await http.body(request, SnapshotsRequest)))
+        return http.json_response(await worker.snapshots(await http.read_json(request, SnapshotsRequest)))
 
     async def restore(request: web.Request) -> web.StreamResponse:
-        return await messages(request, worker.restore(await http.body(request, RestoreRequest)))
+        return await stream_json_messages(request, worker.restore(await http.read_json(request, RestoreRequest)))
 
     async def check(request: web.Request) -> web.StreamResponse:
-        return await messages(request, worker.check(await http.body(request, CheckRequest)))
+        return await stream_json_messages(request, worker.check(await http.read_json(request, CheckRequest)))
 
     return [
-        web.post(f"{PATH}/backup", back_up),
-        web.post(f"{PATH}/snapshots", snapshots),
-        web.post(f"{PATH}/restore", restore),
-        web.post(f"{PATH}/check", check),
+        web.post(f"{VOLUMES_PATH}/backup", back_up),
+        web.post(f"{VOLUMES_PATH}/snapshots", snapshots),
+        web.post(f"{VOLUMES_PATH}/restore", restore),
+        web.post(f"{VOLUMES_PATH}/check", check),
     ]

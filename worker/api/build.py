@@ -21,64 +21,69 @@ from common.gitsource import parse_git
 from common.model.container import Resources
 from common.model.shared import Ulimit
 from common.parse import parse_json
-from worker.api.agents import PATH as AGENT
-from worker.api.agents import Agents
-from worker.api.buildids import UPLOAD, BuildIds
-from worker.api.buildkit import BuildKit
-from worker.api.registries import failing_late, line
-from worker.api.uploads import upload
-from worker.build.base import BuildClient, BuildContext, BuildFailed, BuildRequest, GivenClient
+from worker.api.agents import AGENT_PATH as AGENT
+from worker.api.agents import SshAgentBroker
+from worker.api.buildids import UPLOAD_REQUEST, BuildTracker
+from worker.api.buildkit import BuildKitEndpoints
+from worker.api.registries import json_line, with_error_line
+from worker.api.uploads import stream_request_body
+from worker.build.base import BuildClient, BuildContext, BuildFailed, BuildRequest, StaticBuildClient
 from worker.node.node import Engine
 
 if TYPE_CHECKING:
-    from worker.api.buildstream import ClassicStream, EventStream, TraceStream
-    from worker.build.archives import Archives
-    from worker.build.helpers import Helpers
-    from worker.build.leftovers import Leftovers
+    from worker.api.buildstream import ClassicFormatter, RawEventFormatter, TraceFormatter
+    from worker.build.archives import ArchiveContexts
+    from worker.build.helpers import HelperPool
+    from worker.build.leftovers import IntermediateContainers
     from worker.buildkit.exports import Export
-    from worker.buildkit.progress import Board
-    from worker.distribution.progress import Progress
+    from worker.buildkit.progress import StatusBuffer
+    from worker.distribution.progress import ProgressReporter
 
 T = TypeVar("T")
-SESSION = "client-session"  # in the place of a remote context's address
-SECRETS = "X-Shoal-Build-Secrets"
-EVENTS = "X-Shoal-Events"  # asks for the builder's own events instead of the classic builder's lines
-_BACKLOG = 20_000  # messages that a slow client may leave unread before output is left out
-_NUMBERS = {"memory": "memory", "memswap": "memory_swap", "cpushares": "cpu_shares", "cpuperiod": "cpu_period"}
-_NUMBERS |= {"cpuquota": "cpu_quota"}
-_IGNORED = ("version", "session", "buildid", "isolation")
-_KNOWN = {
+REMOTE_SESSION = "client-session"  # in the place of a remote context's address
+SECRETS_HEADER = "X-Shoal-Build-Secrets"
+EVENTS_HEADER = "X-Shoal-Events"  # asks for the builder's own events instead of the classic builder's lines
+_MAX_PENDING_MESSAGES = 20_000  # messages that a slow client may leave unread before output is left out
+_RESOURCE_PARAMETERS = {
+    "memory": "memory",
+    "memswap": "memory_swap",
+    "cpushares": "cpu_shares",
+    "cpuperiod": "cpu_period",
+}
+_RESOURCE_PARAMETERS |= {"cpuquota": "cpu_quota"}
+_IGNORED_PARAMETERS = ("version", "session", "buildid", "isolation")
+_KNOWN_PARAMETERS = {
     "dockerfile", "t", "extrahosts", "remote", "q", "nocache", "nocachefilter", "cachefrom", "pull", "cpusetcpus", "cpusetmems",
     "buildargs", "shmsize", "squash", "labels", "networkmode", "platform", "target", "outputs", "ulimits",
-    "cgroupparent", "securityopt", "contexts", "folder", "ssh", "rm", "forcerm", *_NUMBERS, *_IGNORED,
+    "cgroupparent", "securityopt", "contexts", "folder", "ssh", "rm", "forcerm", *_RESOURCE_PARAMETERS, *_IGNORED_PARAMETERS,
 }  # fmt: skip
 
 
-class Output(msgspec.Struct, frozen=True, rename="pascal"):
+class BuildOutputSpec(msgspec.Struct, frozen=True, rename="pascal"):
     type: str = ""
     attrs: dict[str, str] = {}
 
 
-class _Means(NamedTuple):
+class _LoadResources(NamedTuple):
     """With which a build's context is had: `folder` is the build's own, and `stack` ends with the build."""
 
     client: BuildClient
     folder: Path
-    board: Board | None
-    helpers: Helpers
+    board: StatusBuffer | None
+    helpers: HelperPool
     stack: AsyncExitStack
 
 
-Loaded = tuple[BuildRequest, BuildContext]  # the request with its Dockerfile
-Load = Callable[[web.Request, BuildRequest, _Means], Awaitable[Loaded]]
+LoadedBuild = tuple[BuildRequest, BuildContext]  # the request with its Dockerfile
+ContextLoader = Callable[[web.Request, BuildRequest, _LoadResources], Awaitable[LoadedBuild]]
 
 
 def routes(engine: Engine) -> list[web.RouteDef]:
-    buildkit = BuildKit(engine)
-    handlers = _Builds(engine, buildkit)
+    buildkit = BuildKitEndpoints(engine)
+    handlers = _BuildEndpoints(engine, buildkit)
     return [
         web.post("/build", handlers.build),
-        web.post(listing.PATH, handlers.build_listed),
+        web.post(listing.BUILD_PATH, handlers.build_from_listing),
         web.post("/build/cancel", handlers.cancel),
         web.post("/build/prune", handlers.prune),
         web.post(AGENT, handlers.agents.offer),
@@ -86,238 +91,253 @@ def routes(engine: Engine) -> list[web.RouteDef]:
     ]
 
 
-class _Builds:
-    def __init__(self, engine: Engine, buildkit: BuildKit) -> None:
+class _BuildEndpoints:
+    def __init__(self, engine: Engine, buildkit: BuildKitEndpoints) -> None:
         self._engine = engine
         self._buildkit = buildkit
-        self._ids = BuildIds()
-        self.agents = Agents()
+        self._tracker = BuildTracker()
+        self.agents = SshAgentBroker()
 
     async def build(self, request: web.Request) -> web.StreamResponse:
         """Messages as JSON lines. What fails before the first is an HTTP error, later it is a message."""
         kind, _, id = request.query.get("buildid", "").rpartition(":")
-        if kind == UPLOAD:
-            await self._ids.offer(id, request)
-            return http.empty(200)
-        return await self._answer(request, self._fetched)
+        if kind == UPLOAD_REQUEST:
+            await self._tracker.offer_context(id, request)
+            return http.empty_response(200)
+        return await self._stream_build(request, self._load_context)
 
-    async def build_listed(self, request: web.Request) -> web.StreamResponse:
+    async def build_from_listing(self, request: web.Request) -> web.StreamResponse:
         """The same of a folder that is kept here from build to build. 409 names the files whose contents must come along."""
-        from worker.build.mirrors import Lacking
+        from worker.build.mirrors import ContentsMissing
 
         try:
-            return await self._answer(request, self._listed)
-        except Lacking as lacking:
-            return http.answer({"message": lacking.message, "Wanted": lacking.numbers}, lacking.status)
+            return await self._stream_build(request, self._load_from_listing)
+        except ContentsMissing as lacking:
+            return http.json_response({"message": lacking.message, "Wanted": lacking.file_indexes}, lacking.status)
 
-    async def _answer(self, request: web.Request, load: Load) -> web.StreamResponse:
-        wanted = _request(request)
-        client = await self._client(request)
-        lines = self._lines(request, wanted, client, load)
+    async def _stream_build(self, request: web.Request, load: ContextLoader) -> web.StreamResponse:
+        wanted = _parse_build_request(request)
+        client = await self._build_client(request)
+        lines = self._run_build(request, wanted, client, load)
         async with aclosing(lines):
             async with http.while_connected(request):
                 first = await anext(lines, b"")
-            return await http.stream(request, failing_late(first, lines, _detail), whole=True)
+            return await http.stream_response(request, with_error_line(first, lines, _error_detail), whole=True)
 
     async def cancel(self, request: web.Request) -> web.Response:
         if not (id := request.query.get("id")):
             raise InvalidArgument("the build's id is missing: give it as id=…")
-        self._ids.cancel(id)
-        return http.empty(200)
+        self._tracker.cancel(id)
+        return http.empty_response(200)
 
-    async def _client(self, request: web.Request) -> BuildClient:
+    async def _build_client(self, request: web.Request) -> BuildClient:
         """Who has secrets and accounts: BuildKit's session, or the request's headers. Raises Unavailable, InvalidArgument."""
-        if _traced(request) and (id := request.query.get("session")):
-            return await self._buildkit.frontend.session_of(id)
-        return _HeaderClient(request, _secrets(request), self.agents)
+        if _wants_buildkit_trace(request) and (id := request.query.get("session")):
+            return await self._buildkit.frontend.get_session(id)
+        return _HeaderClient(request, _parse_secrets(request), self.agents)
 
-    async def _lines(
-        self, request: web.Request, wanted: BuildRequest, client: BuildClient, load: Load
+    async def _run_build(
+        self, request: web.Request, wanted: BuildRequest, client: BuildClient, load: ContextLoader
     ) -> AsyncGenerator[bytes, None]:
-        from worker.distribution.progress import told
+        from worker.distribution.progress import stream_progress
 
         async with AsyncExitStack() as stack:
-            helpers = await stack.enter_async_context(self._engine.builder.helpers())
+            helpers = await stack.enter_async_context(self._engine.builder.helper_pool())
             folder = await stack.enter_async_context(self._engine.builder.workspace())
-            board = _board(request)
-            wanted, context = await load(request, wanted, _Means(client, folder, board, helpers, stack))
-            if further := _json(request.query.get("contexts"), dict[str, str], {}):
+            board = _create_trace_state(request)
+            wanted, context = await load(request, wanted, _LoadResources(client, folder, board, helpers, stack))
+            if further := _parse_optional_json(request.query.get("contexts"), dict[str, str], {}):
                 sent = folder if context.identity else context.folder  # nothing is taken out of a folder that is kept
-                wanted = await self._with(further, wanted, sent, client, helpers, stack)
-            files = [export for export in _exports(request) if export.kind != "moby"]
+                wanted = await self._add_named_contexts(further, wanted, sent, client, helpers, stack)
+            files = [export for export in _parse_exports(request) if export.kind != "moby"]
             if files:  # instead of an image with a name
                 wanted = msgspec.structs.replace(wanted, tags=())
-            quiet = http.flag(request, "q")
+            quiet = http.query_bool(request, "q")
 
-            leftovers = self._leftovers(request)
+            leftovers = self._intermediate_containers(request)
 
-            async def work(progress: Progress) -> None:
-                watch = _watch(request, progress, board, leftovers, quiet=quiet)
-                async with self._ids.running(request.query.get("buildid", "")):
+            async def run_and_export(progress: ProgressReporter) -> None:
+                watch = _create_formatter(request, progress, board, leftovers, quiet=quiet)
+                async with self._tracker.track(request.query.get("buildid", "")):
                     image = await self._engine.builder.build(wanted, context, watch, client, helpers, leftovers)
                 for export in files:
                     await self._buildkit.send_files(client, board, export, image)
-                watch.built(image, wanted.tags)
+                watch.report_result(image, wanted.tags)
                 if quiet:
                     progress.put({"stream": f"{image}\n"})
 
-            messages = await stack.enter_async_context(aclosing(told(work)))
+            messages = await stack.enter_async_context(aclosing(stream_progress(run_and_export)))
             async for message in messages:
-                yield line(**message)
+                yield json_line(**message)
 
-    def _leftovers(self, request: web.Request) -> Leftovers | None:
+    def _intermediate_containers(self, request: web.Request) -> IntermediateContainers | None:
         """Only clients of Docker's classic builder know of containers that are left."""
         if not _is_classic(request):
             return None
-        from worker.build.leftovers import Leftovers
+        from worker.build.leftovers import IntermediateContainers
 
-        every = http.flag(request, "forcerm")
-        succeeded = not (every or http.flag(request, "rm", default=True))
-        return Leftovers(self._engine.containers, succeeded=succeeded, failed=not every)
+        every = http.query_bool(request, "forcerm")
+        succeeded = not (every or http.query_bool(request, "rm", default=True))
+        return IntermediateContainers(self._engine.containers, succeeded=succeeded, failed=not every)
 
-    async def _fetched(self, request: web.Request, wanted: BuildRequest, means: _Means) -> Loaded:
+    async def _load_context(self, request: web.Request, wanted: BuildRequest, means: _LoadResources) -> LoadedBuild:
         """The context from where `remote` says it is."""
-        if request.query.get("remote") == SESSION:
-            return await self._from_session(wanted, means)
-        if request.query.get("remote") == UPLOAD:
-            async with self._ids.offered(request.query.get("buildid", "")) as other:
-                return await self._take(other, wanted, means)
-        return await self._take(request, wanted, means)
+        if request.query.get("remote") == REMOTE_SESSION:
+            return await self._load_from_session(wanted, means)
+        if request.query.get("remote") == UPLOAD_REQUEST:
+            async with self._tracker.claim_context(request.query.get("buildid", "")) as other:
+                return await self._load_from_request(other, wanted, means)
+        return await self._load_from_request(request, wanted, means)
 
-    async def _listed(self, request: web.Request, wanted: BuildRequest, means: _Means) -> Loaded:
+    async def _load_from_listing(
+        self, request: web.Request, wanted: BuildRequest, means: _LoadResources
+    ) -> LoadedBuild:
         """Raises Lacking."""
-        from worker.build.contexts import leading_dockerfile
-        from worker.build.mirrors import update
+        from worker.build.contexts import split_leading_dockerfile
+        from worker.build.mirrors import update_mirror
 
         if not (name := request.query.get("folder")):
             raise InvalidArgument("the name of the client's folder is missing: give it as folder=…")
-        text, transfer = await leading_dockerfile(upload(request), wanted.dockerfile_name)
-        folder = await means.stack.enter_async_context(self._engine.builder.kept_folder(name))
-        return msgspec.structs.replace(wanted, dockerfile=text), await update(means.helpers, folder, "shoal", transfer)
+        text, transfer = await split_leading_dockerfile(stream_request_body(request), wanted.dockerfile_name)
+        folder = await means.stack.enter_async_context(self._engine.builder.persistent_workspace(name))
+        return msgspec.structs.replace(wanted, dockerfile=text), await update_mirror(
+            means.helpers, folder, "shoal", transfer
+        )
 
-    async def _take(self, request: web.Request, wanted: BuildRequest, means: _Means) -> Loaded:
+    async def _load_from_request(
+        self, request: web.Request, wanted: BuildRequest, means: _LoadResources
+    ) -> LoadedBuild:
         """Fetch or unpack the context, and read the Dockerfile in it."""
-        from worker.build.contexts import fetch_remote, read_dockerfile, take
-        from worker.build.gitclone import clone
+        from worker.build.contexts import fetch_remote, read_dockerfile, receive_context
+        from worker.build.gitclone import clone_source
 
         remote, folder = request.query.get("remote", ""), means.folder
-        name, room = wanted.dockerfile_name, self._engine.images.parts.layout.free_bytes()
-        body = fetch_remote(remote) if remote else upload(request)
+        name, room = wanted.dockerfile_name, self._engine.images.components.layout.free_bytes()
+        body = fetch_remote(remote) if remote else stream_request_body(request)
         if source := parse_git(remote):
-            context = BuildContext(folder=await clone(source, folder, means.client))
+            context = BuildContext(folder=await clone_source(source, folder, means.client))
             text = read_dockerfile(context.folder, name)
         elif request.query.get("contexts"):  # their folders are taken out of the archive's
-            text, context = await take(body, folder, name, means.helpers, room), BuildContext(folder=folder)
+            text, context = await receive_context(body, folder, name, means.helpers, room), BuildContext(folder=folder)
         else:
-            text, context = await self._archives.take(body, folder, name, means.helpers, room)
+            text, context = await self._archives.receive(body, folder, name, means.helpers, room)
         return msgspec.structs.replace(wanted, dockerfile=text), context
 
     @cached_property
-    def _archives(self) -> Archives:
-        from worker.build.archives import Archives
+    def _archives(self) -> ArchiveContexts:
+        from worker.build.archives import ArchiveContexts
 
-        return Archives()
+        return ArchiveContexts()
 
-    async def _with(
+    async def _add_named_contexts(
         self,
         given: dict[str, str],
         wanted: BuildRequest,
         sent: Path,
         client: BuildClient,
-        helpers: Helpers,
+        helpers: HelperPool,
         stack: AsyncExitStack,
     ) -> BuildRequest:
         """The request with its further contexts."""
-        from worker.build.contexts import further
+        from worker.build.contexts import resolve_named_contexts
 
         apart = await stack.enter_async_context(self._engine.builder.workspace())
-        room = self._engine.images.parts.layout.free_bytes()
-        contexts = await further(given, sent, apart, client, helpers, room)
+        room = self._engine.images.components.layout.free_bytes()
+        contexts = await resolve_named_contexts(given, sent, apart, client, helpers, room)
         return msgspec.structs.replace(wanted, contexts=contexts)
 
-    async def _from_session(self, wanted: BuildRequest, means: _Means) -> Loaded:
+    async def _load_from_session(self, wanted: BuildRequest, means: _LoadResources) -> LoadedBuild:
         """The same from the client's directories."""
-        from worker.buildkit.attributes import Wishes
+        from worker.buildkit.attributes import FrontendOptions
         from worker.buildkit.session import BuildSession
-        from worker.buildkit.sources import Sources
+        from worker.buildkit.sources import SourceFetcher
 
         client, folder, board, helpers, stack = means
         if board is None or not isinstance(client, BuildSession):
-            raise InvalidArgument(f"remote={SESSION} needs version=2, and session=ID of a session that is open")
+            raise InvalidArgument(f"remote={REMOTE_SESSION} needs version=2, and session=ID of a session that is open")
 
-        async def kept(name: str) -> Path:
-            return await stack.enter_async_context(self._engine.builder.kept_folder(name))
+        async def open_cached_dir(name: str) -> Path:
+            return await stack.enter_async_context(self._engine.builder.persistent_workspace(name))
 
-        room = self._engine.images.parts.layout.free_bytes()
-        wishes = Wishes(request=wanted, filename=wanted.dockerfile_name)
-        return await Sources(client, folder, kept, board, helpers, room).load(wishes)
+        room = self._engine.images.components.layout.free_bytes()
+        wishes = FrontendOptions(request=wanted, filename=wanted.dockerfile_name)
+        return await SourceFetcher(client, folder, open_cached_dir, board, helpers, room).load(wishes)
 
     async def prune(self, request: web.Request) -> web.Response:
-        from worker.build.pruning import FILTERS
+        from worker.build.pruning import CACHE_FILTERS
 
-        filters = Filters.parse(request.query.get("filters"), (*FILTERS, "label", "label!"))
-        keep = max(http.number(request, name) or 0 for name in ("keep-storage", "reserved-space", "max-used-space"))
-        free = http.number(request, "min-free-space") or 0
-        found = await self._engine.builder.cache.prune(filters, every=http.flag(request, "all"), keep=keep, free=free)
+        filters = Filters.parse(request.query.get("filters"), (*CACHE_FILTERS, "label", "label!"))
+        keep = max(http.query_int(request, name) or 0 for name in ("keep-storage", "reserved-space", "max-used-space"))
+        free = http.query_int(request, "min-free-space") or 0
+        found = await self._engine.builder.cache.prune(
+            filters, every=http.query_bool(request, "all"), keep=keep, free=free
+        )
         self._engine.events.publish("builder", "prune", "", {"reclaimed": str(found["SpaceReclaimed"])})
-        return http.answer(found)
+        return http.json_response(found)
 
 
-def _traced(request: web.Request) -> bool:
+def _wants_buildkit_trace(request: web.Request) -> bool:
     """Whether the client wants BuildKit's messages."""
     return request.query.get("version") == "2"
 
 
 def _is_classic(request: web.Request) -> bool:
     """Whether the client knows Docker's classic builder."""
-    return not (_traced(request) or EVENTS in request.headers)
+    return not (_wants_buildkit_trace(request) or EVENTS_HEADER in request.headers)
 
 
-def _exports(request: web.Request) -> Sequence[Export]:
+def _parse_exports(request: web.Request) -> Sequence[Export]:
     """Raises InvalidArgument, Unsupported."""
-    if not (outputs := _json(request.query.get("outputs"), list[Output], [])):
+    if not (outputs := _parse_optional_json(request.query.get("outputs"), list[BuildOutputSpec], [])):
         return ()
-    from worker.buildkit.exports import exports
+    from worker.buildkit.exports import parse_exporters
     from worker.buildkit.messages import Typed
 
-    return exports([Typed(type=one.type, attrs=one.attrs) for one in outputs if one.type])
+    return parse_exporters([Typed(type=one.type, attrs=one.attrs) for one in outputs if one.type])
 
 
-def _board(request: web.Request) -> Board | None:
-    if not _traced(request):
+def _create_trace_state(request: web.Request) -> StatusBuffer | None:
+    if not _wants_buildkit_trace(request):
         return None
-    from worker.buildkit.progress import Board
+    from worker.buildkit.progress import StatusBuffer
 
-    return Board()
+    return StatusBuffer()
 
 
-def _watch(
-    request: web.Request, progress: Progress, board: Board | None, leftovers: Leftovers | None, *, quiet: bool
-) -> ClassicStream | EventStream | TraceStream:
+def _create_formatter(
+    request: web.Request,
+    progress: ProgressReporter,
+    board: StatusBuffer | None,
+    leftovers: IntermediateContainers | None,
+    *,
+    quiet: bool,
+) -> ClassicFormatter | RawEventFormatter | TraceFormatter:
     """The build's story in the words that the client asks for."""
-    from worker.api.buildstream import ClassicStream, EventStream, TraceStream
+    from worker.api.buildstream import ClassicFormatter, RawEventFormatter, TraceFormatter
 
     if board is not None:
-        return TraceStream(board, progress, quiet=quiet)
+        return TraceFormatter(board, progress, quiet=quiet)
 
-    def say(message: dict[str, Any]) -> None:
-        if not quiet and (progress.waiting < _BACKLOG or not ("stream" in message or message.get("type") == "Log")):
+    def emit(message: dict[str, Any]) -> None:
+        if not quiet and (
+            progress.pending_count < _MAX_PENDING_MESSAGES or not ("stream" in message or message.get("type") == "Log")
+        ):
             progress.put(message)
 
-    return EventStream(say) if leftovers is None else ClassicStream(say, leftovers)
+    return RawEventFormatter(emit) if leftovers is None else ClassicFormatter(emit, leftovers)
 
 
-def _detail(error: ShoalError) -> dict[str, Any]:
+def _error_detail(error: ShoalError) -> dict[str, Any]:
     code = {"code": error.exit_code} if isinstance(error, BuildFailed) else {}
     return {**code, "message": error.message}
 
 
-def _request(request: web.Request) -> BuildRequest:
+def _parse_build_request(request: web.Request) -> BuildRequest:
     """The request's parameters; the Dockerfile is still to come. Raises InvalidArgument, Unsupported."""
     query = request.query
-    if unknown := sorted(set(query) - _KNOWN):
-        http.pass_over(request, unknown)
-    if query.get("outputs") and not _traced(request):
+    if unknown := sorted(set(query) - _KNOWN_PARAMETERS):
+        http.record_unknown_fields(request, unknown)
+    if query.get("outputs") and not _wants_buildkit_trace(request):
         raise Unsupported("outputs are not supported here: a build makes an image; use docker save or docker cp")
     if query.get("securityopt") not in (None, "", "null", "[]"):
         raise Unsupported("security options are not supported for builds: commands run with the default ones")
@@ -325,74 +345,78 @@ def _request(request: web.Request) -> BuildRequest:
         raise Unsupported(
             f"the builder version {query['version']!r} is not supported: 1 is the classic one, 2 BuildKit"
         )
-    cache_from = tuple(_json(query.get("cachefrom"), list[str], []))
+    cache_from = tuple(_parse_optional_json(query.get("cachefrom"), list[str], []))
     classic = _is_classic(request)
     return BuildRequest(
         dockerfile="",
         dockerfile_name=query.get("dockerfile") or "Dockerfile",
         target=query.get("target", ""),
-        args=_json(query.get("buildargs"), dict[str, str | None], {}),
-        labels=_json(query.get("labels"), dict[str, str], {}),
+        args=_parse_optional_json(query.get("buildargs"), dict[str, str | None], {}),
+        labels=_parse_optional_json(query.get("labels"), dict[str, str], {}),
         tags=tuple(name for name in query.getall("t", []) if name),
         platform=query.get("platform", ""),
-        no_cache=http.flag(request, "nocache"),
-        no_cache_filter=tuple(_json(query.get("nocachefilter"), list[str], [])),
-        pull=http.flag(request, "pull"),
+        no_cache=http.query_bool(request, "nocache"),
+        no_cache_filter=tuple(_parse_optional_json(query.get("nocachefilter"), list[str], [])),
+        pull=http.query_bool(request, "pull"),
         network=query.get("networkmode") or "default",
         cache_from=cache_from,
         cache_from_only=bool(cache_from) and classic,
         every_stage=classic,
         extra_hosts=tuple(host for text in query.getall("extrahosts", []) for host in text.split(",") if host),
-        resources=_resources(request),
-        shm_size=http.number(request, "shmsize") or 0,
-        squash=http.flag(request, "squash"),
+        resources=_parse_resources(request),
+        shm_size=http.query_int(request, "shmsize") or 0,
+        squash=http.query_bool(request, "squash"),
     )
 
 
-def _resources(request: web.Request) -> Resources:
-    numbers: dict[str, Any] = {field: http.number(request, name) or 0 for name, field in _NUMBERS.items()}
+def _parse_resources(request: web.Request) -> Resources:
+    numbers: dict[str, Any] = {
+        field: http.query_int(request, name) or 0 for name, field in _RESOURCE_PARAMETERS.items()
+    }
     return Resources(
         **numbers,
         cpuset_cpus=request.query.get("cpusetcpus", ""),
         cpuset_mems=request.query.get("cpusetmems", ""),
         cgroup_parent=request.query.get("cgroupparent", ""),
-        ulimits=_json(request.query.get("ulimits"), list[Ulimit], []),
+        ulimits=_parse_optional_json(request.query.get("ulimits"), list[Ulimit], []),
     )
 
 
-def _json(text: str | None, kind: type[T], default: T) -> T:
+def _parse_optional_json(text: str | None, kind: type[T], default: T) -> T:
     if not text or text == "null":
         return default
     return parse_json(text, kind)
 
 
-def _secrets(request: web.Request) -> dict[str, bytes]:
+def _parse_secrets(request: web.Request) -> dict[str, bytes]:
     """Those that came with the request. Raises InvalidArgument."""
     try:
-        text = request.headers.get(SECRETS, "")
+        text = request.headers.get(SECRETS_HEADER, "")
         found = msgspec.json.decode(
             base64.urlsafe_b64decode(text + "=" * (-len(text) % 4)) or b"{}", type=dict[str, str]
         )
         return {id: base64.b64decode(value, validate=True) for id, value in found.items()}
     except (binascii.Error, ValueError):
-        raise InvalidArgument(f"the header {SECRETS} is no base64 of JSON: an id and base64 for each secret") from None
+        raise InvalidArgument(
+            f"the header {SECRETS_HEADER} is no base64 of JSON: an id and base64 for each secret"
+        ) from None
 
 
-class _HeaderClient(GivenClient):
+class _HeaderClient(StaticBuildClient):
     """Its accounts are in X-Registry-Config; its agents come by connections of their own."""
 
-    def __init__(self, request: web.Request, secrets: dict[str, bytes], agents: Agents) -> None:
+    def __init__(self, request: web.Request, secrets: dict[str, bytes], agents: SshAgentBroker) -> None:
         super().__init__(secrets)
         self._request = request
         self._agents = agents
 
-    async def credentials(self, registry: str) -> Any:
-        from worker.distribution.credentials import read_header
+    async def get_credentials(self, registry: str) -> Any:
+        from worker.distribution.credentials import credentials_from_headers
 
-        return read_header(self._request.headers, registry)
+        return credentials_from_headers(self._request.headers, registry)
 
-    async def has_agent(self, id: str) -> bool:
+    async def has_ssh_agent(self, id: str) -> bool:
         return id in self._request.query.getall("ssh", [])
 
-    async def talk_to_agent(self, id: str, reader: StreamReader, writer: StreamWriter) -> None:
-        await self._agents.talk(self._request.query.get("buildid", ""), id, reader, writer)
+    async def forward_ssh_agent(self, id: str, reader: StreamReader, writer: StreamWriter) -> None:
+        await self._agents.forward(self._request.query.get("buildid", ""), id, reader, writer)

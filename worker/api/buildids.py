@@ -9,27 +9,27 @@ from contextlib import asynccontextmanager
 from aiohttp import web
 
 from common.errors import NotFound, Unavailable
-from common.rendezvous import PATIENCE, Rendezvous
-from common.within import within
+from common.rendezvous import OFFER_TIMEOUT, Rendezvous
+from common.within import wait_event
 
-UPLOAD = (
+UPLOAD_REQUEST = (
     "upload-request"  # in the place of a remote context's address, and before the build's id where the context comes
 )
 
 
-class _Upload:
+class _ContextUpload:
     def __init__(self, request: web.Request) -> None:
         self.request = request
-        self.taken, self.read = asyncio.Event(), asyncio.Event()
+        self.claimed, self.consumed = asyncio.Event(), asyncio.Event()
 
 
-class BuildIds:
+class BuildTracker:
     def __init__(self) -> None:
         self._running: dict[str, asyncio.Timeout] = {}
-        self._uploads: Rendezvous[_Upload] = Rendezvous()
+        self._uploads: Rendezvous[_ContextUpload] = Rendezvous()
 
     @asynccontextmanager
-    async def running(self, id: str) -> AsyncIterator[None]:
+    async def track(self, id: str) -> AsyncIterator[None]:
         """The build's work. Raises Unavailable where it is cancelled."""
         try:
             async with asyncio.timeout(None) as limit:
@@ -48,23 +48,23 @@ class BuildIds:
         if limit := self._running.get(id):
             limit.reschedule(asyncio.get_running_loop().time())
 
-    async def offer(self, id: str, request: web.Request) -> None:
+    async def offer_context(self, id: str, request: web.Request) -> None:
         """Until the build has read the request's body. Raises NotFound where none comes for it."""
-        upload = _Upload(request)
+        upload = _ContextUpload(request)
         with self._uploads.offer(id, upload):
-            if not await within(PATIENCE, upload.taken):
+            if not await wait_event(OFFER_TIMEOUT, upload.claimed):
                 raise NotFound(f"no build {id!r} asked for this context")
-        await upload.read.wait()
+        await upload.consumed.wait()
 
     @asynccontextmanager
-    async def offered(self, id: str) -> AsyncIterator[web.Request]:
+    async def claim_context(self, id: str) -> AsyncIterator[web.Request]:
         """The request with the build's context. Raises NotFound where it does not come."""
         try:
             upload = await self._uploads.get(id)
         except TimeoutError:
             raise NotFound(f"the context of the build {id!r} did not come") from None
-        upload.taken.set()
+        upload.claimed.set()
         try:
             yield upload.request
         finally:
-            upload.read.set()
+            upload.consumed.set()

@@ -9,20 +9,20 @@ from typing import TYPE_CHECKING
 from aiohttp import web
 
 from common.errors import InvalidArgument
-from worker.api.http import AT_ONCE, WRAPPER, Hijacked, hijack, take_over
-from worker.buildkit import SESSION, SHARED_KEY
+from worker.api.http import SKIP_AUDIT_KEY, UPGRADE_PRIOR_KNOWLEDGE, HijackedConnection, hijack, take_over_connection
+from worker.buildkit import SESSION_HEADER, SHARED_KEY_HEADER
 from worker.node.node import Engine
 
 if TYPE_CHECKING:
     from worker.build.base import BuildClient
     from worker.buildkit.exports import Export
-    from worker.buildkit.frontend import Frontend
-    from worker.buildkit.progress import Board
+    from worker.buildkit.frontend import BuildKitFrontend
+    from worker.buildkit.progress import StatusBuffer
 
-_HTTP2 = "application/grpc"
+_GRPC_CONTENT_TYPE = "application/grpc"
 
 
-class BuildKit:
+class BuildKitEndpoints:
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
 
@@ -30,12 +30,12 @@ class BuildKit:
         return [web.post("/grpc", self.control), web.post("/session", self.session)]
 
     @cached_property
-    def frontend(self) -> Frontend:
-        from worker.buildkit.frontend import Frontend
+    def frontend(self) -> BuildKitFrontend:
+        from worker.buildkit.frontend import BuildKitFrontend
 
-        return Frontend(self._engine.builder, self._engine.builder.cache, platform.node())
+        return BuildKitFrontend(self._engine.builder, self._engine.builder.cache, platform.node())
 
-    async def send_files(self, client: BuildClient, board: Board | None, export: Export, image: str) -> None:
+    async def send_files(self, client: BuildClient, board: StatusBuffer | None, export: Export, image: str) -> None:
         """What an image holds, to a client that has a session. Raises InvalidArgument."""
         from worker.buildkit.outputs import send_files
         from worker.buildkit.session import BuildSession
@@ -45,31 +45,31 @@ class BuildKit:
         await send_files(client, board, self._engine.builder, export, image)
 
     async def control(self, request: web.Request) -> web.StreamResponse:
-        from worker.api.exchange import Exchanges
+        from worker.api.exchange import Http2Bridge
 
         server, connection = request.protocol._manager, request.transport
-        wire = await _taken(request)
+        wire = await _upgrade_to_http2(request)
         assert server is not None
         assert connection is not None
-        request[WRAPPER] = not await self.frontend.control(wire, Exchanges(server, connection))
+        request[SKIP_AUDIT_KEY] = not await self.frontend.serve_control(wire, Http2Bridge(server, connection))
         return wire
 
     async def session(self, request: web.Request) -> web.StreamResponse:
-        id = request.headers.get(SESSION, "")
+        id = request.headers.get(SESSION_HEADER, "")
         if not id:
-            raise InvalidArgument(f"the header {SESSION} is missing: it names the session")
-        wire = await _taken(request)
-        await self.frontend.session(id, wire, request.headers.get(SHARED_KEY, ""))
+            raise InvalidArgument(f"the header {SESSION_HEADER} is missing: it names the session")
+        wire = await _upgrade_to_http2(request)
+        await self.frontend.serve_session(id, wire, request.headers.get(SHARED_KEY_HEADER, ""))
         return wire
 
 
-async def _taken(request: web.Request) -> Hijacked:
+async def _upgrade_to_http2(request: web.Request) -> HijackedConnection:
     """Raises InvalidArgument for a client that does not ask for HTTP/2."""
     asked = request.headers.get("Upgrade", "").lower()
-    if asked == AT_ONCE:
-        return take_over(request)
+    if asked == UPGRADE_PRIOR_KNOWLEDGE:
+        return take_over_connection(request)
     if asked != "h2c":
         raise InvalidArgument(
             "this endpoint speaks HTTP/2 only: ask for it by 'Connection: Upgrade' and 'Upgrade: h2c'"
         )
-    return await hijack(request, _HTTP2)
+    return await hijack(request, _GRPC_CONTENT_TYPE)

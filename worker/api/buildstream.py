@@ -13,168 +13,181 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from common.reference import parse_reference
-from worker.build.base import Cached, Done, Event, Failed, Kept, Log, Planned, Started, Step, Transfer, Warned
+from worker.build.base import BuildEvent, BuildStep, Cached, Done, Failed, Kept, Log, Planned, Started, Transfer, Warned
 
 if TYPE_CHECKING:
-    from worker.build.leftovers import Leftovers
-    from worker.buildkit.progress import Board
-    from worker.distribution.progress import Progress
+    from worker.build.leftovers import IntermediateContainers
+    from worker.buildkit.progress import StatusBuffer
+    from worker.distribution.progress import ProgressReporter
 
 Message = dict[str, Any]
-_AHEAD = 100  # of BuildKit's messages that wait for the client: then the board keeps the latest state of each step
-_RED, _PLAIN = "\x1b[91m", "\x1b[0m"
+_MAX_PENDING_TRACES = (
+    100  # of BuildKit's messages that wait for the client: then the board keeps the latest state of each step
+)
+_RED, _RESET = "\x1b[91m", "\x1b[0m"
 
 
-class ClassicStream:
+class ClassicFormatter:
     """A build's progress; every message goes to `say` at once or when its step's turn comes."""
 
-    def __init__(self, say: Callable[[Message], None], leftovers: Leftovers) -> None:
-        self._say = say
-        self._leftovers = leftovers
-        self._turn = 1
-        self._waiting: dict[int, list[Message]] = {}
-        self._ended: set[int] = set()
-        self._places: dict[str, int] = {}  # step id → number of the step that it is told with
+    def __init__(self, say: Callable[[Message], None], leftovers: IntermediateContainers) -> None:
+        self._emit = say
+        self._intermediate_containers = leftovers
+        self._current_step = 1
+        self._buffered: dict[int, list[Message]] = {}
+        self._finished_steps: set[int] = set()
+        self._step_numbers: dict[str, int] = {}  # step id → number of the step that it is told with
         self._decoders: dict[tuple[str, int], codecs.IncrementalDecoder] = {}
-        self._quiet_runs: set[str] = set()  # of which it was not said that they run
-        self._ran: set[str] = set()
+        self._unannounced_runs: set[str] = set()  # of which it was not said that they run
+        self._announced_runs: set[str] = set()
 
-    def __call__(self, event: Event) -> None:
+    def __call__(self, event: BuildEvent) -> None:
         if isinstance(event, Planned):
-            self._places = {step.id: step.number for step in event.steps}
+            self._step_numbers = {step.id: step.number for step in event.steps}
         elif isinstance(event, Warned):
-            self._say({"stream": f"[Warning] {event.message}\n"})
-        elif self._place(event.step):
-            self._step(event)
+            self._emit({"stream": f"[Warning] {event.message}\n"})
+        elif self._step_number(event.step):
+            self._handle_step_event(event)
 
-    def built(self, image: str, tags: Sequence[str]) -> None:
-        _tell_result(self._say, image, tags)
+    def report_result(self, image: str, tags: Sequence[str]) -> None:
+        _emit_result(self._emit, image, tags)
 
-    def _place(self, step: Step) -> int:
+    def _step_number(self, step: BuildStep) -> int:
         """Steps that no plan foresaw follow the one they wait for; the export is not told."""
-        if step.id not in self._places and step.text != "exporting to image":
-            self._places[step.id] = self._places.get(step.inputs[0], 0) if step.inputs else 0
-        return self._places.get(step.id, 0)
+        if step.id not in self._step_numbers and step.text != "exporting to image":
+            self._step_numbers[step.id] = self._step_numbers.get(step.inputs[0], 0) if step.inputs else 0
+        return self._step_numbers.get(step.id, 0)
 
-    def _step(self, event: Started | Cached | Log | Transfer | Done | Kept | Failed) -> None:
+    def _handle_step_event(self, event: Started | Cached | Log | Transfer | Done | Kept | Failed) -> None:
         step = event.step
         if isinstance(event, Started):
-            self._head(step)
+            self._report_step_header(step)
         elif isinstance(event, Cached):
-            self._quiet_runs.discard(step.id)
-            self._tell(step, {"stream": " ---> Using cache\n"})
+            self._unannounced_runs.discard(step.id)
+            self._emit_in_order(step, {"stream": " ---> Using cache\n"})
         elif isinstance(event, Log):
-            self._output(event)
+            self._report_output(event)
         elif isinstance(event, Transfer):
-            self._tell(step, dict(event.message))
+            self._emit_in_order(step, dict(event.message))
         elif isinstance(event, Kept):
             if event.id:
-                self._tell(step, {"aux": {"ID": event.id}})
+                self._emit_in_order(step, {"aux": {"ID": event.id}})
             else:  # the stage has failed, and nothing needs it: its further steps never come
-                self._ended.update(range(step.number - step.stage_total + 1, step.number))
-            self._go_on(step)
+                self._finished_steps.update(range(step.number - step.stage_total + 1, step.number))
+            self._advance(step)
         else:
-            self._end(event)
+            self._report_step_result(event)
 
-    def _head(self, step: Step) -> None:
+    def _report_step_header(self, step: BuildStep) -> None:
         if step.number:
-            self._tell(step, {"stream": f"Step {step.number}/{step.total} : {step.text}\n"})
+            self._emit_in_order(step, {"stream": f"Step {step.number}/{step.total} : {step.text}\n"})
         else:
-            self._tell(step, {"stream": f"# Executing a build trigger : {step.text}\n"})
+            self._emit_in_order(step, {"stream": f"# Executing a build trigger : {step.text}\n"})
         if step.runs:
-            self._quiet_runs.add(step.id)
+            self._unannounced_runs.add(step.id)
 
-    def _output(self, event: Log) -> None:
-        self._running(event.step)
+    def _report_output(self, event: Log) -> None:
+        self._announce_run(event.step)
         key = (event.step.id, event.stream)
         if key not in self._decoders:
             self._decoders[key] = codecs.getincrementaldecoder("utf-8")("replace")
         if text := self._decoders[key].decode(event.data):
-            self._tell(event.step, {"stream": text if event.stream == 1 else f"{_RED}{text}{_PLAIN}"})
+            self._emit_in_order(event.step, {"stream": text if event.stream == 1 else f"{_RED}{text}{_RESET}"})
 
-    def _running(self, step: Step) -> None:
-        if step.id in self._quiet_runs:
-            self._quiet_runs.discard(step.id)
-            self._ran.add(step.id)
-            self._tell(step, {"stream": f" ---> Running in {self._leftovers.id(step)[:12]}\n"})
+    def _announce_run(self, step: BuildStep) -> None:
+        if step.id in self._unannounced_runs:
+            self._unannounced_runs.discard(step.id)
+            self._announced_runs.add(step.id)
+            self._emit_in_order(
+                step, {"stream": f" ---> Running in {self._intermediate_containers.container_id(step)[:12]}\n"}
+            )
 
-    def _end(self, event: Done | Failed) -> None:
+    def _report_step_result(self, event: Done | Failed) -> None:
         step = event.step
-        self._running(step)
-        if isinstance(event, Done) and step.id in self._ran and not self._leftovers.succeeded:
-            self._tell(step, {"stream": f" ---> Removed intermediate container {self._leftovers.id(step)[:12]}\n"})
+        self._announce_run(step)
+        if (
+            isinstance(event, Done)
+            and step.id in self._announced_runs
+            and not self._intermediate_containers.keep_succeeded
+        ):
+            self._emit_in_order(
+                step,
+                {
+                    "stream": f" ---> Removed intermediate container {self._intermediate_containers.container_id(step)[:12]}\n"
+                },
+            )
         if isinstance(event, Done):
-            self._tell(step, {"stream": f" ---> {event.result}\n"})
-        if not self._is_to_be_kept(step):
-            self._go_on(step)
+            self._emit_in_order(step, {"stream": f" ---> {event.result}\n"})
+        if not self._is_last_of_stage(step):
+            self._advance(step)
         if isinstance(event, Failed):
-            for place in sorted(self._waiting):
-                if place <= self._places[step.id]:
+            for place in sorted(self._buffered):
+                if place <= self._step_numbers[step.id]:
                     self._flush(place)
 
-    def _is_to_be_kept(self, step: Step) -> bool:
+    def _is_last_of_stage(self, step: BuildStep) -> bool:
         """Whether it is its stage's last, and that becomes an image, which is told before the next stage."""
         return step.stage_number == step.stage_total and 0 < step.number < step.total
 
-    def _go_on(self, step: Step) -> None:
+    def _advance(self, step: BuildStep) -> None:
         """After a step that is over."""
         if step.number:
-            self._ended.add(step.number)
-        while self._turn in self._ended:
-            self._turn += 1
-            self._flush(self._turn)
+            self._finished_steps.add(step.number)
+        while self._current_step in self._finished_steps:
+            self._current_step += 1
+            self._flush(self._current_step)
 
-    def _tell(self, step: Step, message: Message) -> None:
-        place = self._places[step.id]
-        if place <= self._turn:
-            self._say(message)
+    def _emit_in_order(self, step: BuildStep, message: Message) -> None:
+        place = self._step_numbers[step.id]
+        if place <= self._current_step:
+            self._emit(message)
         else:
-            self._waiting.setdefault(place, []).append(message)
+            self._buffered.setdefault(place, []).append(message)
 
     def _flush(self, place: int) -> None:
-        for message in self._waiting.pop(place, ()):
-            self._say(message)
+        for message in self._buffered.pop(place, ()):
+            self._emit(message)
 
 
-class TraceStream:
+class TraceFormatter:
     """A build's events as BuildKit's messages: what `board` makes of them."""
 
-    def __init__(self, board: Board, progress: Progress, *, quiet: bool) -> None:
-        self._board = board
+    def __init__(self, board: StatusBuffer, progress: ProgressReporter, *, quiet: bool) -> None:
+        self._trace_state = board
         self._progress = progress
         self._quiet = quiet
 
-    def __call__(self, event: Event) -> None:
-        self._board(event)
-        if self._progress.waiting < _AHEAD or isinstance(event, Failed):
+    def __call__(self, event: BuildEvent) -> None:
+        self._trace_state(event)
+        if self._progress.pending_count < _MAX_PENDING_TRACES or isinstance(event, Failed):
             self._flush()
 
-    def built(self, image: str, _: Sequence[str]) -> None:
+    def report_result(self, image: str, _: Sequence[str]) -> None:
         self._flush()
         self._progress.put({"id": "moby.image.id", "aux": {"ID": image}})
 
     def _flush(self) -> None:
         from worker.buildkit.protobuf import encode
 
-        while not self._quiet and (response := self._board.take()) is not None:
+        while not self._quiet and (response := self._trace_state.pop_updates()) is not None:
             self._progress.put({"id": "moby.buildkit.trace", "aux": base64.b64encode(encode(response)).decode()})
 
 
-class EventStream:
+class RawEventFormatter:
     """A build's events as they are (worker/build/base.py), each as a message whose "type" is its name; output is base64."""
 
     def __init__(self, say: Callable[[Message], None]) -> None:
-        self._say = say
+        self._emit = say
 
-    def __call__(self, event: Event) -> None:
-        self._say(msgspec.to_builtins(event))
+    def __call__(self, event: BuildEvent) -> None:
+        self._emit(msgspec.to_builtins(event))
 
-    def built(self, image: str, tags: Sequence[str]) -> None:
-        _tell_result(self._say, image, tags)
+    def report_result(self, image: str, tags: Sequence[str]) -> None:
+        _emit_result(self._emit, image, tags)
 
 
-def _tell_result(say: Callable[[Message], None], image: str, tags: Sequence[str]) -> None:
+def _emit_result(say: Callable[[Message], None], image: str, tags: Sequence[str]) -> None:
     say({"aux": {"ID": image}})
     say({"stream": f"Successfully built {image.removeprefix('sha256:')[:12]}\n"})
     for name in tags:
-        say({"stream": f"Successfully tagged {parse_reference(name).tagged().familiar}\n"})
+        say({"stream": f"Successfully tagged {parse_reference(name).with_default_tag().familiar}\n"})

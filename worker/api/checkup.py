@@ -10,57 +10,75 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from common import http
-from common.checkup import CHECKUP, CLUSTER, ERROR, UNKNOWN, Collected, Finding, Wish, of_network, ordered
+from common.checkup import (
+    CHECKUP_PATH,
+    CLUSTER_CHECKUP_PATH,
+    ERROR,
+    UNKNOWN,
+    CheckupRequest,
+    ClusterCheckup,
+    Finding,
+    network_finding,
+    sort_findings,
+)
 from common.checkup import Checkup as Answer
 from common.errors import Forbidden, NotFound, ShoalError, Unavailable
-from common.identity.client import Limit
+from common.identity.client import RequestTimeout
 from common.wire import NetworkRequest
-from worker.checkup.checkup import Checkup
-from worker.membership.manager import Manager
+from worker.checkup.checkup import NodeChecker
+from worker.membership.manager import ManagerApi
 from worker.node import host
 from worker.node.node import Engine
-from worker.session.diagnosis import examined
+from worker.session.diagnosis import build_doctor_report
 
-PATIENCE = 70.0  # seconds: a node that hangs is given up by the managers after 60
-
-
-def routes(engine: Engine, manager: Manager, health: Checkup) -> list[web.RouteDef]:
-    return [web.post(CHECKUP, partial(_check_up, engine, manager, health))]
+CLUSTER_CHECK_TIMEOUT = 70.0  # seconds: a node that hangs is given up by the managers after 60
 
 
-async def _check_up(engine: Engine, manager: Manager, health: Checkup, request: web.Request) -> web.Response:
-    wish = await http.body(request, Wish)
+def routes(engine: Engine, manager: ManagerApi, health: NodeChecker) -> list[web.RouteDef]:
+    return [web.post(CHECKUP_PATH, partial(_run_checkup, engine, manager, health))]
+
+
+async def _run_checkup(engine: Engine, manager: ManagerApi, health: NodeChecker, request: web.Request) -> web.Response:
+    wish = await http.read_json(request, CheckupRequest)
     try:
-        if health.is_out and manager.wanted:
+        if health.is_refused and manager.has_local_manager:
             raise Forbidden("its manager is not in the cluster")
-        async with asyncio.timeout(PATIENCE):
-            data = await manager.ask_any("POST", CLUSTER, wish, Limit(PATIENCE), wait=False)
-        told = msgspec.json.decode(data, type=Collected)
+        async with asyncio.timeout(CLUSTER_CHECK_TIMEOUT):
+            data = await manager.call_any(
+                "POST", CLUSTER_CHECKUP_PATH, wish, RequestTimeout(CLUSTER_CHECK_TIMEOUT), wait=False
+            )
+        told = msgspec.json.decode(data, type=ClusterCheckup)
         nodes, findings = told.nodes, told.findings
         if told.silent.pop(health.node_id, None):
-            nodes, findings = [*nodes, host.hostname()], [*findings, *await _here(engine, health, wish)]
+            nodes, findings = [*nodes, host.hostname()], [*findings, *await _check_local_node(engine, health, wish)]
         findings = [*findings, *told.silent.values()]
     except TimeoutError:
-        late = Unavailable(f"it took longer than {PATIENCE:.0f} seconds")
-        nodes, findings = [host.hostname()], [*await _here(engine, health, wish), _others(late)]
+        late = Unavailable(f"it took longer than {CLUSTER_CHECK_TIMEOUT:.0f} seconds")
+        nodes, findings = (
+            [host.hostname()],
+            [*await _check_local_node(engine, health, wish), _unchecked_nodes_finding(late)],
+        )
     except (Forbidden, NotFound, Unavailable) as error:
-        nodes, findings = [host.hostname()], [*await _here(engine, health, wish), _others(error)]
-    return http.answer(Answer(nodes=sorted(nodes), findings=ordered(findings)))
+        nodes, findings = (
+            [host.hostname()],
+            [*await _check_local_node(engine, health, wish), _unchecked_nodes_finding(error)],
+        )
+    return http.json_response(Answer(nodes=sorted(nodes), findings=sort_findings(findings)))
 
 
-async def _here(engine: Engine, health: Checkup, wish: Wish) -> list[Finding]:
+async def _check_local_node(engine: Engine, health: NodeChecker, wish: CheckupRequest) -> list[Finding]:
     """This node, where no manager can ask it, or the others are not this node's to repair."""
-    report = await examined(
-        engine.networks, NetworkRequest(id="", repair=wish.repair, whole=True), "", _settled, health.examine
+    report = await build_doctor_report(
+        engine.networks, NetworkRequest(id="", repair=wish.repair, whole=True), "", _no_wait, health.run_checks
     )
     here = host.hostname()
-    findings = [*report.findings, *map(of_network, report.differences)]
+    findings = [*report.findings, *map(network_finding, report.differences)]
     if report.error:
         findings.append(Finding(level=UNKNOWN, topic="network", text=report.error))
     return [replace(finding, node=here) for finding in findings]
 
 
-def _others(error: ShoalError) -> Finding:
+def _unchecked_nodes_finding(error: ShoalError) -> Finding:
     """A node without a manager gets no tasks: that is more than a gap in what was looked at."""
     level = UNKNOWN
     if isinstance(error, NotFound):
@@ -75,5 +93,5 @@ def _others(error: ShoalError) -> Finding:
     return Finding(level=level, topic="managers", text=text, next=step)
 
 
-async def _settled() -> None:
+async def _no_wait() -> None:
     """No manager has told anything before."""

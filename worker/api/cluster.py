@@ -11,74 +11,83 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from common import heldports, http
-from common.caller import FORWARDED
-from common.compose.names import NAMESPACE
-from common.logins import HEADERS
+from common.caller import FORWARDED_HEADER
+from common.compose.names import STACK_LABEL
+from common.logins import REGISTRY_CREDENTIALS_PATH
 from common.model import Deployment
-from common.registry_address import addresses
-from common.relay import passed_on, relay
-from common.rights import MANAGERS, ROUTES, is_marked
-from worker.api.versions.asked import version
+from common.registry_address import listen_addresses
+from common.relay import forwardable_headers, relay_response
+from common.rights import MANAGERS, ROUTE_POLICY, has_route_flag
+from worker.api.versions.asked import request_version
 from worker.engine.container.container import TASK_LABEL
-from worker.membership.manager import Manager
+from worker.membership.manager import ManagerApi
 from worker.node.node import Engine
 
-_SERVICES, _STACKS = "/services/", "/shoal/v1/cluster/stacks"
-_NOTHING: Mapping[str, str] = MappingProxyType({})
+_SERVICES_PATH, _STACKS_PATH = "/services/", "/shoal/v1/cluster/stacks"
+_NO_HEADERS: Mapping[str, str] = MappingProxyType({})
 
 
-async def forward(
-    manager: Manager, request: web.Request, path: str, body: bytes | None = None, more: Mapping[str, str] = _NOTHING
+async def forward_to_manager(
+    manager: ManagerApi,
+    request: web.Request,
+    path: str,
+    body: bytes | None = None,
+    more: Mapping[str, str] = _NO_HEADERS,
 ) -> web.StreamResponse:
     """Hand a client's request on, maybe with another body and `more` headers, and stream the answer back. Raises Unavailable, also on a
     node without a manager."""
-    manager.require()
-    return await manager.patiently(
-        lambda: _forward(manager, request, path, body, more),
-        readable=lambda: request.method == "GET" and not http.has_begun(request),
+    manager.require_local_manager()
+    return await manager.retry_while_starting(
+        lambda: _forward_once(manager, request, path, body, more),
+        readable=lambda: request.method == "GET" and not http.has_response_started(request),
     )
 
 
-async def _forward(
-    manager: Manager, request: web.Request, path: str, body: bytes | None, more: Mapping[str, str]
+async def _forward_once(
+    manager: ManagerApi, request: web.Request, path: str, body: bytes | None, more: Mapping[str, str]
 ) -> web.StreamResponse:
-    headers = {**passed_on(request.headers), **more}
-    headers[FORWARDED] = "{}.{}".format(*version(request))
+    headers = {**forwardable_headers(request.headers), **more}
+    headers[FORWARDED_HEADER] = "{}.{}".format(*request_version(request))
     data = body or (await request.read() if request.body_exists else None)
     async with manager.request(request.method, path, params=request.query, data=data, headers=headers) as response:
-        return await relay(request, response)
+        return await relay_response(request, response)
 
 
-def routes(engine: Engine, manager: Manager) -> list[web.RouteDef]:
-    names = "|".join(sorted({_kind(route) for route in ROUTES if is_marked(route, MANAGERS)}))
+def routes(engine: Engine, manager: ManagerApi) -> list[web.RouteDef]:
+    names = "|".join(sorted({_route_prefix(route) for route in ROUTE_POLICY if has_route_flag(route, MANAGERS)}))
 
-    async def hand_on(request: web.Request) -> web.StreamResponse:
+    async def forward_request(request: web.Request) -> web.StreamResponse:
         path = "/" + request.match_info["cluster_path"]
-        publishes = request.method == "POST" and path.startswith((_SERVICES, _STACKS))
-        return await forward(manager, request, path, more=_held_ports(engine) if publishes else _NOTHING)
+        publishes = request.method == "POST" and path.startswith((_SERVICES_PATH, _STACKS_PATH))
+        return await forward_to_manager(
+            manager, request, path, more=_used_ports_header(engine) if publishes else _NO_HEADERS
+        )
 
     async def deploy(request: web.Request) -> web.StreamResponse:
-        from worker.projects.images import completed
+        from worker.projects.images import pin_deployment_images
 
-        manager.require()
+        manager.require_local_manager()
         async with http.while_connected(request):
-            wanted, cluster = await http.body(request, Deployment), await manager.get(HEADERS, {})
-            wanted = await completed(engine, wanted, request.headers, cluster)
+            wanted, cluster = (
+                await http.read_json(request, Deployment),
+                await manager.get(REGISTRY_CREDENTIALS_PATH, {}),
+            )
+            wanted = await pin_deployment_images(engine, wanted, request.headers, cluster)
         stack = request.match_info["name"]
-        wanted = replace(wanted, volumes=_volumes(engine, stack))
-        path = f"{_STACKS}/{quote(stack, safe='')}"
-        return await forward(manager, request, path, msgspec.json.encode(wanted), _held_ports(engine))
+        wanted = replace(wanted, volumes=_stack_volume_names(engine, stack))
+        path = f"{_STACKS_PATH}/{quote(stack, safe='')}"
+        return await forward_to_manager(manager, request, path, msgspec.json.encode(wanted), _used_ports_header(engine))
 
-    every = web.route("*", f"/{{cluster_path:(?:{names})(?:/.*)?}}", hand_on)
-    return [web.post(f"{_STACKS}/{{name}}", deploy), every]
+    every = web.route("*", f"/{{cluster_path:(?:{names})(?:/.*)?}}", forward_request)
+    return [web.post(f"{_STACKS_PATH}/{{name}}", deploy), every]
 
 
-def _volumes(engine: Engine, stack: str) -> list[str]:
+def _stack_volume_names(engine: Engine, stack: str) -> list[str]:
     found = engine.volumes.list()
-    return [v.name for v in found if v.name.startswith(f"{stack}_") or (v.labels or {}).get(NAMESPACE) == stack]
+    return [v.name for v in found if v.name.startswith(f"{stack}_") or (v.labels or {}).get(STACK_LABEL) == stack]
 
 
-def _held_ports(engine: Engine) -> dict[str, str]:
+def _used_ports_header(engine: Engine) -> dict[str, str]:
     """What tells the manager which ports services cannot have here. Those of tasks it knows itself."""
     containers = {
         f"{binding.host_port}/{text.partition('/')[2]}": container.name
@@ -89,10 +98,12 @@ def _held_ports(engine: Engine) -> dict[str, str]:
         for text, bindings in sandbox.ports.items()
         for binding in bindings or ()
     }
-    return heldports.header(containers, [address.port for address in addresses(engine.settings.registry)])
+    return heldports.used_ports_header(
+        containers, [address.port for address in listen_addresses(engine.settings.registry)]
+    )
 
 
-def _kind(route: str) -> str:
+def _route_prefix(route: str) -> str:
     """GET /services/{id} → services, GET /shoal/v1/cluster/audit → shoal/v1/cluster"""
     words = route.split("/")[1:]
     return "/".join(words[:3] if words[0] == "shoal" else words[:1])

@@ -14,34 +14,34 @@ from aiohttp import web
 from common import caller
 from common.caller import DEPLOY
 from common.errors import Forbidden, InvalidArgument, NotFound
-from common.http import Handler, answer, body
-from common.reach import WHERE, ContainerPlace
-from common.rights import ENTERS, LISTS, is_marked
-from worker.api.http import route_of
-from worker.engine.bundle.execspec import ExecWish
+from common.http import Handler, json_response, read_json
+from common.reach import LOCATE_PATH, ContainerLocation
+from common.rights import ENTERS, LISTS, has_route_flag
+from worker.api.http import route_name
+from worker.engine.bundle.execspec import ExecRequest
 from worker.engine.container.container import SERVICE_LABEL, TASK_LABEL
 from worker.node.node import Engine
 
-Ask = Callable[..., Awaitable[Any]]  # the manager's JSON at a path, or a default
-_EXEC = "POST /containers/{id}/exec"
+ManagerQuery = Callable[..., Awaitable[Any]]  # the manager's JSON at a path, or a default
+_EXEC_ROUTE = "POST /containers/{id}/exec"
 
 
-class Confined:
+class DeployAccessControl:
     """`check` is a middleware behind the one that looks on other nodes for containers that are not found here."""
 
-    def __init__(self, engine: Engine, ask: Ask) -> None:
+    def __init__(self, engine: Engine, ask: ManagerQuery) -> None:
         self._engine = engine
-        self._ask = ask
+        self._query_manager = ask
 
     @web.middleware
-    async def check(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+    async def authorize(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         """Raises NotFound, Forbidden."""
-        if caller.present().role != DEPLOY:
+        if caller.current().role != DEPLOY:
             return await handler(request)
-        name = route_of(request)
-        if is_marked(name, LISTS):
-            return await self._listed(await handler(request))
-        if name == _EXEC and (await body(request, ExecWish)).privileged:
+        name = route_name(request)
+        if has_route_flag(name, LISTS):
+            return await self._filter_list_response(await handler(request))
+        if name == _EXEC_ROUTE and (await read_json(request, ExecRequest)).privileged:
             raise Forbidden(f"a privileged exec is not for the role {DEPLOY}: leave --privileged out")
         if "/containers/{id}" in name or "/exec/{id}" in name:
             await self._check_container(name, request.match_info["id"])
@@ -56,33 +56,33 @@ class Confined:
             found = execs.get(reference).container if kind == "exec" else containers.get(reference)
         except InvalidArgument:  # the ids of several begin so, and not all may be the asker's
             raise nothing from None
-        place = await self._ask(f"{WHERE}/{found.labels.get(TASK_LABEL) or '-'}", None)
+        place = await self._query_manager(f"{LOCATE_PATH}/{found.labels.get(TASK_LABEL) or '-'}", None)
         if place is None:
             raise nothing
-        check_entering(name, msgspec.convert(place, ContainerPlace))
+        check_container_entry(name, msgspec.convert(place, ContainerLocation))
 
-    async def _listed(self, response: web.StreamResponse) -> web.StreamResponse:
+    async def _filter_list_response(self, response: web.StreamResponse) -> web.StreamResponse:
         if not isinstance(response, web.Response) or response.status != 200:
             return response
         found = msgspec.json.decode(response.text or "")
-        services = await services_seen(self._ask)
+        services = await visible_service_ids(self._query_manager)
         if isinstance(found, dict):
-            return answer({**found, "Containers": _of(services, found["Containers"])})
-        return answer(_of(services, found))
+            return json_response({**found, "Containers": _filter_by_service(services, found["Containers"])})
+        return json_response(_filter_by_service(services, found))
 
 
-async def services_seen(ask: Ask) -> set[str]:
+async def visible_service_ids(ask: ManagerQuery) -> set[str]:
     """Ids of those that the asker may know of."""
     return {service["ID"] for service in await ask("/services", [])}
 
 
-def check_entering(name: str, place: ContainerPlace) -> None:
+def check_container_entry(name: str, place: ContainerLocation) -> None:
     """Raises Forbidden where the asker could do in this container what none of his own may."""
-    if is_marked(name, ENTERS) and place.closed:
+    if has_route_flag(name, ENTERS) and place.closed:
         raise Forbidden(
             f"{place.task_name} {place.closed}, so only an admin may enter it", ("container", place.container_id)
         )
 
 
-def _of(services: set[str], containers: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
+def _filter_by_service(services: set[str], containers: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
     return [container for container in containers if container["Labels"].get(SERVICE_LABEL) in services]

@@ -10,14 +10,14 @@ import msgspec
 from aiohttp import web
 
 from common import limits
-from common.http import REFUSED
-from worker.api.greeting import Greeting
+from common.http import ERROR_COUNTS
+from worker.api.greeting import ProtocolSniffer
 
-MOMENT = 1.0  # seconds
-STATUS = 503
+CLOSE_DELAY = 1.0  # seconds
+OVERLOADED_STATUS = 503
 
 
-class BoundedRunner(web.AppRunner):
+class ConnectionLimitRunner(web.AppRunner):
     """Answers connections over the limit by a sentence, without looking at what they ask."""
 
     @property
@@ -25,26 +25,26 @@ class BoundedRunner(web.AppRunner):
         """What makes a connection's protocol, for the listening sockets."""
         server = super().server
         files, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-        most = min(limits.present().connections, files // 2)
-        return lambda: Greeting(server()) if server and len(server.connections) < most else self._refuse(most)
+        most = min(limits.current_limits().connections, files // 2)
+        return lambda: ProtocolSniffer(server()) if server and len(server.connections) < most else self._reject(most)
 
-    def _refuse(self, most: int) -> _Refusal:
-        self.app[REFUSED][STATUS] += 1
-        return _Refusal(most)
+    def _reject(self, most: int) -> _RejectionProtocol:
+        self.app[ERROR_COUNTS][OVERLOADED_STATUS] += 1
+        return _RejectionProtocol(most)
 
 
-class _Refusal(asyncio.Protocol):
+class _RejectionProtocol(asyncio.Protocol):
     """Stays open for a moment: a client that still writes its request would lose the answer."""
 
     transport = None  # as of a connection that has ended: nobody has to look after it
 
     def __init__(self, most: int) -> None:
-        self._most = most
+        self._limit = most
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         assert isinstance(transport, asyncio.WriteTransport)
-        text = f"{self._most} connections are open, and that is the limit: close some, or raise it by --limits connections=NUMBER"
+        text = f"{self._limit} connections are open, and that is the limit: close some, or raise it by --limits connections=NUMBER"
         body = msgspec.json.encode({"message": text})
-        head = f"HTTP/1.1 {STATUS} Service Unavailable\r\nContent-Type: application/json\r\nConnection: close\r\n"
+        head = f"HTTP/1.1 {OVERLOADED_STATUS} Service Unavailable\r\nContent-Type: application/json\r\nConnection: close\r\n"
         transport.write(f"{head}Content-Length: {len(body)}\r\n\r\n".encode() + body)
-        asyncio.get_running_loop().call_later(MOMENT, transport.close)
+        asyncio.get_running_loop().call_later(CLOSE_DELAY, transport.close)

@@ -9,23 +9,23 @@ import asyncio
 from collections import Counter, defaultdict
 
 from common.errors import NotFound
-from common.metrics import Page
-from common.stats import blocks_of
+from common.metrics import MetricsPage
+from common.stats import block_io_bytes
 from worker.engine.container.container import SERVICE_NAME_LABEL, Container
 from worker.node.node import Engine
 
 LABELS = ("name", "service")
-_TASK = "com.docker.swarm.task.name"
-Key = tuple[str, ...]
+_TASK_NAME_LABEL = "com.docker.swarm.task.name"
+LabelValues = tuple[str, ...]
 
 
-async def page(engine: Engine) -> Page:
-    found: defaultdict[str, Counter[Key]] = defaultdict(Counter)
+async def collect_container_metrics(engine: Engine) -> MetricsPage:
+    found: defaultdict[str, Counter[LabelValues]] = defaultdict(Counter)
     for container in engine.containers.list():
         if container.running:
-            await _add(engine, container, found)
+            await _add_container_usage(engine, container, found)
             await asyncio.sleep(0)  # there may be a thousand of them
-    made = Page("shoal_container_")
+    made = MetricsPage("shoal_container_")
     made.series("memory_bytes", "Memory that the container uses, caches included", LABELS, found["memory"])
     for name, help in {
         "cpu_seconds": "Processor time of the container",
@@ -39,8 +39,10 @@ async def page(engine: Engine) -> Page:
     return made
 
 
-async def _add(engine: Engine, container: Container, found: defaultdict[str, Counter[Key]]) -> None:
-    key = key_of(container)
+async def _add_container_usage(
+    engine: Engine, container: Container, found: defaultdict[str, Counter[LabelValues]]
+) -> None:
+    key = label_values(container)
     try:
         used = await engine.runtime.stats(container.id)
         networks = engine.networks.stats(container.id).values()
@@ -50,13 +52,13 @@ async def _add(engine: Engine, container: Container, found: defaultdict[str, Cou
     found["cpu_seconds"][key] += used["cpu_stats"]["cpu_usage"]["total_usage"] / 1e9
     found["receive_bytes"][key] += sum(counters["rx_bytes"] for counters in networks)
     found["transmit_bytes"][key] += sum(counters["tx_bytes"] for counters in networks)
-    read, written = blocks_of(used)
+    read, written = block_io_bytes(used)
     found["read_bytes"][key] += read
     found["write_bytes"][key] += written
     found["restarts"][key] += container.state.restart_count
 
 
-def key_of(container: Container) -> Key:
+def label_values(container: Container) -> LabelValues:
     """The values of LABELS. During an update two tasks of a slot may run: they count together."""
-    task = container.labels.get(_TASK, "")
+    task = container.labels.get(_TASK_NAME_LABEL, "")
     return task.rpartition(".")[0] or container.name, container.labels.get(SERVICE_NAME_LABEL, "")

@@ -16,20 +16,35 @@ from aiohttp import web
 from common import given
 from common.errors import InvalidArgument, NotFound, Unsupported
 from common.filters import Filters
-from common.http import answer, body, empty, flag, ignored, number, stream, while_connected
+from common.http import (
+    empty_response,
+    json_response,
+    query_bool,
+    query_int,
+    read_json,
+    stream_response,
+    unknown_field_warnings,
+    while_connected,
+)
 from common.model.container import ContainerConfig, HostConfig, NetworkingConfig
-from worker.api.versions.asked import version
-from worker.api.versions.creation import check_known, flat_read_only, modern_host, modern_update, with_runtime
-from worker.engine.container.record import State
-from worker.engine.lifecycle.removal import FILTERS
+from worker.api.versions.asked import request_version
+from worker.api.versions.creation import (
+    apply_top_level_runtime,
+    check_version_support,
+    is_read_only_non_recursive,
+    upgrade_host_config,
+    upgrade_update_request,
+)
+from worker.engine.container.record import ContainerState
+from worker.engine.lifecycle.removal import PRUNE_FILTERS
 from worker.engine.lifecycle.update import UpdateRequest
 from worker.engine.views import listing
 from worker.node.host import architecture
 from worker.node.node import Engine
-from worker.runtime.oci import runtimes
+from worker.runtime.oci import available_runtimes
 
 
-class CreateRequest(ContainerConfig, frozen=True, kw_only=True):
+class ContainerCreateRequest(ContainerConfig, frozen=True, kw_only=True):
     """The body of POST /containers/create."""
 
     host_config: HostConfig = HostConfig()
@@ -37,7 +52,7 @@ class CreateRequest(ContainerConfig, frozen=True, kw_only=True):
     runtime: str | None = None  # docker-py's create_container() names it here
 
 
-class _Handlers:
+class _ContainerEndpoints:
     def __init__(self, engine: Engine) -> None:
         self._containers = engine.containers
         self._settings = engine.settings
@@ -59,68 +74,78 @@ class _Handlers:
         ]
 
     async def list(self, request: web.Request) -> web.Response:
-        filters = Filters.parse(request.query.get("filters"), listing.FILTERS)
-        limit = number(request, "limit", 0) or 0
-        found = await self._containers.summaries(
-            filters, all=flag(request, "all"), limit=max(0, limit), size=flag(request, "size")
+        filters = Filters.parse(request.query.get("filters"), listing.LIST_FILTERS)
+        limit = query_int(request, "limit", 0) or 0
+        found = await self._containers.list_summaries(
+            filters, all=query_bool(request, "all"), limit=max(0, limit), size=query_bool(request, "size")
         )
-        return answer(found)
+        return json_response(found)
 
     async def create(self, request: web.Request) -> web.Response:
         _check_platform(request.query.get("platform", ""))
-        wanted = await body(request, CreateRequest)
-        given.check_container(wanted.env, wanted.labels, wanted.host_config.mounts)
-        host = modern_host(request, wanted.host_config)
-        check_known(request, host, wanted.networking_config)
-        host, lacking = with_runtime(host, wanted.runtime, runtimes(self._settings) if wanted.runtime else ())
+        wanted = await read_json(request, ContainerCreateRequest)
+        given.check_container_input(wanted.env, wanted.labels, wanted.host_config.mounts)
+        host = upgrade_host_config(request, wanted.host_config)
+        check_version_support(request, host, wanted.networking_config)
+        host, lacking = apply_top_level_runtime(
+            host, wanted.runtime, available_runtimes(self._settings) if wanted.runtime else ()
+        )
         container, warnings = await self._containers.create_with_warnings(
             request.query.get("name", ""),
-            _config(wanted),
+            _container_config(wanted),
             host,
             wanted.networking_config,
-            flat_read_only=flat_read_only(request),
+            flat_read_only=is_read_only_non_recursive(request),
         )
-        return answer({"Id": container.id, "Warnings": [*lacking, *warnings, *ignored(request)]}, 201)
+        return json_response(
+            {"Id": container.id, "Warnings": [*lacking, *warnings, *unknown_field_warnings(request)]}, 201
+        )
 
     async def inspect(self, request: web.Request) -> web.Response:
-        return answer(await self._containers.inspect(_link(request), size=flag(request, "size")))
+        return json_response(
+            await self._containers.inspect(_container_or_link_ref(request), size=query_bool(request, "size"))
+        )
 
     async def start(self, request: web.Request) -> web.Response:
         if request.query.get("checkpoint"):
             raise Unsupported("checkpoints are not supported: start the container without one")
-        return empty(204 if await self._containers.start(_ref(request)) else 304)
+        return empty_response(204 if await self._containers.start(_container_ref(request)) else 304)
 
     async def stop(self, request: web.Request) -> web.Response:
-        stopped = await self._containers.stop(_ref(request), number(request, "t"), request.query.get("signal", ""))
-        return empty(204 if stopped else 304)
+        stopped = await self._containers.stop(
+            _container_ref(request), query_int(request, "t"), request.query.get("signal", "")
+        )
+        return empty_response(204 if stopped else 304)
 
     async def restart(self, request: web.Request) -> web.Response:
-        await self._containers.restart(_ref(request), number(request, "t"), request.query.get("signal", ""))
-        return empty()
+        await self._containers.restart(
+            _container_ref(request), query_int(request, "t"), request.query.get("signal", "")
+        )
+        return empty_response()
 
     async def kill(self, request: web.Request) -> web.Response:
-        await self._containers.kill(_ref(request), request.query.get("signal", ""))
-        return empty()
+        await self._containers.kill(_container_ref(request), request.query.get("signal", ""))
+        return empty_response()
 
     async def update(self, request: web.Request) -> web.Response:
-        wanted = modern_update(request, await body(request, UpdateRequest))
-        warnings = await self._containers.update(_ref(request), wanted)
-        return answer({"Warnings": [*warnings, *ignored(request)]})
+        wanted = upgrade_update_request(request, await read_json(request, UpdateRequest))
+        warnings = await self._containers.update(_container_ref(request), wanted)
+        return json_response({"Warnings": [*warnings, *unknown_field_warnings(request)]})
 
     async def rename(self, request: web.Request) -> web.Response:
         name = request.query.get("name", "")
         if not name:
             raise InvalidArgument("Neither old nor new names may be empty")
-        self._containers.rename(_ref(request), name)
-        return empty()
+        self._containers.rename(_container_ref(request), name)
+        return empty_response()
 
     async def pause(self, request: web.Request) -> web.Response:
-        await self._containers.pause(_ref(request))
-        return empty()
+        await self._containers.pause(_container_ref(request))
+        return empty_response()
 
     async def unpause(self, request: web.Request) -> web.Response:
-        await self._containers.unpause(_ref(request))
-        return empty()
+        await self._containers.unpause(_container_ref(request))
+        return empty_response()
 
     async def wait(self, request: web.Request) -> web.StreamResponse:
         """The head goes out at once: clients start the container only when they know that the wait is registered.
@@ -128,33 +153,35 @@ class _Handlers:
         Clients of versions before 1.30 expect it with the answer.
         """
         condition = request.query.get("condition", "")
-        future = self._containers.wait(_ref(request), condition)
-        chunks = _waited(future, with_error=condition != "removed")
-        if version(request) >= (1, 30):
-            return await stream(request, chunks, whole=True)
+        future = self._containers.wait(_container_ref(request), condition)
+        chunks = _wait_result(future, with_error=condition != "removed")
+        if request_version(request) >= (1, 30):
+            return await stream_response(request, chunks, whole=True)
         async with while_connected(request), aclosing(chunks):
             return web.Response(body=await anext(chunks), content_type="application/json")
 
     async def remove(self, request: web.Request) -> web.Response:
-        if flag(request, "link"):
-            self._containers.remove_link(_ref(request))
-            return empty()
-        await self._containers.remove(_ref(request), force=flag(request, "force"), volumes=flag(request, "v"))
-        return empty()
+        if query_bool(request, "link"):
+            self._containers.remove_link(_container_ref(request))
+            return empty_response()
+        await self._containers.remove(
+            _container_ref(request), force=query_bool(request, "force"), volumes=query_bool(request, "v")
+        )
+        return empty_response()
 
     async def remove_link(self, request: web.Request) -> web.Response:
-        name = _link(request)
-        if not flag(request, "link"):
+        name = _container_or_link_ref(request)
+        if not query_bool(request, "link"):
             raise NotFound(f"No such container: {name}", ("container", name))
         self._containers.remove_link(name)
-        return empty()
+        return empty_response()
 
     async def prune(self, request: web.Request) -> web.Response:
-        gone, freed = await self._containers.prune(Filters.parse(request.query.get("filters"), FILTERS))
-        return answer({"ContainersDeleted": gone or None, "SpaceReclaimed": freed})
+        gone, freed = await self._containers.prune(Filters.parse(request.query.get("filters"), PRUNE_FILTERS))
+        return json_response({"ContainersDeleted": gone or None, "SpaceReclaimed": freed})
 
 
-async def _waited(future: asyncio.Future[State], *, with_error: bool) -> AsyncGenerator[bytes, None]:
+async def _wait_result(future: asyncio.Future[ContainerState], *, with_error: bool) -> AsyncGenerator[bytes, None]:
     try:
         state = await future
         shape: dict[str, Any] = {"StatusCode": state.exit_code}
@@ -165,17 +192,17 @@ async def _waited(future: asyncio.Future[State], *, with_error: bool) -> AsyncGe
         future.cancel()
 
 
-def _ref(request: web.Request) -> str:
+def _container_ref(request: web.Request) -> str:
     return request.match_info["id"]
 
 
-def _link(request: web.Request) -> str:
+def _container_or_link_ref(request: web.Request) -> str:
     """A link's name is CONTAINER/ALIAS."""
     alias = request.match_info.get("alias", "")
-    return f"{_ref(request)}/{alias}" if alias else _ref(request)
+    return f"{_container_ref(request)}/{alias}" if alias else _container_ref(request)
 
 
-def _config(wanted: CreateRequest) -> ContainerConfig:
+def _container_config(wanted: ContainerCreateRequest) -> ContainerConfig:
     return ContainerConfig(**{name: getattr(wanted, name) for name in ContainerConfig.__struct_fields__})
 
 
@@ -189,4 +216,4 @@ def _check_platform(text: str) -> None:
 
 
 def routes(engine: Engine) -> list[web.RouteDef]:
-    return _Handlers(engine).routes()
+    return _ContainerEndpoints(engine).routes()

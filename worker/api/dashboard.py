@@ -14,7 +14,7 @@ from worker.node import host
 from worker.node.node import Engine
 
 
-class File(msgspec.Struct, frozen=True, kw_only=True):
+class ComposeTextRequest(msgspec.Struct, frozen=True, kw_only=True):
     """A compose file as somebody types it; `name` is the stack's."""
 
     name: str
@@ -22,19 +22,19 @@ class File(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def routes(engine: Engine) -> list[web.RouteDef]:
-    return [web.get("/dashboard/session", session), web.post("/dashboard/project", partial(_project, engine))]
+    return [web.get("/dashboard/session", get_session), web.post("/dashboard/project", partial(_parse_project, engine))]
 
 
-async def session(_: web.Request) -> web.Response:
-    user = caller.present()
-    told = {"name": user.name, "role": user.role, "stacks": user.stacks, "allowed": rights.allowed(user.role)}
-    return http.answer({"user": told, "server": host.hostname(), "version": VERSION})
+async def get_session(_: web.Request) -> web.Response:
+    user = caller.current()
+    told = {"name": user.name, "role": user.role, "stacks": user.stacks, "allowed": rights.allowed_routes(user.role)}
+    return http.json_response({"user": told, "server": host.hostname(), "version": VERSION})
 
 
-async def _project(engine: Engine, request: web.Request) -> web.Response:
-    from worker.projects.file import of_text
+async def _parse_project(engine: Engine, request: web.Request) -> web.Response:
+    from worker.projects.file import load_compose_text
 
-    file = await http.body(request, File)
+    file = await http.read_json(request, ComposeTextRequest)
     async with http.while_connected(request):
-        found = await of_text(engine, file.name, file.text)
-    return http.answer({"deployment": replace(found, by=caller.present().name)})
+        found = await load_compose_text(engine, file.name, file.text)
+    return http.json_response({"deployment": replace(found, by=caller.current().name)})

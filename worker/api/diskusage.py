@@ -12,7 +12,7 @@ from common import http
 from common.errors import InvalidArgument
 from worker.node.node import Engine
 
-_KINDS = ("image", "container", "volume", "build-cache")
+_OBJECT_TYPES = ("image", "container", "volume", "build-cache")
 Row = Mapping[str, Any]
 
 
@@ -23,24 +23,24 @@ def routes(engine: Engine) -> list[web.RouteDef]:
 async def _disk_usage(engine: Engine, request: web.Request) -> web.Response:
     """With `verbose` the lists are in the totals. Clients that do not know it find them beside, whatever their version: docker-py
     speaks the newest."""
-    asked = set(request.query.getall("type", [])) or set(_KINDS)
-    if unknown := asked - set(_KINDS):
+    asked = set(request.query.getall("type", [])) or set(_OBJECT_TYPES)
+    if unknown := asked - set(_OBJECT_TYPES):
         raise InvalidArgument(f"unknown object type: {', '.join(sorted(unknown))}")
     found: dict[str, dict[str, Any]] = {}
     if "image" in asked:
         found["Image"] = await engine.images.disk_usage()
     if "container" in asked:
-        found["Container"] = _containers(await engine.containers.disk_usage())
+        found["Container"] = _container_usage(await engine.containers.disk_usage())
     if "volume" in asked:
-        found["Volume"] = _volumes(await engine.volumes.disk_usage())
+        found["Volume"] = _volume_usage(await engine.volumes.disk_usage())
     if "build-cache" in asked:
-        found["BuildCache"] = _build_cache(engine.builder.cache.disk_usage())
-    if http.flag(request, "verbose"):
-        return http.answer({f"{kind}Usage": usage for kind, usage in found.items()})
-    return http.answer(_beside(found))
+        found["BuildCache"] = _build_cache_usage(engine.builder.cache.disk_usage())
+    if http.query_bool(request, "verbose"):
+        return http.json_response({f"{kind}Usage": usage for kind, usage in found.items()})
+    return http.json_response(_legacy_layout(found))
 
 
-def _beside(found: Mapping[str, dict[str, Any]]) -> dict[str, Any]:
+def _legacy_layout(found: Mapping[str, dict[str, Any]]) -> dict[str, Any]:
     items = {kind: usage.pop("Items") for kind, usage in found.items()}
     return {f"{kind}Usage": usage for kind, usage in found.items()} | {
         "LayersSize": found["Image"]["TotalSize"] if "Image" in found else 0,
@@ -51,22 +51,22 @@ def _beside(found: Mapping[str, dict[str, Any]]) -> dict[str, Any]:
     }
 
 
-def _containers(rows: Sequence[Row]) -> dict[str, Any]:
+def _container_usage(rows: Sequence[Row]) -> dict[str, Any]:
     running = ("running", "paused", "restarting")
-    return _total(rows, lambda row: row.get("SizeRw", 0), lambda row: row["State"] in running)
+    return _summarize(rows, lambda row: row.get("SizeRw", 0), lambda row: row["State"] in running)
 
 
-def _volumes(rows: Sequence[Row]) -> dict[str, Any]:
+def _volume_usage(rows: Sequence[Row]) -> dict[str, Any]:
     """One that is mounted from elsewhere has no size here."""
-    return _total(rows, lambda row: max(row["UsageData"]["Size"], 0), lambda row: row["UsageData"]["RefCount"] > 0)
+    return _summarize(rows, lambda row: max(row["UsageData"]["Size"], 0), lambda row: row["UsageData"]["RefCount"] > 0)
 
 
-def _build_cache(rows: Sequence[Row]) -> dict[str, Any]:
+def _build_cache_usage(rows: Sequence[Row]) -> dict[str, Any]:
     """What images have too counts as theirs."""
-    return _total(rows, lambda row: 0 if row["Shared"] else row["Size"], lambda row: row["InUse"])
+    return _summarize(rows, lambda row: 0 if row["Shared"] else row["Size"], lambda row: row["InUse"])
 
 
-def _total(rows: Sequence[Row], size: Callable[[Row], int], active: Callable[[Row], bool]) -> dict[str, Any]:
+def _summarize(rows: Sequence[Row], size: Callable[[Row], int], active: Callable[[Row], bool]) -> dict[str, Any]:
     idle = [row for row in rows if not active(row)]
     return {
         "ActiveCount": len(rows) - len(idle),

@@ -9,31 +9,34 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from common import http
-from common.doctor import DOCTOR, NODES, Diagnosis, Unreachable, Wish
+from common.doctor import CLUSTER_DOCTOR_PATH, DOCTOR_PATH, Diagnosis, DiagnosisRequest, UnreachableNode
 from common.errors import Forbidden, NotFound, ShoalError, Unavailable
-from common.identity.client import Limit
-from worker.membership.manager import Manager
+from common.identity.client import RequestTimeout
+from worker.membership.manager import ManagerApi
 from worker.node import host
 from worker.node.node import Engine
 
-PATIENCE = 70.0  # seconds: a node that hangs is given up by the managers after 60
+CLUSTER_CHECK_TIMEOUT = 70.0  # seconds: a node that hangs is given up by the managers after 60
 
 
-def routes(engine: Engine, manager: Manager) -> list[web.RouteDef]:
-    return [web.post(DOCTOR, partial(_examine, engine, manager))]
+def routes(engine: Engine, manager: ManagerApi) -> list[web.RouteDef]:
+    return [web.post(DOCTOR_PATH, partial(_diagnose_cluster, engine, manager))]
 
 
-async def _examine(engine: Engine, manager: Manager, request: web.Request) -> web.Response:
-    wish = await http.body(request, Wish)
+async def _diagnose_cluster(engine: Engine, manager: ManagerApi, request: web.Request) -> web.Response:
+    wish = await http.read_json(request, DiagnosisRequest)
     try:
-        return http.answer(
-            msgspec.json.decode(await manager.ask_any("POST", NODES, wish, Limit(PATIENCE)), type=Diagnosis)
+        return http.json_response(
+            msgspec.json.decode(
+                await manager.call_any("POST", CLUSTER_DOCTOR_PATH, wish, RequestTimeout(CLUSTER_CHECK_TIMEOUT)),
+                type=Diagnosis,
+            )
         )
     except (Forbidden, Unavailable) as error:
-        return http.answer(await _alone(engine, wish, error))
+        return http.json_response(await _diagnose_local_node(engine, wish, error))
 
 
-async def _alone(engine: Engine, wish: Wish, error: ShoalError) -> Diagnosis:
+async def _diagnose_local_node(engine: Engine, wish: DiagnosisRequest, error: ShoalError) -> Diagnosis:
     """This node only, where no manager answers for the others, or they are not this node's to repair."""
     reason = error.message if isinstance(error, Forbidden) else f"no manager answers: {error.message}"
     names, differences = await engine.networks.diagnose(wish.networks, repair=wish.repair)
@@ -43,5 +46,5 @@ async def _alone(engine: Engine, wish: Wish, error: ShoalError) -> Diagnosis:
     return Diagnosis(
         nodes=[here],
         differences=[replace(found, node=here) for found in differences],
-        unreachable=[Unreachable(node="all other nodes", reason=reason)],
+        unreachable=[UnreachableNode(node="all other nodes", reason=reason)],
     )

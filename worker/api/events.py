@@ -14,20 +14,20 @@ from aiohttp import web
 
 from common import http
 from common.filters import Filters
-from common.moments import moment
-from worker.api.versions.asked import version
-from worker.api.versions.serving import shaped
-from worker.membership.manager import Manager
+from common.moments import parse_timestamp_ns
+from worker.api.versions.asked import request_version
+from worker.api.versions.serving import adapt_response
+from worker.membership.manager import ManagerApi
 from worker.node.events import EngineEvent, EventBus
 
-_RETRY = 0.05  # seconds between tries to hear a manager's events
-_LOOK = 1.0  # the same on a node without a manager
-_LINES, _SEQUENCE = ("application/jsonl", "application/x-ndjson"), "application/json-seq"
-_OBJECTS = ("config", "container", "daemon", "network", "node", "plugin", "secret", "service", "volume")
-_FILTERS = (*_OBJECTS, "event", "image", "label", "scope", "type")
+_RECONNECT_DELAY = 0.05  # seconds between tries to hear a manager's events
+_MANAGER_POLL_INTERVAL = 1.0  # the same on a node without a manager
+_JSON_LINES_TYPES, _JSON_SEQ_TYPE = ("application/jsonl", "application/x-ndjson"), "application/json-seq"
+_OBJECT_TYPES = ("config", "container", "daemon", "network", "node", "plugin", "secret", "service", "volume")
+_FILTERS = (*_OBJECT_TYPES, "event", "image", "label", "scope", "type")
 
 
-class Events:
+class EventEndpoints:
     """`listeners`: how many clients listen now."""
 
     def __init__(self, bus: EventBus) -> None:
@@ -39,48 +39,54 @@ class Events:
 
     async def events(self, request: web.Request) -> web.StreamResponse:
         filters = Filters.parse(request.query.get("filters"), _FILTERS)
-        since, until = (moment(text) if (text := request.query.get(name)) else None for name in ("since", "until"))
+        since, until = (
+            parse_timestamp_ns(text) if (text := request.query.get(name)) else None for name in ("since", "until")
+        )
         past = until is not None and until <= time.time_ns()
-        lines = self._past(filters, since or 0, until or 0) if past else self._live(filters, since, until)
+        lines = self._past_events(filters, since or 0, until or 0) if past else self._live_events(filters, since, until)
         self.listeners += 1
         try:
             kind = _content_type(request)
-            return await http.stream(request, _written(request, lines, kind), kind)
+            return await http.stream_response(request, _encode_events(request, lines, kind), kind)
         finally:
             self.listeners -= 1
 
-    async def _past(self, filters: Filters, since: int, until: int) -> AsyncGenerator[EngineEvent, None]:
+    async def _past_events(self, filters: Filters, since: int, until: int) -> AsyncGenerator[EngineEvent, None]:
         for event in self._bus.recent():
-            if since <= event.time_nano <= until and wanted(event, filters):
+            if since <= event.time_nano <= until and event_matches(event, filters):
                 yield event
 
-    async def _live(self, filters: Filters, since: int | None, until: int | None) -> AsyncGenerator[EngineEvent, None]:
+    async def _live_events(
+        self, filters: Filters, since: int | None, until: int | None
+    ) -> AsyncGenerator[EngineEvent, None]:
         limit = None if until is None else (until - time.time_ns()) / 1e9
         with suppress(TimeoutError):
             async with asyncio.timeout(limit), aclosing(self._bus.subscribe(since_nano=since)) as events:
                 async for event in events:
-                    if wanted(event, filters):
+                    if event_matches(event, filters):
                         yield event
 
 
 def _content_type(request: web.Request) -> str:
     """Which way of writing many JSON values the client asks for; application/json where it names none of them."""
     asked = [part.partition(";")[0].strip().lower() for part in request.headers.get("Accept", "").split(",")]
-    return next((kind for kind in asked if kind in (*_LINES, _SEQUENCE)), "application/json")
+    return next((kind for kind in asked if kind in (*_JSON_LINES_TYPES, _JSON_SEQ_TYPE)), "application/json")
 
 
-async def _written(
+async def _encode_events(
     request: web.Request, events: AsyncGenerator[EngineEvent, None], kind: str
 ) -> AsyncGenerator[bytes, None]:
-    begin = b"\x1e" if kind == _SEQUENCE else b""
+    begin = b"\x1e" if kind == _JSON_SEQ_TYPE else b""
     async with aclosing(events):
         async for event in events:
-            if version(request) < (1, 46) and (event.type, event.action) == ("image", "create"):
+            if request_version(request) < (1, 46) and (event.type, event.action) == ("image", "create"):
                 continue
-            yield begin + msgspec.json.encode(shaped("GET /events", request, _fields(event))) + b"\n"
+            yield (
+                begin + msgspec.json.encode(adapt_response("GET /events", request, _with_legacy_fields(event))) + b"\n"
+            )
 
 
-def _fields(event: EngineEvent) -> dict[str, Any]:
+def _with_legacy_fields(event: EngineEvent) -> dict[str, Any]:
     """With those that older clients read."""
     fields: dict[str, Any] = msgspec.to_builtins(event)
     if event.type in ("container", "image"):
@@ -90,19 +96,19 @@ def _fields(event: EngineEvent) -> dict[str, Any]:
     return fields
 
 
-def wanted(event: EngineEvent, filters: Filters) -> bool:
+def event_matches(event: EngineEvent, filters: Filters) -> bool:
     """Whether the event passes all filters; one that names an object passes events of that object only."""
     return (
-        filters.exact("type", event.type)
-        and filters.exact("scope", event.scope)
-        and (filters.exact("event", event.action) or filters.exact("event", event.action.split(":")[0]))
-        and filters.labels(event.actor.attributes)
-        and all(_is_about(event, kind, filters) for kind in _OBJECTS)
-        and _has_image(event, filters)
+        filters.matches_exact("type", event.type)
+        and filters.matches_exact("scope", event.scope)
+        and (filters.matches_exact("event", event.action) or filters.matches_exact("event", event.action.split(":")[0]))
+        and filters.matches_labels(event.actor.attributes)
+        and all(_matches_object(event, kind, filters) for kind in _OBJECT_TYPES)
+        and _matches_image(event, filters)
     )
 
 
-def _is_about(event: EngineEvent, kind: str, filters: Filters) -> bool:
+def _matches_object(event: EngineEvent, kind: str, filters: Filters) -> bool:
     if kind not in filters:
         return True
     name = event.actor.attributes.get("name", "")
@@ -110,18 +116,18 @@ def _is_about(event: EngineEvent, kind: str, filters: Filters) -> bool:
     return event.type == kind and (name in names or any(event.actor.id.startswith(text) for text in names if text))
 
 
-def _has_image(event: EngineEvent, filters: Filters) -> bool:
+def _matches_image(event: EngineEvent, filters: Filters) -> bool:
     attributes = event.actor.attributes
     known = (event.actor.id, attributes.get("name"), attributes.get("image"))
     return "image" not in filters or any(text in known for text in filters.values("image"))
 
 
-async def cluster_events(bus: EventBus, manager: Manager) -> None:
+async def relay_cluster_events(bus: EventBus, manager: ManagerApi) -> None:
     """Bring the cluster's events (services, nodes, secrets, …) into this engine's stream; runs until cancelled."""
     while True:
-        wanted = manager.wanted
+        wanted = manager.has_local_manager
         with suppress(aiohttp.ClientError, OSError):
-            async for line in manager.lines("/shoal/v1/events"):
+            async for line in manager.stream_lines("/shoal/v1/events"):
                 event = msgspec.json.decode(line, type=EngineEvent)
                 bus.publish(event.type, event.action, event.actor.id, event.actor.attributes, scope="swarm")
-        await asyncio.sleep(_RETRY if wanted else _LOOK)
+        await asyncio.sleep(_RECONNECT_DELAY if wanted else _MANAGER_POLL_INTERVAL)

@@ -10,109 +10,113 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any
 
-from worker.buildkit.http2 import Stream, StreamLost
+from worker.buildkit.http2 import Http2Stream, StreamLost
 
-_END = b"\r\n\r\n"
-_AHEAD = 1 << 18  # bytes of an answer that may wait for the client
-_OF_CONNECTIONS = frozenset({"connection", "keep-alive", "transfer-encoding", "upgrade"})  # HTTP/2 has none
+_END_OF_HEADERS = b"\r\n\r\n"
+_WRITE_BUFFER_LIMIT = 1 << 18  # bytes of an answer that may wait for the client
+_HOP_BY_HOP_HEADERS = frozenset({"connection", "keep-alive", "transfer-encoding", "upgrade"})  # HTTP/2 has none
 
 
-class Exchanges:
+class Http2Bridge:
     """Serves a connection's streams. `server` makes the protocol of one that is new; `connection` tells who the client is."""
 
     def __init__(self, server: Callable[[], asyncio.Protocol], connection: asyncio.BaseTransport) -> None:
-        self._server = server
+        self._protocol_factory = server
         self._connection = connection
 
-    async def __call__(self, stream: Stream) -> None:
-        transport = _Transport(self._server(), stream, self._connection)
-        transport.begin()
+    async def __call__(self, stream: Http2Stream) -> None:
+        transport = _StreamTransport(self._protocol_factory(), stream, self._connection)
+        transport.connect()
         try:
             async with asyncio.TaskGroup() as group:
-                asking = group.create_task(_ask(stream, transport))
-                await _answer(stream, transport)
+                asking = group.create_task(_relay_request(stream, transport))
+                await _relay_response(stream, transport)
                 asking.cancel()
         finally:
-            transport.end()
+            transport.disconnect()
 
 
-async def _ask(stream: Stream, transport: _Transport) -> None:
+async def _relay_request(stream: Http2Stream, transport: _StreamTransport) -> None:
     """Hand the request over as it arrives."""
-    in_pieces = not stream.ended and "content-length" not in stream.headers
-    transport.receive(_head(stream.headers, in_pieces=in_pieces))
+    in_pieces = not stream.peer_ended and "content-length" not in stream.headers
+    transport.feed(_encode_request_head(stream.headers, in_pieces=in_pieces))
     with suppress(StreamLost):  # which ends who waits for the answer, too
-        while data := await stream.some():
-            await transport.wanted()
-            transport.receive(b"%x\r\n%b\r\n" % (len(data), data) if in_pieces else data)
+        while data := await stream.read():
+            await transport.wait_until_reading()
+            transport.feed(b"%x\r\n%b\r\n" % (len(data), data) if in_pieces else data)
         if in_pieces:
-            transport.receive(b"0\r\n\r\n")
+            transport.feed(b"0\r\n\r\n")
 
 
-def _head(headers: Mapping[str, str], *, in_pieces: bool) -> bytes:
+def _encode_request_head(headers: Mapping[str, str], *, in_pieces: bool) -> bytes:
     lines = [f"{headers[':method']} {headers[':path']} HTTP/1.0", f"host: {headers.get(':authority', '')}"]
-    lines += [f"{name}: {value}" for name, value in headers.items() if name[0] != ":" and name not in _OF_CONNECTIONS]
+    lines += [
+        f"{name}: {value}" for name, value in headers.items() if name[0] != ":" and name not in _HOP_BY_HOP_HEADERS
+    ]
     if in_pieces:
         lines.append("transfer-encoding: chunked")
-    return "\r\n".join(lines).encode("utf-8", "surrogateescape") + _END
+    return "\r\n".join(lines).encode("utf-8", "surrogateescape") + _END_OF_HEADERS
 
 
-async def _answer(stream: Stream, transport: _Transport) -> None:
+async def _relay_response(stream: Http2Stream, transport: _StreamTransport) -> None:
     """Hand the answer on until the server closes the connection; one that it cuts is cut here, too."""
     data = b""
-    while _END not in data:
-        if not (more := await transport.sent()):
+    while _END_OF_HEADERS not in data:
+        if not (more := await transport.read_output()):
             return
         data += more
-    head, _, data = data.partition(_END)
+    head, _, data = data.partition(_END_OF_HEADERS)
     begin, *lines = head.decode("utf-8", "surrogateescape").split("\r\n")
     pairs = [(name.lower(), value.strip()) for name, _, value in (line.partition(":") for line in lines)]
-    await stream.send_headers([(":status", begin.split()[1]), *(one for one in pairs if one[0] not in _OF_CONNECTIONS)])
-    while data or (data := await transport.sent()):
+    await stream.send_headers(
+        [(":status", begin.split()[1]), *(one for one in pairs if one[0] not in _HOP_BY_HOP_HEADERS)]
+    )
+    while data or (data := await transport.read_output()):
         await stream.send(data)
         data = b""
-    if not transport.cut:
+    if not transport.aborted:
         await stream.end()
 
 
-class _Transport(asyncio.Transport):
+class _StreamTransport(asyncio.Transport):
     """What the server has of a connection."""
 
-    def __init__(self, server: asyncio.Protocol, stream: Stream, connection: asyncio.BaseTransport) -> None:
+    def __init__(self, server: asyncio.Protocol, stream: Http2Stream, connection: asyncio.BaseTransport) -> None:
         super().__init__()
         self._protocol: asyncio.BaseProtocol = server
         self._stream = stream
         self._connection = connection
-        self._out = bytearray()
-        self._news = asyncio.Event()
-        self._wanted = asyncio.Event()
-        self._wanted.set()
+        self._output = bytearray()
+        self._output_ready = asyncio.Event()
+        self._reading = asyncio.Event()
+        self._reading.set()
         self._paused = False
-        self._closing = self._ended = False
-        self.cut = False
+        self._closing = self._eof_written = False
+        self.aborted = False
 
-    def begin(self) -> None:
+    def connect(self) -> None:
         self._protocol.connection_made(self)
 
-    def end(self) -> None:
+    def disconnect(self) -> None:
         """The server goes on with what it does, as for a client that went away."""
         self._closing = True
         self._protocol.connection_lost(None)
 
-    def receive(self, data: bytes) -> None:
+    def feed(self, data: bytes) -> None:
         assert isinstance(self._protocol, asyncio.Protocol)
         if not self._closing:
             self._protocol.data_received(data)
 
-    async def wanted(self) -> None:
+    async def wait_until_reading(self) -> None:
         """Wait until the server takes more."""
-        await self._wanted.wait()
+        await self._reading.wait()
 
-    async def sent(self) -> bytes:
+    async def read_output(self) -> bytes:
         """What the server has written; b"" at the end."""
-        while not self._out and not (self._closing or self._ended):
-            self._news.clear()
-            await self._news.wait()
-        data, self._out = bytes(self._out), bytearray()
+        while not self._output and not (self._closing or self._eof_written):
+            self._output_ready.clear()
+            await self._output_ready.wait()
+        data, self._output = bytes(self._output), bytearray()
         if self._paused:
             self._paused = False
             self._protocol.resume_writing()
@@ -121,9 +125,9 @@ class _Transport(asyncio.Transport):
     def write(self, data: bytes | bytearray | memoryview[Any]) -> None:
         if self._closing:
             return
-        self._out += data
-        self._news.set()
-        if len(self._out) > _AHEAD and not self._paused:
+        self._output += data
+        self._output_ready.set()
+        if len(self._output) > _WRITE_BUFFER_LIMIT and not self._paused:
             self._paused = True
             self._protocol.pause_writing()
 
@@ -132,20 +136,20 @@ class _Transport(asyncio.Transport):
 
     def write_eof(self) -> None:
         """Nothing more comes; the client's input is read on."""
-        self._ended = True
-        self._news.set()
+        self._eof_written = True
+        self._output_ready.set()
 
     def close(self) -> None:
         self._closing = True
-        self._news.set()
+        self._output_ready.set()
 
     def abort(self) -> None:
-        self.cut = True
-        self._out.clear()
+        self.aborted = True
+        self._output.clear()
         self.close()
 
     def is_closing(self) -> bool:
-        return self._closing or bool(self._stream.lost)
+        return self._closing or bool(self._stream.lost_reason)
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
         return self._connection.get_extra_info(name, default)
@@ -157,13 +161,13 @@ class _Transport(asyncio.Transport):
         self._protocol = protocol
 
     def get_write_buffer_size(self) -> int:
-        return len(self._out)
+        return len(self._output)
 
     def is_reading(self) -> bool:
-        return self._wanted.is_set()
+        return self._reading.is_set()
 
     def pause_reading(self) -> None:
-        self._wanted.clear()
+        self._reading.clear()
 
     def resume_reading(self) -> None:
-        self._wanted.set()
+        self._reading.set()

@@ -8,17 +8,24 @@ from dataclasses import dataclass
 from aiohttp import web
 
 from common.errors import NotFound, ShoalError
-from common.http import answer, body, empty
+from common.http import empty_response, json_response, read_json
 from common.model.base import EngineSpec
-from worker.api.attachment import DEFAULT, Attachment, Client, Ending, Wishes, parse_keys
-from worker.api.http import hijack, stream_type
-from worker.api.streams import WebSocket, connection_of, console_size
-from worker.engine.bundle.execspec import ExecWish
-from worker.engine.lifecycle.execs import Exec, Execs
+from worker.api.attachment import (
+    DEFAULT_DETACH_KEYS,
+    AttachClient,
+    Attachment,
+    AttachOptions,
+    AttachOutcome,
+    parse_detach_keys,
+)
+from worker.api.http import hijack, stream_content_type
+from worker.api.streams import WebSocketClient, parse_console_size, socket_fd
+from worker.engine.bundle.execspec import ExecRequest
+from worker.engine.lifecycle.execs import ExecInstance, ExecManager
 from worker.node.node import Engine
 
 
-class _Start(EngineSpec, frozen=True, kw_only=True):
+class _ExecStartRequest(EngineSpec, frozen=True, kw_only=True):
     """The body of POST /exec/{id}/start."""
 
     detach: bool = False
@@ -27,84 +34,89 @@ class _Start(EngineSpec, frozen=True, kw_only=True):
 
 
 def routes(engine: Engine) -> list[web.RouteDef]:
-    endpoints = _Endpoints(engine, engine.execs)
+    endpoints = _ExecEndpoints(engine, engine.execs)
     return [
         web.post("/containers/{id}/exec", endpoints.create),
         web.post("/exec/{id}/start", endpoints.start),
-        web.get("/dashboard/exec/{id}", endpoints.start_by_socket, allow_head=False),
+        web.get("/dashboard/exec/{id}", endpoints.start_websocket, allow_head=False),
         web.post("/exec/{id}/resize", endpoints.resize),
         web.get("/exec/{id}/json", endpoints.inspect),
     ]
 
 
 @dataclass(frozen=True)
-class _Endpoints:
+class _ExecEndpoints:
     engine: Engine
-    execs: Execs
+    execs: ExecManager
 
     async def create(self, request: web.Request) -> web.StreamResponse:
-        wish = await body(request, ExecWish)
+        wish = await read_json(request, ExecRequest)
         container = self.engine.containers.get(request.match_info["id"])
-        parse_keys(wish.detach_keys or DEFAULT)
-        return answer({"Id": self.execs.create(container, wish).id}, 201)
+        parse_detach_keys(wish.detach_keys or DEFAULT_DETACH_KEYS)
+        return json_response({"Id": self.execs.create(container, wish).id}, 201)
 
     async def start(self, request: web.Request) -> web.StreamResponse:
         """The request says how the streams come back, framed or raw, whatever the exec was created with."""
-        options = await body(request, _Start)
-        found = self.execs.startable(request.match_info["id"])
+        options = await read_json(request, _ExecStartRequest)
+        found = self.execs.get_startable(request.match_info["id"])
         if options.detach:
             self.execs.claim(found)
             (await self.execs.start(found, options.console_size)).close()
-            return empty(200)
-        connection = connection_of(request)
-        client = await hijack(request, stream_type(request, multiplexed=not options.tty))
+            return empty_response(200)
+        connection = socket_fd(request)
+        client = await hijack(request, stream_content_type(request, multiplexed=not options.tty))
         with contextlib.suppress(ConnectionError):
-            await self._serve(client, found, options, _wishes(found.wish, options), connection)
+            await self._serve(client, found, options, _attach_options(found.wish, options), connection)
         return client
 
-    async def start_by_socket(self, request: web.Request) -> web.StreamResponse:
+    async def start_websocket(self, request: web.Request) -> web.StreamResponse:
         """For browsers, which can only open web sockets: its messages are the terminal's bytes."""
-        found = self.execs.startable(request.match_info["id"])
-        client = WebSocket(takes_input=found.wish.attach_stdin)
+        found = self.execs.get_startable(request.match_info["id"])
+        client = WebSocketClient(takes_input=found.wish.attach_stdin)
         await client.socket.prepare(request)
         try:
             with contextlib.suppress(ConnectionError):
                 # Reading is how its going away is seen; who wants to leave closes the page, and needs no keys for that.
-                wishes = Wishes(False, stdin=True, outputs=_outputs(found.wish))
-                await self._serve(client, found, _Start(tty=True), wishes)
+                wishes = AttachOptions(False, stdin=True, outputs=_output_streams(found.wish))
+                await self._serve(client, found, _ExecStartRequest(tty=True), wishes)
         finally:
             self.execs.hang_up(found)
         await client.socket.close()
         return client.socket
 
     async def _serve(
-        self, client: Client, found: Exec, options: _Start, wishes: Wishes, connection: int | None = None
+        self,
+        client: AttachClient,
+        found: ExecInstance,
+        options: _ExecStartRequest,
+        wishes: AttachOptions,
+        connection: int | None = None,
     ) -> None:
         try:
             self.execs.claim(found)
             streams = await self.execs.start(found, options.console_size)
         except ShoalError as error:  # the answer's head is out: the reason goes down the stream, as from Docker
             text = f"{error.message}\r\n".encode()
-            await (client.send(text) if options.tty else client.frame(2, text))
+            await (client.send(text) if options.tty else client.send_frame(2, text))
             return
         attachment = Attachment(client, streams, wishes, self.engine.settings.root)
         ending = await attachment.run(connection)
-        if ending is Ending.DETACHED:
-            self.execs.detached(found)
-        elif ending is Ending.ENDED:
+        if ending is AttachOutcome.DETACHED:
+            self.execs.publish_detach(found)
+        elif ending is AttachOutcome.ENDED:
             await found.over.wait()  # a client asks for the exit code as soon as its connection ends
 
     async def resize(self, request: web.Request) -> web.StreamResponse:
-        height, width = console_size(request)
+        height, width = parse_console_size(request)
         await self.execs.resize(request.match_info["id"], height, width)
-        return empty(200)
+        return empty_response(200)
 
     async def inspect(self, request: web.Request) -> web.StreamResponse:
         found = self.execs.get(request.match_info["id"])
         self._check_container(found)
-        return answer(found.inspect())
+        return json_response(found.inspect())
 
-    def _check_container(self, found: Exec) -> None:
+    def _check_container(self, found: ExecInstance) -> None:
         """An exec goes with its container."""
         try:
             self.engine.containers.get(found.container.id)
@@ -112,17 +124,17 @@ class _Endpoints:
             raise NotFound(f"No such exec instance: {found.id}", ("exec", found.id)) from None
 
 
-def _wishes(wish: ExecWish, options: _Start) -> Wishes:
-    return Wishes(
+def _attach_options(wish: ExecRequest, options: _ExecStartRequest) -> AttachOptions:
+    return AttachOptions(
         multiplexed=not options.tty,
         stdin=wish.attach_stdin,
-        outputs=_outputs(wish),
+        outputs=_output_streams(wish),
         half_close=not wish.tty,
-        keys=parse_keys(wish.detach_keys or DEFAULT) if wish.tty else b"",
+        keys=parse_detach_keys(wish.detach_keys or DEFAULT_DETACH_KEYS) if wish.tty else b"",
     )
 
 
-def _outputs(wish: ExecWish) -> set[int]:
+def _output_streams(wish: ExecRequest) -> set[int]:
     """Streams that the client gets; with a terminal both come as one."""
     if wish.tty:
         return {1}

@@ -6,13 +6,15 @@ import asyncio
 
 from aiohttp import web
 
-from worker.api.http import AT_ONCE
+from worker.api.http import UPGRADE_PRIOR_KNOWLEDGE
 
-_PREFACE = b"PRI * HTTP/2.0\r\n"
-_REQUEST = f"POST /grpc HTTP/1.1\r\nHost: docker\r\nConnection: close\r\nUpgrade: {AT_ONCE}\r\n\r\n".encode()
+_HTTP2_PREFACE = b"PRI * HTTP/2.0\r\n"
+_GRPC_UPGRADE_REQUEST = (
+    f"POST /grpc HTTP/1.1\r\nHost: docker\r\nConnection: close\r\nUpgrade: {UPGRADE_PRIOR_KNOWLEDGE}\r\n\r\n".encode()
+)
 
 
-class Greeting(asyncio.Protocol):
+class ProtocolSniffer(asyncio.Protocol):
     """Stands before the HTTP server's protocol until something has come. HTTP/2 becomes a request for BuildKit's endpoint, so that whoever
     speaks it is checked as everybody else."""
 
@@ -33,9 +35,9 @@ class Greeting(asyncio.Protocol):
         if self.transport is None:
             return
         self.transport.set_protocol(self._server)
-        if data.startswith(_PREFACE):
+        if data.startswith(_HTTP2_PREFACE):
             self.transport.pause_reading()  # until the endpoint takes the connection over
-            self._server.data_received(_REQUEST)
+            self._server.data_received(_GRPC_UPGRADE_REQUEST)
             self._server._message_tail = data
         else:
             self._server.data_received(data)

@@ -10,28 +10,28 @@ from aiohttp import web
 from common import http
 from common.errors import InvalidArgument
 from common.filters import Filters
-from common.masking import masked
+from common.masking import mask_credentials
 from common.model.container import ContainerConfig
 from common.reference import Reference, parse_reference
-from worker.api.registries import asked_platforms, check_platform, failing_late, line, pull
-from worker.api.uploads import upload
+from worker.api.registries import check_platform, json_line, pull_image, requested_platforms, with_error_line
+from worker.api.uploads import stream_request_body
 from worker.build.changes import apply_changes
-from worker.distribution.platforms import fits, parse
-from worker.distribution.progress import figure
-from worker.images.catalog import Stored
+from worker.distribution.platforms import matches_any_platform, parse_platform
+from worker.distribution.progress import progress_message
+from worker.images.catalog import StoredImage
 from worker.images.config import ImageConfig
-from worker.images.loading import Loaded, Progress
-from worker.images.saving import Selection, save
+from worker.images.loading import LoadedImage, LoadProgress
+from worker.images.saving import SaveSelection, save_images
 from worker.images.views import LIST_FILTERS, PRUNE_FILTERS
 from worker.node.node import Engine
-from worker.node.web import fetch
+from worker.node.web import fetch_url
 
-_CHUNK = 1 << 18
+_CHUNK_SIZE = 1 << 18
 
 
 def routes(engine: Engine) -> list[web.RouteDef]:
-    handlers = _Images(engine)
-    transfer = _Transfer(engine)
+    handlers = _ImageEndpoints(engine)
+    transfer = _TransferEndpoints(engine)
     return [
         web.get("/images/json", handlers.list),
         web.get("/images/get", transfer.save_many),
@@ -47,58 +47,60 @@ def routes(engine: Engine) -> list[web.RouteDef]:
     ]
 
 
-class _Images:
+class _ImageEndpoints:
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
         self._images = engine.images
 
     async def list(self, request: web.Request) -> web.Response:
         filters = Filters.parse(request.query.get("filters"), LIST_FILTERS)
-        whole = http.flag(request, "manifests")
-        if http.flag(request, "identity") and not whole:
+        whole = http.query_bool(request, "manifests")
+        if http.query_bool(request, "identity") and not whole:
             raise InvalidArgument("conflicting options: identity requires manifests=1")
-        shared = http.flag(request, "shared-size")
-        rows = self._images.views.rows(filters, every=http.flag(request, "all"), shared=shared, whole=whole)
-        return http.answer(rows)
+        shared = http.query_bool(request, "shared-size")
+        rows = self._images.views.list_images(
+            filters, every=http.query_bool(request, "all"), shared=shared, whole=whole
+        )
+        return http.json_response(rows)
 
     async def inspect(self, request: web.Request) -> web.Response:
-        stored, whole = self._found(request), http.flag(request, "manifests")
+        stored, whole = self._find_image(request), http.query_bool(request, "manifests")
         if whole and request.query.get("platform"):
             raise InvalidArgument("conflicting options: manifests and platform options cannot both be set")
         views = self._images.views
-        return http.answer(views.inspect(stored) | (views.manifests(stored) if whole else {}))
+        return http.json_response(views.inspect(stored) | (views.manifest_fields(stored) if whole else {}))
 
-    def _found(self, request: web.Request, platforms_in: str = "platform") -> Stored:
+    def _find_image(self, request: web.Request, platforms_in: str = "platform") -> StoredImage:
         """Raises NotFound also where it is for another platform than the one asked for."""
         stored = self._images.find(request.match_info["name"])
-        check_platform(request.match_info["name"], stored, asked_platforms(request, platforms_in))
+        check_platform(request.match_info["name"], stored, requested_platforms(request, platforms_in))
         return stored
 
     async def attestations(self, request: web.Request) -> web.Response:
         """The store keeps images alone: none of them has a statement attached."""
-        self._found(request)
-        return http.answer([])
+        self._find_image(request)
+        return http.json_response([])
 
     async def history(self, request: web.Request) -> web.Response:
-        return http.answer(self._images.views.history(self._found(request)))
+        return http.json_response(self._images.views.history(self._find_image(request)))
 
     async def tag(self, request: web.Request) -> web.Response:
         stored = self._images.find(request.match_info["name"])
-        reference = _new_name(request.query.get("repo", ""), request.query.get("tag", ""))
+        reference = _parse_new_reference(request.query.get("repo", ""), request.query.get("tag", ""))
         if reference is None:
             raise InvalidArgument("the parameter 'repo' is needed: the new name of the image")
         self._images.tag(stored, reference)
-        return http.empty(201)
+        return http.empty_response(201)
 
     async def remove(self, request: web.Request) -> web.Response:
         if request.query.get("platforms"):
-            self._found(request, "platforms")
+            self._find_image(request, "platforms")
         outcome = await self._images.removal.remove(
             request.match_info["name"],
-            force=http.flag(request, "force"),
-            prune=not http.flag(request, "noprune"),
+            force=http.query_bool(request, "force"),
+            prune=not http.query_bool(request, "noprune"),
         )
-        return http.answer(outcome.items)
+        return http.json_response(outcome.items)
 
     async def prune(self, request: web.Request) -> web.Response:
         """Dangling images; with dangling=false all that no container uses."""
@@ -108,20 +110,20 @@ class _Images:
         chosen = [
             stored
             for stored in self._images.views.select(wanted)
-            if every or not self._images.parts.catalog.tags(stored.id)
+            if every or not self._images.components.catalog.references(stored.id)
         ]
-        outcome = await self._images.removal.prune(iter(chosen), set(self._used_names()))
+        outcome = await self._images.removal.prune(iter(chosen), set(self._references_in_use()))
         self._engine.events.publish("image", "prune", "", {"reclaimed": str(outcome.space)})
-        return http.answer({"ImagesDeleted": outcome.items or None, "SpaceReclaimed": outcome.space})
+        return http.json_response({"ImagesDeleted": outcome.items or None, "SpaceReclaimed": outcome.space})
 
-    def _used_names(self) -> Iterator[Reference]:
+    def _references_in_use(self) -> Iterator[Reference]:
         """What containers were created by, as far as it is a name."""
         for container in self._engine.containers.list():
             with suppress(InvalidArgument):
-                yield parse_reference(container.record.image).tagged()
+                yield parse_reference(container.record.image).with_default_tag()
 
 
-class _Transfer:
+class _TransferEndpoints:
     """Images as streams: load, save, import."""
 
     def __init__(self, engine: Engine) -> None:
@@ -133,10 +135,14 @@ class _Transfer:
 
         As Docker's, the answer comes when the images are there: some clients read the head alone, and then use them.
         """
-        asked = asked_platforms(request)
-        lines = self._load(upload(request), lambda image: not asked or fits(image, asked), http.flag(request, "quiet"))
+        asked = requested_platforms(request)
+        lines = self._load(
+            stream_request_body(request),
+            lambda image: not asked or matches_any_platform(image, asked),
+            http.query_bool(request, "quiet"),
+        )
         async with aclosing(lines):
-            told = [text async for text in failing_late(b"", lines)]
+            told = [text async for text in with_error_line(b"", lines)]
         answer = web.StreamResponse(headers={"Content-Type": "application/json"})  # docker-py wants chunks
         await answer.prepare(request)
         await answer.write_eof(b"".join(told))
@@ -147,26 +153,26 @@ class _Transfer:
     ) -> AsyncGenerator[bytes, None]:
         async with aclosing(self._images.load(body, wanted)) as steps:
             async for step in steps:
-                if isinstance(step, Loaded):
+                if isinstance(step, LoadedImage):
                     for text in [f": {name.familiar}" for name in step.names] or [f" ID: {step.id}"]:
-                        yield line(stream=f"Loaded image{text}\n")
+                        yield json_line(stream=f"Loaded image{text}\n")
                 elif not quiet:
-                    yield _progress(step)
+                    yield _load_progress_line(step)
 
     async def create(self, request: web.Request) -> web.StreamResponse:
         source = request.query.get("fromSrc", "")
         if request.query.get("fromImage"):
-            return await pull(self._engine, request)
+            return await pull_image(self._engine, request)
         if not source:
             raise InvalidArgument("one of the parameters 'fromImage' and 'fromSrc' is needed")
-        reference = _new_name(request.query.get("repo", ""), request.query.get("tag", ""))
-        body = upload(request) if source == "-" else _fetch(source)
-        message = request.query.get("message") or f"Imported from {masked(source)}"
+        reference = _parse_new_reference(request.query.get("repo", ""), request.query.get("tag", ""))
+        body = stream_request_body(request) if source == "-" else _download(source)
+        message = request.query.get("message") or f"Imported from {mask_credentials(source)}"
         config = apply_changes(ContainerConfig(), request.query.getall("changes", []))
         image = await self._images.import_tar(
-            body, reference=reference, config=config, message=message, platform=_platform(request)
+            body, reference=reference, config=config, message=message, platform=_import_platform(request)
         )
-        return web.Response(body=line(status=image.id), content_type="application/json")
+        return web.Response(body=json_line(status=image.id), content_type="application/json")
 
     async def save_one(self, request: web.Request) -> web.StreamResponse:
         return await self._save(request, [request.match_info["name"]])
@@ -178,20 +184,20 @@ class _Transfer:
         return await self._save(request, names)
 
     async def _save(self, request: web.Request, names: Sequence[str]) -> web.StreamResponse:
-        selection, asked = Selection(), asked_platforms(request)
+        selection, asked = SaveSelection(), requested_platforms(request)
         for name in names:
             self._select(selection, name)
         for stored in selection.images.values():
             check_platform(", ".join(names), stored, asked)
         for image in selection.images:
-            self._images.event("save", image, image)
-        async with aclosing(save(self._images.parts, selection)) as chunks:
-            return await http.stream(request, chunks, "application/x-tar", whole=True)
+            self._images.publish_event("save", image, image)
+        async with aclosing(save_images(self._images.components, selection)) as chunks:
+            return await http.stream_response(request, chunks, "application/x-tar", whole=True)
 
-    def _select(self, selection: Selection, text: str) -> None:
+    def _select(self, selection: SaveSelection, text: str) -> None:
         """An id is saved without names, a full name with that name, a repository's bare name with all of its tags."""
-        catalog = self._images.parts.catalog
-        if tags := catalog.repository(text):
+        catalog = self._images.components.catalog
+        if tags := catalog.repository_tags(text):
             for tag in tags:
                 selection.add(self._images.find(str(tag)), [tag])
             return
@@ -200,7 +206,7 @@ class _Transfer:
         selection.add(stored, [] if nameless else [parse_reference(text)])
 
 
-def _new_name(repository: str, tag: str) -> Reference | None:
+def _parse_new_reference(repository: str, tag: str) -> Reference | None:
     """None where no name was given. Raises InvalidArgument on a bad one or a digest."""
     if not repository:
         return None
@@ -209,17 +215,17 @@ def _new_name(repository: str, tag: str) -> Reference | None:
         raise InvalidArgument(f"refusing to create a tag with a digest reference: {repository!r}")
     if reference.familiar_name == "sha256":
         raise InvalidArgument("refusing to create an ambiguous tag using digest algorithm as name")
-    return parse_reference(f"{reference.name}:{tag}") if tag else reference.tagged()
+    return parse_reference(f"{reference.name}:{tag}") if tag else reference.with_default_tag()
 
 
-def _platform(request: web.Request) -> tuple[str, str, str] | None:
+def _import_platform(request: web.Request) -> tuple[str, str, str] | None:
     if not (text := request.query.get("platform")):
         return None
-    found = parse(text)
+    found = parse_platform(text)
     return found.os, found.architecture, found.variant
 
 
-async def _fetch(url: str) -> AsyncIterator[bytes]:
+async def _download(url: str) -> AsyncIterator[bytes]:
     """The body behind an http(s) address, http where it does not say which. Raises InvalidArgument, NotFound."""
     if "://" not in url:
         url = f"http://{url}"
@@ -227,10 +233,12 @@ async def _fetch(url: str) -> AsyncIterator[bytes]:
         raise InvalidArgument(
             f"cannot import from {url!r}: give an http or https address, or '-' and the archive as the body"
         )
-    async with fetch(url, f"fetching {url} failed") as response:
-        async for chunk in response.content.iter_chunked(_CHUNK):
+    async with fetch_url(url, f"fetching {url} failed") as response:
+        async for chunk in response.content.iter_chunked(_CHUNK_SIZE):
             yield chunk
 
 
-def _progress(step: Progress) -> bytes:
-    return line(**figure("Loading layer", step.diff_id.removeprefix("sha256:")[:12], step.done, step.total))
+def _load_progress_line(step: LoadProgress) -> bytes:
+    return json_line(
+        **progress_message("Loading layer", step.diff_id.removeprefix("sha256:")[:12], step.done, step.total)
+    )

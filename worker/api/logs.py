@@ -10,25 +10,25 @@ from urllib.parse import quote_plus
 from aiohttp import web
 
 from common.errors import InvalidArgument, Unsupported
-from common.http import flag, stream
-from common.moments import moment
-from worker.api.http import stream_type
+from common.http import query_bool, stream_response
+from common.moments import parse_timestamp_ns
+from worker.api.http import stream_content_type
 from worker.engine.container.container import Container
-from worker.engine.spec.logconfig import details, readable, tag
+from worker.engine.spec.logconfig import is_log_readable, log_attributes, log_tag
 from worker.node.node import Engine
 from worker.runtime.base import LogLine
 
-_SECOND = 1_000_000_000
+_NANOS_PER_SECOND = 1_000_000_000
 
 
-class NotReadable(Unsupported):
+class LogsNotReadable(Unsupported):
     """The container's log driver keeps nothing."""
 
     status = 501
 
 
 @dataclass(frozen=True)
-class _Shape:
+class _LogFormat:
     """How lines are written."""
 
     multiplexed: bool
@@ -36,53 +36,53 @@ class _Shape:
     timestamps: bool
     details: bytes
 
-    def write(self, lines: Iterable[LogLine]) -> bytes:
-        return b"".join(self._line(line) for line in lines if line.stream in self.streams)
+    def encode(self, lines: Iterable[LogLine]) -> bytes:
+        return b"".join(self._encode_line(line) for line in lines if line.stream in self.streams)
 
-    def _line(self, line: LogLine) -> bytes:
+    def _encode_line(self, line: LogLine) -> bytes:
         data = self.details + line.data
         if self.timestamps:
-            data = timestamp(line.nanos) + b" " + data
+            data = format_log_timestamp(line.nanos) + b" " + data
         return bytes((line.stream, 0, 0, 0)) + len(data).to_bytes(4, "big") + data if self.multiplexed else data
 
 
 def routes(engine: Engine) -> list[web.RouteDef]:
     async def logs(request: web.Request) -> web.StreamResponse:
         container = engine.containers.get(request.match_info["id"])
-        shape = _shape(request, container)
-        wanted = _tail(request), _moment(request, "since"), _moment(request, "until")
-        if not readable(container.host.log_config):
-            raise NotReadable("configured logging driver does not support reading")
-        chunks = _chunks(engine, container, shape, flag(request, "follow"), *wanted)
-        return await stream(request, chunks, stream_type(request, multiplexed=shape.multiplexed))
+        shape = _parse_format(request, container)
+        wanted = _parse_tail(request), _parse_time(request, "since"), _parse_time(request, "until")
+        if not is_log_readable(container.host.log_config):
+            raise LogsNotReadable("configured logging driver does not support reading")
+        chunks = _stream_logs(engine, container, shape, query_bool(request, "follow"), *wanted)
+        return await stream_response(request, chunks, stream_content_type(request, multiplexed=shape.multiplexed))
 
     return [web.get("/containers/{id}/logs", logs)]
 
 
-async def _chunks(
+async def _stream_logs(
     engine: Engine,
     container: Container,
-    shape: _Shape,
+    shape: _LogFormat,
     follow: bool,
     tail: int,
     since: int | None,
     until: int | None,
 ) -> AsyncGenerator[bytes, None]:
     log = engine.runtime.log(container.id, container.log_path)
-    async for batch in log.batches(follow=follow, tail=tail, since=since, until=until):
-        if data := shape.write(batch):
+    async for batch in log.read_batches(follow=follow, tail=tail, since=since, until=until):
+        if data := shape.encode(batch):
             yield data
 
 
-def _shape(request: web.Request, container: Container) -> _Shape:
-    streams = frozenset(stream for stream, name in ((1, "stdout"), (2, "stderr")) if flag(request, name))
+def _parse_format(request: web.Request, container: Container) -> _LogFormat:
+    streams = frozenset(stream for stream, name in ((1, "stdout"), (2, "stderr")) if query_bool(request, name))
     if not streams:
         raise InvalidArgument("Bad parameters: you must choose at least one stream")
-    details = _details(container) if flag(request, "details") else b""
-    return _Shape(not container.config.tty, streams, flag(request, "timestamps"), details)
+    details = _format_details(container) if query_bool(request, "details") else b""
+    return _LogFormat(not container.config.tty, streams, query_bool(request, "timestamps"), details)
 
 
-def _tail(request: web.Request) -> int:
+def _parse_tail(request: web.Request) -> int:
     text = request.query.get("tail", "")
     if text in ("", "all", "-1"):
         return -1
@@ -91,19 +91,19 @@ def _tail(request: web.Request) -> int:
     return int(text)
 
 
-def _moment(request: web.Request, name: str) -> int | None:
+def _parse_time(request: web.Request, name: str) -> int | None:
     """None where absent or 0. Raises InvalidArgument."""
-    return moment(request.query.get(name) or "0") or None
+    return parse_timestamp_ns(request.query.get(name) or "0") or None
 
 
-def timestamp(nanos: int) -> bytes:
+def format_log_timestamp(nanos: int) -> bytes:
     """RFC 3339 in UTC with nine digits of a second."""
-    seconds, rest = divmod(nanos, _SECOND)
+    seconds, rest = divmod(nanos, _NANOS_PER_SECOND)
     return time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(seconds)).encode() + b".%09dZ" % rest
 
 
-def _details(container: Container) -> bytes:
+def _format_details(container: Container) -> bytes:
     """What the log options choose of the container, and its tag: "a=1,b=2 "."""
-    found = details(container) | ({"tag": text} if (text := tag(container)) else {})
+    found = log_attributes(container) | ({"tag": text} if (text := log_tag(container)) else {})
     pairs = (f"{quote_plus(name)}={quote_plus(value)}" for name, value in sorted(found.items()))
     return ",".join(pairs).encode() + b" "

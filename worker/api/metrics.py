@@ -13,91 +13,99 @@ from collections.abc import Callable
 from aiohttp import web
 
 from common.errors import ShoalError
-from common.http import REFUSED
-from common.metrics import CONTENT_TYPE, Page
+from common.http import ERROR_COUNTS
+from common.metrics import CONTENT_TYPE, MetricsPage
 from worker.api import container_metrics, web_metrics
-from worker.membership.manager import Manager
+from worker.membership.manager import ManagerApi
 from worker.membership.membership import Membership
-from worker.membership.own_certificates import own_certificates, served
+from worker.membership.own_certificates import collect_node_certificates, load_server_certificate
 from worker.node.node import Engine
-from worker.session.measures import Measures
+from worker.session.measures import SessionMetrics
 
-OF_THE_MANAGER = "/shoal/v1/metrics"
+MANAGER_METRICS_PATH = "/shoal/v1/metrics"
 # Told also where there are none: no alert would fire at what is missing.
-STATES = {"running": 0, "paused": 0, "exited": 0}
-PATIENCE = 5.0  # seconds that the manager may take: a scrape is not to wait for one that hangs
+DEFAULT_STATE_COUNTS = {"running": 0, "paused": 0, "exited": 0}
+MANAGER_SCRAPE_TIMEOUT = 5.0  # seconds that the manager may take: a scrape is not to wait for one that hangs
 
-More = Callable[[], bytes]
+ExtraMetrics = Callable[[], bytes]
 
 
-def _nothing() -> bytes:
+def _no_extra_metrics() -> bytes:
     return b""
 
 
-class Metrics:
+class MetricsEndpoint:
     def __init__(
-        self, engine: Engine, manager: Manager, membership: Membership, measures: Measures, more: More = _nothing
+        self,
+        engine: Engine,
+        manager: ManagerApi,
+        membership: Membership,
+        measures: SessionMetrics,
+        more: ExtraMetrics = _no_extra_metrics,
     ) -> None:
         """`more`: pages of other parts of the daemon."""
         self._engine = engine
         self._manager = manager
         self._membership = membership
-        self._measures = measures
-        self._more = more
-        self._server = served(engine.settings.tls_cert)
+        self._session_metrics = measures
+        self._extra_metrics = more
+        self._server_certificate = load_server_certificate(engine.settings.tls_cert)
 
     def routes(self) -> list[web.RouteDef]:
-        return [web.get("/metrics", self.show, allow_head=False)]
+        return [web.get("/metrics", self.scrape, allow_head=False)]
 
-    async def show(self, request: web.Request) -> web.Response:
-        page = Page("shoal_worker_")
-        self._session(page)
-        self._engine_numbers(page)
-        self._certificates(page)
-        refused = [((str(status),), count) for status, count in request.app[REFUSED].items()]
+    async def scrape(self, request: web.Request) -> web.Response:
+        page = MetricsPage("shoal_worker_")
+        self._add_session_metrics(page)
+        self._add_engine_metrics(page)
+        self._add_certificate_metrics(page)
+        refused = [((str(status),), count) for status, count in request.app[ERROR_COUNTS].items()]
         page.counters(
             "requests_refused", "API requests that were answered by an error, by HTTP status", ("status",), refused
         )
-        page.process()
+        page.add_process_metrics()
         text = b""
-        if self._membership.manages:
-            text = await self._of_the_manager()
+        if self._membership.runs_manager:
+            text = await self._fetch_manager_metrics()
             page.gauge("manager_up", "1 where this node's manager answers", bool(text))
-        containers, addresses = await container_metrics.page(self._engine), await web_metrics.page(self._engine)
-        body = page.text() + containers.text() + addresses.text() + self._more() + text
+        containers, addresses = (
+            await container_metrics.collect_container_metrics(self._engine),
+            await web_metrics.collect_web_metrics(self._engine),
+        )
+        body = page.render() + containers.render() + addresses.render() + self._extra_metrics() + text
         return web.Response(body=body, headers={"Content-Type": CONTENT_TYPE})
 
-    async def _of_the_manager(self) -> bytes:
+    async def _fetch_manager_metrics(self) -> bytes:
         try:
-            async with asyncio.timeout(PATIENCE):
-                return await self._manager.ask("GET", OF_THE_MANAGER, wait=False)
+            async with asyncio.timeout(MANAGER_SCRAPE_TIMEOUT):
+                return await self._manager.call("GET", MANAGER_METRICS_PATH, wait=False)
         except (ShoalError, TimeoutError):
             return b""
 
-    def _session(self, page: Page) -> None:
-        measures = self._measures
+    def _add_session_metrics(self, page: MetricsPage) -> None:
+        measures = self._session_metrics
         page.gauge("session_up", "1 while this worker has a session with a manager", measures.connected)
         page.counters("sessions", "Sessions that began", (), [((), measures.sessions)])
         labels = ("kind", "outcome")
         page.counters("actions", "What was done for tasks", labels, measures.actions.items())
         page.histograms("action_seconds", "How long that took", "kind", measures.spent)
 
-    def _engine_numbers(self, page: Page) -> None:
+    def _add_engine_metrics(self, page: MetricsPage) -> None:
         states = Counter(container.state.status for container in self._engine.containers.list())
-        page.gauges("containers", "Containers by state", "state", STATES | states)
+        page.gauges("containers", "Containers by state", "state", DEFAULT_STATE_COUNTS | states)
         page.gauge("images", "Images", self._engine.images.count())
         counts = self._engine.networks.doctor
         repairs = [((kind,), count) for kind, count in counts.repairs.items()]
         page.counters("network_repairs", "Differences of the kernel's network that were put right", ("check",), repairs)
-        page.counters("network_looks", "Looks at the kernel's network", (), [((), counts.looks)])
-        page.gauge("network_differences", "Differences that could not be put right", counts.left)
+        page.counters("network_looks", "Looks at the kernel's network", (), [((), counts.comparison_count)])
+        page.gauge("network_differences", "Differences that could not be put right", counts.unrepaired_count)
         disk = os.statvfs(self._engine.settings.root)
         page.gauge("disk_bytes", "Size of the disk that holds the root folder", disk.f_blocks * disk.f_frsize)
         page.gauge("disk_free_bytes", "What is free of it", disk.f_bavail * disk.f_frsize)
 
-    def _certificates(self, page: Page) -> None:
+    def _add_certificate_metrics(self, page: MetricsPage) -> None:
         """Those that this node lives by."""
-        found = own_certificates(self._membership.identity, self._server)
+        found = collect_node_certificates(self._membership.identity, self._server_certificate)
         begin = {name: one.not_before for name, one in found.items()}
         end = {name: one.not_after for name, one in found.items()}
         page.gauges("certificate_not_before_seconds", "When the certificate begins, Unix time", "certificate", begin)
@@ -105,6 +113,10 @@ class Metrics:
 
 
 def routes(
-    engine: Engine, manager: Manager, membership: Membership, measures: Measures, more: More = _nothing
+    engine: Engine,
+    manager: ManagerApi,
+    membership: Membership,
+    measures: SessionMetrics,
+    more: ExtraMetrics = _no_extra_metrics,
 ) -> list[web.RouteDef]:
-    return Metrics(engine, manager, membership, measures, more).routes()
+    return MetricsEndpoint(engine, manager, membership, measures, more).routes()

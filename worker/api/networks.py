@@ -18,18 +18,18 @@ from common import caller
 from common.caller import DEPLOY
 from common.errors import Forbidden, NotFound, Unavailable
 from common.filters import Filters
-from common.http import answer, body, empty, ignored
+from common.http import empty_response, json_response, read_json, unknown_field_warnings
 from common.model import NetworkInspect, NetworkSpec
 from common.model.base import EngineSpec
 from common.model.container import EndpointSettings
-from common.moments import date
-from common.networkfilters import BUILTIN, FILTERS, PRUNE_FILTERS, is_wanted
-from common.places import LOOK, Found, LookRequest, not_attachable
-from worker.api.cluster import forward
-from worker.api.confined import services_seen
-from worker.api.versions.asked import version
+from common.moments import parse_datetime
+from common.networkfilters import BUILTIN_NETWORKS, NETWORK_FILTERS, PRUNE_FILTERS, matches_network_filters
+from common.places import NETWORK_LOOKUP_PATH, NetworkLookupRequest, NetworkLookupResponse, not_attachable_error
+from worker.api.cluster import forward_to_manager
+from worker.api.confined import visible_service_ids
+from worker.api.versions.asked import request_version
 from worker.engine.container.container import SERVICE_LABEL
-from worker.membership.manager import Manager
+from worker.membership.manager import ManagerApi
 from worker.node.node import Engine
 
 
@@ -38,7 +38,7 @@ class ConnectRequest(EngineSpec, frozen=True, kw_only=True):
     endpoint_config: EndpointSettings | None = None
 
 
-class _Pruned(EngineSpec, frozen=True, kw_only=True):
+class _PruneResponse(EngineSpec, frozen=True, kw_only=True):
     networks_deleted: list[str]
 
 
@@ -47,7 +47,7 @@ class DisconnectRequest(EngineSpec, frozen=True, kw_only=True):
     force: bool = False
 
 
-def routes(engine: Engine, manager: Manager) -> list[web.RouteDef]:
+def routes(engine: Engine, manager: ManagerApi) -> list[web.RouteDef]:
     return [
         web.get("/networks", partial(_list, engine, manager)),
         web.get("/networks/", partial(_list, engine, manager)),
@@ -60,41 +60,45 @@ def routes(engine: Engine, manager: Manager) -> list[web.RouteDef]:
     ]
 
 
-async def _list(engine: Engine, manager: Manager, request: web.Request) -> web.Response:
+async def _list(engine: Engine, manager: ManagerApi, request: web.Request) -> web.Response:
     text = request.query.get("filters", "")
-    filters = Filters.parse(text, FILTERS)
+    filters = Filters.parse(text, NETWORK_FILTERS)
     own = () if _is_confined() else engine.networks.list()
-    found = [network for network in own if network.scope == "local" and is_wanted(network, filters)]
+    found = [network for network in own if network.scope == "local" and matches_network_filters(network, filters)]
     cluster = await manager.get("/networks", None, **({"filters": text} if text else {}))
     if (
         cluster is None and not _is_confined()
     ):  # no manager here: as Docker's workers, show those that containers are on
-        found += [network for network in engine.networks.list() if _on_cluster(network) and is_wanted(network, filters)]
-    return answer(
+        found += [
+            network
+            for network in engine.networks.list()
+            if _is_used_cluster_network(network) and matches_network_filters(network, filters)
+        ]
+    return json_response(
         [*(msgspec.structs.replace(network, containers={}, status=UNSET) for network in found), *(cluster or ())]
     )
 
 
-async def _inspect(engine: Engine, manager: Manager, request: web.Request) -> web.Response:
+async def _inspect(engine: Engine, manager: ManagerApi, request: web.Request) -> web.Response:
     reference, scope = request.match_info["id"], request.query.get("scope", "")
-    local = None if _is_confined() else _local(engine, reference)
+    local = None if _is_confined() else _find_local(engine, reference)
     if local is not None and scope in ("", local.scope):
-        return answer(local)
+        return json_response(local)
     if scope not in ("", "swarm"):
         raise _not_found(reference)
     path = f"/networks/{quote(reference, safe='')}"
     cluster: dict[str, Any] | None = await manager.get(path, None, verbose=request.query.get("verbose", ""))
     if cluster is None:
-        return answer(_used(engine, reference))
+        return json_response(_inspect_used_cluster_network(engine, reference))
     found = _with_containers(engine, cluster)
-    return answer(await _confined(engine, manager, found) if _is_confined() else found)
+    return json_response(await _filter_visible_containers(engine, manager, found) if _is_confined() else found)
 
 
 def _is_confined() -> bool:
-    return caller.present().role == DEPLOY
+    return caller.current().role == DEPLOY
 
 
-def _check_own(name: str) -> None:
+def _check_local_network_allowed(name: str) -> None:
     """Raises Forbidden where the asker has no networks of a node."""
     if _is_confined():
         raise Forbidden(
@@ -102,15 +106,15 @@ def _check_own(name: str) -> None:
         )
 
 
-def _on_cluster(network: NetworkInspect) -> bool:
+def _is_used_cluster_network(network: NetworkInspect) -> bool:
     """One of the cluster's, with containers here."""
     return network.scope == "swarm" and bool(network.containers)
 
 
-def _used(engine: Engine, reference: str) -> NetworkInspect:
+def _inspect_used_cluster_network(engine: Engine, reference: str) -> NetworkInspect:
     """A network of the cluster as a node knows it without a manager. Raises NotFound where no container is on it."""
     found = engine.networks.inspect(reference)
-    if _is_confined() or not _on_cluster(found):
+    if _is_confined() or not _is_used_cluster_network(found):
         raise _not_found(reference)
     return found
 
@@ -119,7 +123,7 @@ def _not_found(reference: str) -> NotFound:
     return NotFound(f"network {reference} not found", ("network", reference))
 
 
-def _local(engine: Engine, reference: str) -> NetworkInspect | None:
+def _find_local(engine: Engine, reference: str) -> NetworkInspect | None:
     """The node's own network of that name or id; None also for one of the cluster that is known here."""
     try:
         found = engine.networks.inspect(reference)
@@ -134,94 +138,97 @@ def _with_containers(engine: Engine, cluster: dict[str, Any]) -> dict[str, Any]:
     return {**cluster, "Containers": known.containers} if known is not None else cluster
 
 
-async def _confined(engine: Engine, manager: Manager, network: dict[str, Any]) -> dict[str, Any]:
+async def _filter_visible_containers(engine: Engine, manager: ManagerApi, network: dict[str, Any]) -> dict[str, Any]:
     """Of a network that all stacks share, only the asker's own containers."""
-    services = await services_seen(manager.get)
+    services = await visible_service_ids(manager.get)
     own = {container.id for container in engine.containers.list() if container.labels.get(SERVICE_LABEL) in services}
     there = network.get("Containers") or {}
     return {**network, "Containers": {id: found for id, found in there.items() if id in own}}
 
 
-async def _create(engine: Engine, manager: Manager, request: web.Request) -> web.StreamResponse:
-    wish = await body(request, NetworkSpec)
+async def _create(engine: Engine, manager: ManagerApi, request: web.Request) -> web.StreamResponse:
+    wish = await read_json(request, NetworkSpec)
     if wish.driver == "overlay" or wish.scope == "swarm":
-        return await forward(manager, request, "/networks/create")
-    _check_own(wish.name)
+        return await forward_to_manager(manager, request, "/networks/create")
+    _check_local_network_allowed(wish.name)
     wish = msgspec.structs.replace(wish, driver=wish.driver or "bridge")  # Go's clients send an empty one
-    if not wish.enable_ipv6 and version(request) < (1, 46):  # Docker's clients could not leave it out
+    if not wish.enable_ipv6 and request_version(request) < (1, 46):  # Docker's clients could not leave it out
         wish = msgspec.structs.replace(wish, enable_ipv6=None)
     created = await engine.networks.create(wish)
-    return answer({"Id": created, "Warning": "; ".join(ignored(request))}, 201)
+    return json_response({"Id": created, "Warning": "; ".join(unknown_field_warnings(request))}, 201)
 
 
-async def _remove(engine: Engine, manager: Manager, request: web.Request) -> web.StreamResponse:
+async def _remove(engine: Engine, manager: ManagerApi, request: web.Request) -> web.StreamResponse:
     reference = request.match_info["id"]
-    if _is_confined() or _local(engine, reference) is None:
-        return await forward(manager, request, f"/networks/{quote(reference, safe='')}")
+    if _is_confined() or _find_local(engine, reference) is None:
+        return await forward_to_manager(manager, request, f"/networks/{quote(reference, safe='')}")
     await engine.networks.remove(reference)
-    return empty()
+    return empty_response()
 
 
-async def _connect(engine: Engine, manager: Manager, request: web.Request) -> web.Response:
-    wish = await body(request, ConnectRequest)
-    name = await _connectable(engine, manager, request.match_info["id"])
+async def _connect(engine: Engine, manager: ManagerApi, request: web.Request) -> web.Response:
+    wish = await read_json(request, ConnectRequest)
+    name = await _attachable_network_name(engine, manager, request.match_info["id"])
     await engine.containers.connect(wish.container, name, wish.endpoint_config or EndpointSettings())
-    return empty(200)
+    return empty_response(200)
 
 
-async def _connectable(engine: Engine, manager: Manager, reference: str) -> str:
+async def _attachable_network_name(engine: Engine, manager: ManagerApi, reference: str) -> str:
     """The network's name. Raises NotFound, Forbidden (not attachable)."""
-    if (local := _local(engine, reference)) is not None:
+    if (local := _find_local(engine, reference)) is not None:
         return local.name
-    found = await _found(engine, manager, reference)
+    found = await _find_network(engine, manager, reference)
     if not found.attachable:
-        raise not_attachable(reference, found.name)
+        raise not_attachable_error(reference, found.name)
     return found.name
 
 
-async def _found(engine: Engine, manager: Manager, reference: str) -> Found:
+async def _find_network(engine: Engine, manager: ManagerApi, reference: str) -> NetworkLookupResponse:
     """A network of the cluster, also on a node without a manager. Raises NotFound, Unavailable."""
     try:
         known = engine.networks.inspect(reference)
     except NotFound:
-        return msgspec.json.decode(await manager.ask_any("POST", LOOK, LookRequest(network=reference)), type=Found)
-    return Found(name=known.name, attachable=known.attachable)
+        return msgspec.json.decode(
+            await manager.call_any("POST", NETWORK_LOOKUP_PATH, NetworkLookupRequest(network=reference)),
+            type=NetworkLookupResponse,
+        )
+    return NetworkLookupResponse(name=known.name, attachable=known.attachable)
 
 
-async def _disconnect(engine: Engine, manager: Manager, request: web.Request) -> web.Response:
-    wish = await body(request, DisconnectRequest)
+async def _disconnect(engine: Engine, manager: ManagerApi, request: web.Request) -> web.Response:
+    wish = await read_json(request, DisconnectRequest)
     reference = request.match_info["id"]
-    name = (await _found(engine, manager, reference)).name
+    name = (await _find_network(engine, manager, reference)).name
     await engine.containers.disconnect(wish.container, name, force=wish.force)
-    return empty(200)
+    return empty_response(200)
 
 
-async def _prune(engine: Engine, manager: Manager, request: web.Request) -> web.Response:
+async def _prune(engine: Engine, manager: ManagerApi, request: web.Request) -> web.Response:
     text = request.query.get("filters", "")
     filters = Filters.parse(text, PRUNE_FILTERS)
     wanted = {name for container in engine.containers.list() for name in container.record.endpoints}
-    removed = [network for network in engine.networks.list() if _prunable(network, filters, wanted)]
+    removed = [network for network in engine.networks.list() if _is_prunable(network, filters, wanted)]
     for network in removed:
         await engine.networks.remove(network.id)
     cluster = await _prune_cluster(manager, text)
-    return answer({"NetworksDeleted": [*(network.name for network in removed), *cluster] or None})
+    return json_response({"NetworksDeleted": [*(network.name for network in removed), *cluster] or None})
 
 
-async def _prune_cluster(manager: Manager, filters: str) -> Sequence[str]:
+async def _prune_cluster(manager: ManagerApi, filters: str) -> Sequence[str]:
     """Names of the cluster's networks that went; none where no manager answers."""
     try:
-        told = await manager.ask("POST", "/networks/prune", wait=False, **({"filters": filters} if filters else {}))
+        told = await manager.call("POST", "/networks/prune", wait=False, **({"filters": filters} if filters else {}))
     except Unavailable:
         return ()
-    return msgspec.json.decode(told, type=_Pruned).networks_deleted
+    return msgspec.json.decode(told, type=_PruneResponse).networks_deleted
 
 
-def _prunable(network: NetworkInspect, filters: Filters, wanted: set[str]) -> bool:
+def _is_prunable(network: NetworkInspect, filters: Filters, wanted: set[str]) -> bool:
     """Unused by any container, running or not."""
-    unused = network.scope == "local" and network.name not in BUILTIN and not network.containers
+    unused = network.scope == "local" and network.name not in BUILTIN_NETWORKS and not network.containers
     unused = unused and not {network.name, network.id} & wanted
-    return unused and filters.labels(network.labels) and _older(network, filters.values("until"))
+    return unused and filters.matches_labels(network.labels) and _is_older_than(network, filters.values("until"))
 
 
-def _older(network: NetworkInspect, limits: Sequence[str]) -> bool:
-    return all(network.created < date(text) for text in limits)
+def _is_older_than(network: NetworkInspect, limits: Sequence[str]) -> bool:
+    return all(network.created < parse_datetime(text) for text in limits)

@@ -13,67 +13,73 @@ import structlog
 from aiohttp import web
 
 from common import dashboard, http, tickets, unauthenticated, webpages
-from common.dashboard import PREFIX, SESSION, SIGN_IN, TICKET
+from common.dashboard import PREFIX, SESSION_PATH, SIGN_IN_PATH, TICKET_PATH
 from common.errors import Unavailable
-from common.users import SignIn
-from worker.membership.users import Users
+from common.users import SignInRequest
+from worker.membership.users import UserAuthenticator
 
 log = structlog.get_logger()
 
 
-class Page:
+class PublicEndpoints:
     """`answer` is a middleware before those that ask who somebody is."""
 
-    def __init__(self, users: Users, *, page: bool = True) -> None:
+    def __init__(self, users: UserAuthenticator, *, page: bool = True) -> None:
         """`page`: whether the dashboard is served."""
         self._users = users
-        self._own = {("GET", SIGN_IN): self._provider, ("POST", SIGN_IN): self._sign_in}
+        self._handlers = {("GET", SIGN_IN_PATH): self._get_provider, ("POST", SIGN_IN_PATH): self._sign_in}
         self._files: Mapping[str, bytes] = {}
-        self._page = page
+        self._dashboard_enabled = page
         if not page:
             return
-        self._own |= {("POST", TICKET): self._ticket, ("POST", SESSION): self._enter, ("DELETE", SESSION): self._leave}
+        self._handlers |= {
+            ("POST", TICKET_PATH): self._issue_ticket,
+            ("POST", SESSION_PATH): self._create_session,
+            ("DELETE", SESSION_PATH): self._delete_session,
+        }
         try:
-            self._files = dashboard.files()
+            self._files = dashboard.load_static_files()
         except Unavailable as error:
             log.warning("there is no dashboard", reason=error.message)
 
     @web.middleware
-    async def answer(self, request: web.Request, handler: http.Handler) -> web.StreamResponse:
+    async def dispatch(self, request: web.Request, handler: http.Handler) -> web.StreamResponse:
         if not request.secure:
             return await handler(request)
-        if own := self._own.get((request.method, request.path)):
+        if own := self._handlers.get((request.method, request.path)):
             webpages.check_origin(request.headers)
-            return await unauthenticated.close_after_answer(request, own)
+            return await unauthenticated.close_after_response(request, own)
         if request.method == "GET" and self._is_file(request.path):
-            return await unauthenticated.close_after_answer(request, self._file)
+            return await unauthenticated.close_after_response(request, self._serve_file)
         return await handler(request)
 
     def _is_file(self, path: str) -> bool:
-        return (self._page and path in (PREFIX, f"{PREFIX}/")) or path.removeprefix(f"{PREFIX}/") in self._files
+        return (self._dashboard_enabled and path in (PREFIX, f"{PREFIX}/")) or path.removeprefix(
+            f"{PREFIX}/"
+        ) in self._files
 
-    async def _file(self, request: web.Request) -> web.StreamResponse:
+    async def _serve_file(self, request: web.Request) -> web.StreamResponse:
         if not self._files:
-            raise Unavailable(dashboard.MISSING)
+            raise Unavailable(dashboard.NOT_BUILT_MESSAGE)
         if request.path == PREFIX:
-            return dashboard.to_page()
-        return dashboard.answer(self._files, request.path.removeprefix(f"{PREFIX}/"))
+            return dashboard.redirect_to_dashboard()
+        return dashboard.static_file_response(self._files, request.path.removeprefix(f"{PREFIX}/"))
 
-    async def _ticket(self, request: web.Request) -> web.StreamResponse:
-        ticket = await self._users.ticket(tickets.bearer(request), request.query.get("for", ""))
-        return http.answer({"ticket": ticket})
+    async def _issue_ticket(self, request: web.Request) -> web.StreamResponse:
+        ticket = await self._users.issue_ticket(tickets.bearer_token(request), request.query.get("for", ""))
+        return http.json_response({"ticket": ticket})
 
-    async def _enter(self, request: web.Request) -> web.StreamResponse:
-        return http.answer({"token": await self._users.page_token(tickets.bearer(request))})
+    async def _create_session(self, request: web.Request) -> web.StreamResponse:
+        return http.json_response({"token": await self._users.issue_dashboard_token(tickets.bearer_token(request))})
 
-    async def _leave(self, request: web.Request) -> web.StreamResponse:
-        await self._users.end_page(tickets.bearer(request))
-        return http.empty()
+    async def _delete_session(self, request: web.Request) -> web.StreamResponse:
+        await self._users.revoke_dashboard_token(tickets.bearer_token(request))
+        return http.empty_response()
 
-    async def _provider(self, _: web.Request) -> web.StreamResponse:
-        return web.Response(body=await self._users.provider(), content_type="application/json")
+    async def _get_provider(self, _: web.Request) -> web.StreamResponse:
+        return web.Response(body=await self._users.get_oidc_provider(), content_type="application/json")
 
     async def _sign_in(self, request: web.Request) -> web.StreamResponse:
-        unauthenticated.check_size(request)
-        await unauthenticated.read_in_time(request)
-        return http.answer(await self._users.sign_in(await http.body(request, SignIn)))
+        unauthenticated.check_body_size(request)
+        await unauthenticated.read_with_timeout(request)
+        return http.json_response(await self._users.sign_in(await http.read_json(request, SignInRequest)))

@@ -13,19 +13,19 @@ from aiohttp import web
 from common import http
 from common.errors import InvalidArgument, NotFound, ShoalError
 from common.filters import Filters
-from common.logins import HEADERS
+from common.logins import REGISTRY_CREDENTIALS_PATH
 from common.parse import parse_json
 from common.reference import Reference, parse_reference
-from worker.distribution.platforms import Platform, fits, of
-from worker.images.catalog import Stored
-from worker.images.layout import disk_errors
-from worker.membership.manager import Manager
+from worker.distribution.platforms import Platform, matches_any_platform, platform_of
+from worker.images.catalog import StoredImage
+from worker.images.layout import translate_disk_full
+from worker.membership.manager import ManagerApi
 from worker.node.node import Engine
 
 
-def routes(engine: Engine, manager: Manager) -> list[web.RouteDef]:
+def routes(engine: Engine, manager: ManagerApi) -> list[web.RouteDef]:
     """To be added before the images' own, whose names match almost everything."""
-    endpoints = _Endpoints(engine, manager)
+    endpoints = _DistributionEndpoints(engine, manager)
     return [
         web.get("/images/search", endpoints.search),
         web.post("/images/{name:.+}/push", endpoints.push),
@@ -34,53 +34,59 @@ def routes(engine: Engine, manager: Manager) -> list[web.RouteDef]:
 
 
 @dataclass(frozen=True)
-class _Endpoints:
+class _DistributionEndpoints:
     engine: Engine
-    manager: Manager
+    manager: ManagerApi
 
     async def push(self, request: web.Request) -> web.StreamResponse:
         """Without a tag all of the repository's are pushed."""
-        from worker.distribution.credentials import read_header
+        from worker.distribution.credentials import credentials_from_headers
 
-        reference = _reference(request.match_info["name"], request.query.get("tag", ""))
-        credentials = read_header(request.headers, reference.domain)
-        platform = next(iter(asked_platforms(request)), None)
-        return await messages(request, self.engine.distribution.push(reference, credentials, platform))
+        reference = _parse_name_and_tag(request.match_info["name"], request.query.get("tag", ""))
+        credentials = credentials_from_headers(request.headers, reference.domain)
+        platform = next(iter(requested_platforms(request)), None)
+        return await stream_json_messages(request, self.engine.distribution.push(reference, credentials, platform))
 
     async def describe(self, request: web.Request) -> web.Response:
         """Clients ask this for services: by their own account, and by the cluster's where this node has a manager."""
-        from worker.distribution.credentials import AUTH, in_turn, read_header
+        from worker.distribution.credentials import AUTH_HEADER, credentials_from_headers, try_credentials
 
         reference = parse_reference(request.match_info["name"])
-        kept = (await self.manager.get(HEADERS, {})).get(reference.domain, "")
-        accounts = [read_header(headers, reference.domain) for headers in (request.headers, {AUTH: kept})]
-        return http.answer(await in_turn(accounts, lambda one: self.engine.distribution.describe(reference, one)))
+        kept = (await self.manager.get(REGISTRY_CREDENTIALS_PATH, {})).get(reference.domain, "")
+        accounts = [
+            credentials_from_headers(headers, reference.domain) for headers in (request.headers, {AUTH_HEADER: kept})
+        ]
+        return http.json_response(
+            await try_credentials(accounts, lambda one: self.engine.distribution.describe(reference, one))
+        )
 
     async def search(self, request: web.Request) -> web.Response:
-        from worker.distribution.credentials import read_header
-        from worker.distribution.search import FILTERS
+        from worker.distribution.credentials import credentials_from_headers
+        from worker.distribution.search import SEARCH_FILTERS
 
         term = request.query.get("term", "")
         if not term:
             raise InvalidArgument("the parameter 'term' is needed: what to search for")
-        filters = Filters.parse(request.query.get("filters"), FILTERS)
-        credentials = read_header(request.headers, term.split("/")[0] if "/" in term else "docker.io")
-        limit = http.number(request, "limit") or 0
-        return http.answer(await self.engine.distribution.search(term, credentials, filters, limit))
+        filters = Filters.parse(request.query.get("filters"), SEARCH_FILTERS)
+        credentials = credentials_from_headers(request.headers, term.split("/")[0] if "/" in term else "docker.io")
+        limit = http.query_int(request, "limit") or 0
+        return http.json_response(await self.engine.distribution.search(term, credentials, filters, limit))
 
 
-async def pull(engine: Engine, request: web.Request) -> web.StreamResponse:
+async def pull_image(engine: Engine, request: web.Request) -> web.StreamResponse:
     """POST /images/create?fromImage=…: without any tag all of the repository's."""
-    from worker.distribution.credentials import read_header
+    from worker.distribution.credentials import credentials_from_headers
 
-    reference = _reference(request.query["fromImage"], request.query.get("tag", ""))
-    credentials = read_header(request.headers, reference.domain)
+    reference = _parse_name_and_tag(request.query["fromImage"], request.query.get("tag", ""))
+    credentials = credentials_from_headers(request.headers, reference.domain)
     platform = request.query.get("platform", "")
     every = not (reference.tag or reference.digest)
-    return await messages(request, engine.distribution.pull(reference, credentials, platform=platform, every_tag=every))
+    return await stream_json_messages(
+        request, engine.distribution.pull(reference, credentials, platform=platform, every_tag=every)
+    )
 
 
-def _reference(name: str, tag: str) -> Reference:
+def _parse_name_and_tag(name: str, tag: str) -> Reference:
     """`tag` may be a digest, too."""
     reference = parse_reference(name)
     if not tag:
@@ -90,46 +96,48 @@ def _reference(name: str, tag: str) -> Reference:
     return parse_reference(f"{reference._replace(tag='', digest='')}:{tag}")
 
 
-async def messages(request: web.Request, told: AsyncGenerator[dict[str, Any], None]) -> web.StreamResponse:
+async def stream_json_messages(request: web.Request, told: AsyncGenerator[dict[str, Any], None]) -> web.StreamResponse:
     """What fails before the first message is an HTTP error, later it is a message."""
     async with aclosing(told):
         async with http.while_connected(request):
             first = await anext(told, None)
-        lines = (line(**message) async for message in told)
-        return await http.stream(request, failing_late(line(**first) if first else b"", lines), whole=True)
+        lines = (json_line(**message) async for message in told)
+        return await http.stream_response(
+            request, with_error_line(json_line(**first) if first else b"", lines), whole=True
+        )
 
 
-def line(**fields: object) -> bytes:
+def json_line(**fields: object) -> bytes:
     return msgspec.json.encode(fields) + b"\r\n"
 
 
-def _detail(error: ShoalError) -> dict[str, Any]:
+def _error_detail(error: ShoalError) -> dict[str, Any]:
     return {"message": error.message}
 
 
-async def failing_late(
-    first: bytes, rest: AsyncIterator[bytes], detail: Callable[[ShoalError], dict[str, Any]] = _detail
+async def with_error_line(
+    first: bytes, rest: AsyncIterator[bytes], detail: Callable[[ShoalError], dict[str, Any]] = _error_detail
 ) -> AsyncGenerator[bytes, None]:
     """The answer's head has been sent: an error can only be one more line, with its `detail`."""
     if first:
         yield first
     try:
-        with disk_errors("the image"):
+        with translate_disk_full("the image"):
             async for text in rest:
                 yield text
     except ShoalError as error:
-        yield line(errorDetail=detail(error), error=error.message)
+        yield json_line(errorDetail=detail(error), error=error.message)
 
 
-def asked_platforms(request: web.Request, name: str = "platform") -> list[Platform]:
+def requested_platforms(request: web.Request, name: str = "platform") -> list[Platform]:
     """A query's platforms, each in OCI's JSON. Raises InvalidArgument."""
     return [parse_json(text, Platform) for text in request.query.getall(name, []) if text]
 
 
-def check_platform(name: str, stored: Stored, wanted: Sequence[Platform]) -> None:
+def check_platform(name: str, stored: StoredImage, wanted: Sequence[Platform]) -> None:
     """Raises NotFound where platforms are named, and the image of this name is for none of them: each here has one platform."""
-    if wanted and not fits(stored.config, wanted):
-        there, names = of(stored.config), ", ".join(map(str, wanted))
+    if wanted and not matches_any_platform(stored.config, wanted):
+        there, names = platform_of(stored.config), ", ".join(map(str, wanted))
         raise NotFound(
             f"image with reference {name} was found but its platform ({there}) does not match the specified platform ({names})",
             ("image", stored.id),

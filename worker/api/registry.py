@@ -7,31 +7,31 @@ from aiohttp import web
 
 from common import http, registry
 from common.errors import InvalidArgument, NotFound
-from worker.registry.directory import Directory
+from worker.registry.directory import RegistryMetadata
 
 _PATH = "/shoal/v1/registry"
 
 
-class _Endpoints:
-    def __init__(self, directory: Directory) -> None:
+class _RegistryAdminEndpoints:
+    def __init__(self, directory: RegistryMetadata) -> None:
         self._directory = directory
 
     async def repositories(self, _: web.Request) -> web.Response:
-        return http.answer(await self._directory.usage())
+        return http.json_response(await self._directory.usage())
 
     async def tags(self, request: web.Request) -> web.Response:
         repository = request.query.get("repository", "")
         if not repository:
             raise InvalidArgument("the parameter 'repository' is needed: whose tags")
-        found = await self._directory.names(registry.Page(repository=repository))
+        found = await self._directory.list_names(registry.ListRequest(repository=repository))
         if not found.known:
-            raise _unknown(repository)
+            raise _repository_not_found(repository)
         shown = []
         for tag in found.names:
-            manifest = (await self._directory.manifest(repository, tag)).manifest
+            manifest = (await self._directory.find_manifest(repository, tag)).manifest
             if manifest is not None:
                 shown.append({"tag": tag, **msgspec.to_builtins(manifest)})
-        return http.answer(shown)
+        return http.json_response(shown)
 
     async def remove(self, request: web.Request) -> web.Response:
         """A tag, or a manifest with all its tags."""
@@ -40,25 +40,27 @@ class _Endpoints:
             raise InvalidArgument("the parameters 'repository' and 'reference' are needed: what to remove")
         told = await self._directory.delete(repository, reference)
         if not told.known:
-            raise _unknown(repository)
+            raise _repository_not_found(repository)
         if not told.done:
             raise NotFound(f"there is no {reference} in {repository}", ("manifest", reference))
-        return http.empty()
+        return http.empty_response()
 
     async def collect(self, request: web.Request) -> web.Response:
-        return http.answer(await self._directory.collect(await http.body(request, registry.Collect)))
+        return http.json_response(
+            await self._directory.collect_garbage(await http.read_json(request, registry.CollectGarbage))
+        )
 
     async def configure(self, request: web.Request) -> web.Response:
-        await self._directory.configure(await http.body(request, registry.Configure))
-        return http.empty()
+        await self._directory.configure(await http.read_json(request, registry.ConfigureRequest))
+        return http.empty_response()
 
 
-def _unknown(repository: str) -> NotFound:
+def _repository_not_found(repository: str) -> NotFound:
     return NotFound(f"the cluster's registry has no repository {repository}", ("repository", repository))
 
 
-def routes(directory: Directory) -> list[web.RouteDef]:
-    endpoints = _Endpoints(directory)
+def routes(directory: RegistryMetadata) -> list[web.RouteDef]:
+    endpoints = _RegistryAdminEndpoints(directory)
     return [
         web.get(f"{_PATH}/usage", endpoints.repositories),
         web.get(f"{_PATH}/tags", endpoints.tags),

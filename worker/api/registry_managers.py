@@ -7,17 +7,17 @@ import asyncio
 import msgspec
 
 from common.errors import Unavailable
-from common.identity.client import Limit
-from worker.membership.manager import Manager
+from common.identity.client import RequestTimeout
+from worker.membership.manager import ManagerApi
 from worker.membership.membership import Membership
 
-PATIENCE = 6.0  # seconds in which a cluster that loses its leader has another one
-_RETRY = 0.25  # seconds
-_LIMITS = Limit(4, 1.5), Limit(15, 5)
+LEADER_WAIT_TIMEOUT = 6.0  # seconds in which a cluster that loses its leader has another one
+_RETRY_DELAY = 0.25  # seconds
+_REQUEST_TIMEOUTS = RequestTimeout(4, 1.5), RequestTimeout(15, 5)
 
 
-class RegistryManagers:
-    def __init__(self, manager: Manager, membership: Membership) -> None:
+class RetryingManagerClient:
+    def __init__(self, manager: ManagerApi, membership: Membership) -> None:
         self._manager = manager
         self._membership = membership
 
@@ -25,16 +25,16 @@ class RegistryManagers:
     def node_id(self) -> str:
         return self._membership.node_id
 
-    async def ask(self, path: str, body: msgspec.Struct) -> bytes:
+    async def call(self, path: str, body: msgspec.Struct) -> bytes:
         """A new leader is waited for, so that no push breaks off: all that is asked here may be asked twice."""
         clock = asyncio.get_running_loop().time
-        patience = clock() + PATIENCE
+        patience = clock() + LEADER_WAIT_TIMEOUT
         while True:
             try:
                 if not self._membership.managers():  # of a copy of another node nothing may be noted
-                    raise Unavailable(self._membership.trouble or "no manager is known")
-                return await self._manager.ask_any("POST", path, body, *_LIMITS)
+                    raise Unavailable(self._membership.error or "no manager is known")
+                return await self._manager.call_any("POST", path, body, *_REQUEST_TIMEOUTS)
             except Unavailable:
                 if clock() >= patience:
                     raise
-            await asyncio.sleep(_RETRY)
+            await asyncio.sleep(_RETRY_DELAY)

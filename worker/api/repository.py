@@ -7,17 +7,17 @@ from functools import partial
 from aiohttp import web
 
 from common import http
-from common.repository import PATH, Wanted
+from common.repository import REPOSITORY_PATH, FetchProjectRequest
 from worker.node.node import Engine
 
 
 def routes(engine: Engine) -> list[web.RouteDef]:
-    return [web.post(PATH, partial(_find, engine))]
+    return [web.post(REPOSITORY_PATH, partial(_load_project, engine))]
 
 
-async def _find(engine: Engine, request: web.Request) -> web.Response:
-    from worker.projects.repository import find
+async def _load_project(engine: Engine, request: web.Request) -> web.Response:
+    from worker.projects.repository import fetch_deployment
 
-    wanted = await http.body(request, Wanted)
+    wanted = await http.read_json(request, FetchProjectRequest)
     async with http.while_connected(request):
-        return http.answer(await find(engine, wanted))
+        return http.json_response(await fetch_deployment(engine, wanted))

@@ -23,42 +23,42 @@ from common.errors import Conflict, Unauthorized, Unavailable
 from common.settings import Settings, group_id
 from common.version import VERSION as PACKAGE_VERSION
 from worker.api.audit import AuditLog
-from worker.api.connections import BoundedRunner
-from worker.api.roles import by_machine
+from worker.api.connections import ConnectionLimitRunner
+from worker.api.roles import authenticate_local
 from worker.api.tls import ApiTls
-from worker.api.versions.asked import ENGINE_API
-from worker.api.versions.paths import Versioned
-from worker.api.versions.serving import in_versions
+from worker.api.versions.asked import MAX_API_VERSION
+from worker.api.versions.paths import VersionPrefixResource
+from worker.api.versions.serving import versioned_handler
 
 log = structlog.get_logger()
-SERVER = f"Shoal/{PACKAGE_VERSION} (linux)"
+SERVER_HEADER = f"Shoal/{PACKAGE_VERSION} (linux)"
 
 
-def application(
+def create_api_app(
     routes: Iterable[web.RouteDef],
-    check: Middleware = by_machine,
+    check: Middleware = authenticate_local,
     audit: AuditLog | None = None,
     page: Middleware | None = None,
 ) -> web.Application:
     """The HTTP application with all routes, each under "/" and "/v{version}", for those whom `check` lets pass. `page`: the
     dashboard's, for everybody."""
-    app = http.application()
-    app.middlewares.insert(0, _refused_once)
+    app = http.create_application()
+    app.middlewares.insert(0, _close_if_unauthorized)
     if page is not None:
         app.middlewares.append(page)
-        app.on_response_prepare.append(dashboard.keep_to_itself)
-    app.middlewares.extend([webpages.no_foreign_pages, check, unauthenticated.keep_open])
+        app.on_response_prepare.append(dashboard.add_security_headers)
+    app.middlewares.extend([webpages.reject_cross_origin, check, unauthenticated.keep_open])
     if audit is not None:
-        app.middlewares.insert(0, audit.note)
+        app.middlewares.insert(0, audit.record_request)
     for route in routes:
-        app.router.add_route(route.method, route.path, in_versions(route))
-    app.router.register_resource(Versioned(app.router))
-    app.on_response_prepare.append(_headers)
+        app.router.add_route(route.method, route.path, versioned_handler(route))
+    app.router.register_resource(VersionPrefixResource(app.router))
+    app.on_response_prepare.append(_add_headers)
     return app
 
 
 @web.middleware
-async def _refused_once(request: web.Request, handler: http.Handler) -> web.StreamResponse:
+async def _close_if_unauthorized(request: web.Request, handler: http.Handler) -> web.StreamResponse:
     """Who has not shown who he is has no connection to keep."""
     answer = await handler(request)
     if answer.status == Unauthorized.status and request.secure:
@@ -66,21 +66,21 @@ async def _refused_once(request: web.Request, handler: http.Handler) -> web.Stre
     return answer
 
 
-async def _headers(_: web.Request, response: web.StreamResponse) -> None:
-    response.headers["Api-Version"] = ENGINE_API
+async def _add_headers(_: web.Request, response: web.StreamResponse) -> None:
+    response.headers["Api-Version"] = MAX_API_VERSION
     response.headers["Ostype"] = "linux"
-    response.headers["Server"] = SERVER
+    response.headers["Server"] = SERVER_HEADER
     response.headers.setdefault("Docker-Experimental", "false")  # clients look at the answer to a ping
 
 
-def runner_of(app: web.Application) -> web.AppRunner:
-    return http.runner(app, BoundedRunner, auto_decompress=False)
+def create_api_runner(app: web.Application) -> web.AppRunner:
+    return http.create_runner(app, ConnectionLimitRunner, auto_decompress=False)
 
 
 @asynccontextmanager
-async def serve(app: web.Application, settings: Settings, tls: ApiTls | None = None) -> AsyncIterator[None]:
+async def serve_api(app: web.Application, settings: Settings, tls: ApiTls | None = None) -> AsyncIterator[None]:
     """Listen on every host of the settings while the context is open; `tls` is for those of TCP."""
-    runner = runner_of(app)
+    runner = create_api_runner(app)
     await runner.setup()
     paths: list[Path] = []
     over_tcp: list[socket.socket] = []
@@ -103,7 +103,7 @@ async def serve(app: web.Application, settings: Settings, tls: ApiTls | None = N
     finally:
         for at in over_tcp:
             at.close()
-        await http.end(runner)
+        await http.shutdown_server(runner)
         for path in paths:
             path.unlink(missing_ok=True)
 
@@ -111,7 +111,7 @@ async def serve(app: web.Application, settings: Settings, tls: ApiTls | None = N
 async def _accept(runner: web.AppRunner, at: socket.socket, tls: ApiTls) -> None:
     """Until cancelled. Who comes before the server has its certificate waits for it."""
     await tls.ready.wait()
-    async with unauthenticated.listening(runner, at, tls.context):
+    async with unauthenticated.serve_tls(runner, at, tls.context):
         await asyncio.get_running_loop().create_future()
 
 
@@ -130,7 +130,7 @@ async def _tcp_sockets(host: str) -> list[socket.socket]:
 async def _listen_unix(runner: web.AppRunner, path: Path, group: str) -> None:
     """Raises Conflict where another daemon has the address, OSError."""
     path.parent.mkdir(parents=True, exist_ok=True)
-    if await asyncio.to_thread(_is_served, path):
+    if await asyncio.to_thread(_is_listening, path):
         raise Conflict(f"another daemon already listens on unix://{path}: stop it or choose another --hosts")
     path.unlink(missing_ok=True)
     await http.listen_unix(runner, path)
@@ -139,7 +139,7 @@ async def _listen_unix(runner: web.AppRunner, path: Path, group: str) -> None:
         path.chmod(0o660)
 
 
-def _is_served(path: Path) -> bool:
+def _is_listening(path: Path) -> bool:
     """Whether somebody listens on the socket; one that a killed daemon left behind refuses."""
     with socket.socket(socket.AF_UNIX) as client:
         try:

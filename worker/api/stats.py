@@ -14,59 +14,64 @@ from aiohttp import web
 from common import caller
 from common.caller import ADMIN
 from common.errors import Conflict, Forbidden, InvalidArgument, NotFound, ShoalError
-from common.http import answer, flag, stream
+from common.http import json_response, query_bool, stream_response
 from worker.engine.container.container import Container
 from worker.node.node import Engine
-from worker.runtime.process import run
+from worker.runtime.process import run_process
 
-INTERVAL = 1.0  # seconds
-_NEVER = "0001-01-01T00:00:00Z"
-_NO_CPU = {
+SAMPLE_INTERVAL = 1.0  # seconds
+_ZERO_TIME = "0001-01-01T00:00:00Z"
+_EMPTY_CPU_STATS = {
     "cpu_usage": {"total_usage": 0, "usage_in_kernelmode": 0, "usage_in_usermode": 0},
     "throttling_data": {"periods": 0, "throttled_periods": 0, "throttled_time": 0},
 }
-_NOTHING = {
-    "read": _NEVER, "preread": _NEVER, "pids_stats": {}, "memory_stats": {}, "num_procs": 0, "storage_stats": {},
-    "blkio_stats": {}, "cpu_stats": _NO_CPU, "precpu_stats": _NO_CPU,
+_EMPTY_SAMPLE = {
+    "read": _ZERO_TIME, "preread": _ZERO_TIME, "pids_stats": {}, "memory_stats": {}, "num_procs": 0, "storage_stats": {},
+    "blkio_stats": {}, "cpu_stats": _EMPTY_CPU_STATS, "precpu_stats": _EMPTY_CPU_STATS,
 }  # fmt: skip
-_PS = ("env", "-u", "COLUMNS", "ps")  # whole lines, however wide the terminal was that the daemon was started from
-_LENGTH = 4096
-_WITHOUT_VARIABLES = ("-ef", "aux", "-aux")  # others could show processes' environment
+_PS_COMMAND = (
+    "env",
+    "-u",
+    "COLUMNS",
+    "ps",
+)  # whole lines, however wide the terminal was that the daemon was started from
+_MAX_PS_ARGS_LENGTH = 4096
+_NON_ADMIN_PS_ARGS = ("-ef", "aux", "-aux")  # others could show processes' environment
 _RENAMED_PID = re.compile(r"(?<!\S)(\S*)=\s*(PID\S*)")
 
 
 def routes(engine: Engine) -> list[web.RouteDef]:
     async def stats(request: web.Request) -> web.StreamResponse:
         container = engine.containers.get(request.match_info["id"])
-        streaming, one_shot = flag(request, "stream", True), flag(request, "one-shot")
+        streaming, one_shot = query_bool(request, "stream", True), query_bool(request, "one-shot")
         if streaming and one_shot:
             raise InvalidArgument("cannot have stream=true and one-shot=true")
         if streaming:
-            return await stream(request, _stream(engine, container))
-        first = await sample(engine, container, None)
+            return await stream_response(request, _stream_samples(engine, container))
+        first = await take_sample(engine, container, None)
         if one_shot or not container.running:
-            return answer(first)
-        await asyncio.sleep(INTERVAL)
-        return answer(await sample(engine, container, first))
+            return json_response(first)
+        await asyncio.sleep(SAMPLE_INTERVAL)
+        return json_response(await take_sample(engine, container, first))
 
     return [web.get("/containers/{id}/stats", stats)]
 
 
-async def _stream(engine: Engine, container: Container) -> AsyncGenerator[bytes, None]:
+async def _stream_samples(engine: Engine, container: Container) -> AsyncGenerator[bytes, None]:
     """Until the container is removed; while it does not run, its samples are empty."""
     before: dict[str, Any] | None = None
     loop = asyncio.get_running_loop()
     due = loop.time()
     while _exists(engine, container):
-        before = await sample(engine, container, before)
+        before = await take_sample(engine, container, before)
         yield msgspec.json.encode(before) + b"\n"
-        due = max(due + INTERVAL, loop.time())
+        due = max(due + SAMPLE_INTERVAL, loop.time())
         await asyncio.sleep(due - loop.time())
 
 
-async def sample(engine: Engine, container: Container, before: dict[str, Any] | None) -> dict[str, Any]:
+async def take_sample(engine: Engine, container: Container, before: dict[str, Any] | None) -> dict[str, Any]:
     """One sample in Docker's shape; `before` is the one that rates are computed against."""
-    result: dict[str, Any] = {"name": f"/{container.name}", "id": container.id, "os_type": "linux", **_NOTHING}
+    result: dict[str, Any] = {"name": f"/{container.name}", "id": container.id, "os_type": "linux", **_EMPTY_SAMPLE}
     if not container.running:
         return result
     try:
@@ -94,31 +99,31 @@ def top_routes(engine: Engine) -> list[web.RouteDef]:
     async def top(request: web.Request) -> web.StreamResponse:
         container = engine.containers.get(request.match_info["id"])
         arguments = request.query.get("ps_args") or "-ef"
-        if caller.present().role != ADMIN and arguments not in _WITHOUT_VARIABLES:
-            raise Forbidden(f"only admins choose the columns of ps: leave them out, or use {_WITHOUT_VARIABLES[1]}")
-        if len(arguments) > _LENGTH:
-            raise InvalidArgument(f"the arguments for ps are longer than {_LENGTH} characters")
+        if caller.current().role != ADMIN and arguments not in _NON_ADMIN_PS_ARGS:
+            raise Forbidden(f"only admins choose the columns of ps: leave them out, or use {_NON_ADMIN_PS_ARGS[1]}")
+        if len(arguments) > _MAX_PS_ARGS_LENGTH:
+            raise InvalidArgument(f"the arguments for ps are longer than {_MAX_PS_ARGS_LENGTH} characters")
         if renamed := _RENAMED_PID.search(arguments):
             raise InvalidArgument(f'specifying "{renamed[1]}={renamed[2]}" is not allowed')
         if not container.running:
             raise Conflict(f"container {container.id} is not running")
         pids = await engine.runtime.pids(container.id)
-        titles, processes = select(await _ps(arguments.split(), pids), set(map(str, pids)))
-        return answer({"Titles": titles, "Processes": processes})
+        titles, processes = parse_ps_output(await _run_ps(arguments.split(), pids), set(map(str, pids)))
+        return json_response({"Titles": titles, "Processes": processes})
 
     return [web.get("/containers/{id}/top", top)]
 
 
-async def _ps(arguments: list[str], pids: Collection[int]) -> str:
+async def _run_ps(arguments: list[str], pids: Collection[int]) -> str:
     """ps of these processes only where the arguments allow that, else of all."""
-    chosen = await run([*_PS, *arguments, "-q" + ",".join(map(str, pids))]) if pids else None
-    result = chosen if chosen and not chosen.code else await run([*_PS, *arguments])
+    chosen = await run_process([*_PS_COMMAND, *arguments, "-q" + ",".join(map(str, pids))]) if pids else None
+    result = chosen if chosen and not chosen.code else await run_process([*_PS_COMMAND, *arguments])
     if result.code:
         raise ShoalError(f"error running ps: {result.stderr.decode(errors='replace').strip()}")
     return result.stdout.decode(errors="replace")
 
 
-def select(text: str, pids: Collection[str]) -> tuple[list[str], list[list[str]]]:
+def parse_ps_output(text: str, pids: Collection[str]) -> tuple[list[str], list[list[str]]]:
     """(titles, rows of the processes in `pids`) of what ps wrote. Raises InvalidArgument without a column PID."""
     lines = text.splitlines()
     titles = lines[0].split() if lines else []

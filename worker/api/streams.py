@@ -10,21 +10,21 @@ from dataclasses import dataclass
 from aiohttp import WSMsgType, web
 
 from common.errors import Conflict, InvalidArgument, ShoalError
-from common.http import empty, flag
+from common.http import empty_response, query_bool
 from worker.api import logs, stats
-from worker.api.attachment import DEFAULT, Attachment, Ending, Wishes, parse_keys
-from worker.api.http import Hijacked, hijack, stream_type
-from worker.api.versions.asked import version
+from worker.api.attachment import DEFAULT_DETACH_KEYS, Attachment, AttachOptions, AttachOutcome, parse_detach_keys
+from worker.api.http import HijackedConnection, hijack, stream_content_type
+from worker.api.versions.asked import request_version
 from worker.engine.container.container import Container
 from worker.node.node import Engine
-from worker.runtime.base import Streams
+from worker.runtime.base import StdioStreams
 
 
 def routes(engine: Engine) -> list[web.RouteDef]:
-    endpoints = _Endpoints(engine)
+    endpoints = _AttachEndpoints(engine)
     return [
         web.post("/containers/{id}/attach", endpoints.attach),
-        web.get("/containers/{id}/attach/ws", endpoints.attach_socket),
+        web.get("/containers/{id}/attach/ws", endpoints.attach_websocket),
         web.post("/containers/{id}/resize", endpoints.resize),
         *logs.routes(engine),
         *stats.routes(engine),
@@ -32,12 +32,12 @@ def routes(engine: Engine) -> list[web.RouteDef]:
     ]
 
 
-def console_size(request: web.Request) -> tuple[int, int]:
+def parse_console_size(request: web.Request) -> tuple[int, int]:
     """(height, width) of a resize request. Raises InvalidArgument."""
-    return _side(request, "h", "height"), _side(request, "w", "width")
+    return _parse_dimension(request, "h", "height"), _parse_dimension(request, "w", "width")
 
 
-def _side(request: web.Request, name: str, what: str) -> int:
+def _parse_dimension(request: web.Request, name: str, what: str) -> int:
     text = request.query.get(name, "")
     try:
         value = int(text)
@@ -48,59 +48,59 @@ def _side(request: web.Request, name: str, what: str) -> int:
     return value
 
 
-def connection_of(request: web.Request) -> int | None:
+def socket_fd(request: web.Request) -> int | None:
     """The descriptor of a request's connection; None where it is gone."""
     connection = request.transport.get_extra_info("socket") if request.transport else None
     return None if connection is None else int(connection.fileno())
 
 
 @dataclass(frozen=True)
-class _Endpoints:
+class _AttachEndpoints:
     engine: Engine
 
     async def attach(self, request: web.Request) -> web.StreamResponse:
         container = self.engine.containers.get(request.match_info["id"])
-        wishes = _wishes(request, container)
-        future = await self._join(container) if flag(request, "stream") else None
-        connection = connection_of(request)
+        wishes = _attach_options(request, container)
+        future = await self._open_streams(container) if query_bool(request, "stream") else None
+        connection = socket_fd(request)
         try:
-            client = await hijack(request, stream_type(request, multiplexed=wishes.multiplexed))
+            client = await hijack(request, stream_content_type(request, multiplexed=wishes.multiplexed))
             self._publish(container, "attach")
-            if flag(request, "logs"):
-                await self._replay(client, container, wishes)
+            if query_bool(request, "logs"):
+                await self._replay_logs(client, container, wishes)
             if future is not None:
                 await self._serve(client, container, future, wishes, connection)
         except ConnectionError:
             return web.Response(status=499)
         finally:
             if future is not None:
-                _leave(future)
+                _release_streams(future)
         return client
 
-    async def _join(self, container: Container) -> asyncio.Future[Streams]:
+    async def _open_streams(self, container: Container) -> asyncio.Future[StdioStreams]:
         """The streams now, or those of the container's next start."""
         if container.paused:
             raise Conflict(f"container {container.id} is paused, unpause the container before attach")
         if container.restarting:
             raise Conflict(f"container {container.id} is restarting, wait until the container is running")
         if not container.running:
-            return container.attached.future()
-        future: asyncio.Future[Streams] = asyncio.get_running_loop().create_future()
+            return container.attach_waiters.next_occurrence()
+        future: asyncio.Future[StdioStreams] = asyncio.get_running_loop().create_future()
         future.set_result(await self.engine.runtime.attach(container.id))
         return future
 
-    async def _replay(self, client: Hijacked, container: Container, wishes: Wishes) -> None:
-        async for batch in self.engine.runtime.log(container.id, container.log_path).batches():
+    async def _replay_logs(self, client: HijackedConnection, container: Container, wishes: AttachOptions) -> None:
+        async for batch in self.engine.runtime.log(container.id, container.log_path).read_batches():
             for line in batch:
                 if line.stream in wishes.outputs:
-                    await (client.frame(line.stream, line.data) if wishes.multiplexed else client.send(line.data))
+                    await (client.send_frame(line.stream, line.data) if wishes.multiplexed else client.send(line.data))
 
     async def _serve(
         self,
-        client: Hijacked,
+        client: HijackedConnection,
         container: Container,
-        future: asyncio.Future[Streams],
-        wishes: Wishes,
+        future: asyncio.Future[StdioStreams],
+        wishes: AttachOptions,
         connection: int | None,
     ) -> None:
         try:
@@ -108,60 +108,60 @@ class _Endpoints:
         except ShoalError:  # who started the container gets the error
             return
         attachment = Attachment(client, streams, wishes, self.engine.settings.root)
-        if await attachment.run(connection) is Ending.DETACHED:
+        if await attachment.run(connection) is AttachOutcome.DETACHED:
             self._publish(container, "detach")
 
-    async def attach_socket(self, request: web.Request) -> web.StreamResponse:
+    async def attach_websocket(self, request: web.Request) -> web.StreamResponse:
         container = self.engine.containers.get(request.match_info["id"])
-        wishes = _wishes(request, container, multiplexed=False)
-        future = await self._join(container)
-        client = WebSocket(takes_input=wishes.stdin, text=version(request) < (1, 28))
+        wishes = _attach_options(request, container, multiplexed=False)
+        future = await self._open_streams(container)
+        client = WebSocketClient(takes_input=wishes.stdin, text=request_version(request) < (1, 28))
         wishes = dataclasses.replace(wishes, stdin=True)  # reading is how its going away is seen
         try:
             await client.socket.prepare(request)
             self._publish(container, "attach")
             attachment = Attachment(client, await future, wishes, self.engine.settings.root)
-            if await attachment.run() is Ending.DETACHED:
+            if await attachment.run() is AttachOutcome.DETACHED:
                 self._publish(container, "detach")
         finally:
-            _leave(future)
+            _release_streams(future)
             await client.socket.close()
         return client.socket
 
     async def resize(self, request: web.Request) -> web.StreamResponse:
-        height, width = console_size(request)
+        height, width = parse_console_size(request)
         container = self.engine.containers.get(request.match_info["id"])
         if not container.running:
             raise Conflict(f"container {container.id} is not running")
         self.engine.runtime.resize(container.id, height, width)
         size = {"height": str(height), "width": str(width)}
-        self.engine.events.publish("container", "resize", container.id, container.attributes | size)
-        return empty(200)
+        self.engine.events.publish("container", "resize", container.id, container.event_attributes | size)
+        return empty_response(200)
 
     def _publish(self, container: Container, action: str) -> None:
-        self.engine.events.publish("container", action, container.id, container.attributes)
+        self.engine.events.publish("container", action, container.id, container.event_attributes)
 
 
-def _wishes(request: web.Request, container: Container, *, multiplexed: bool = True) -> Wishes:
+def _attach_options(request: web.Request, container: Container, *, multiplexed: bool = True) -> AttachOptions:
     tty = container.config.tty
-    keys = parse_keys(request.query.get("detachKeys") or DEFAULT)
-    outputs = {stream for stream, name in ((1, "stdout"), (2, "stderr")) if flag(request, name)}
-    return Wishes(
+    keys = parse_detach_keys(request.query.get("detachKeys") or DEFAULT_DETACH_KEYS)
+    outputs = {stream for stream, name in ((1, "stdout"), (2, "stderr")) if query_bool(request, name)}
+    return AttachOptions(
         multiplexed=multiplexed and not tty,
-        stdin=flag(request, "stdin") and container.config.open_stdin,
+        stdin=query_bool(request, "stdin") and container.config.open_stdin,
         outputs={1} if tty and outputs else outputs,
         half_close=container.config.stdin_once and not tty,
         keys=keys if tty else b"",
     )
 
 
-def _leave(future: asyncio.Future[Streams]) -> None:
+def _release_streams(future: asyncio.Future[StdioStreams]) -> None:
     """Give up streams that nobody served."""
     if not future.cancel() and future.exception() is None:
         future.result().close()
 
 
-class WebSocket:
+class WebSocketClient:
     """A web socket as an attachment's client, streams mixed: binary messages, or `text` as clients before API 1.28 read it."""
 
     def __init__(self, *, takes_input: bool, text: bool = False) -> None:
@@ -185,5 +185,5 @@ class WebSocket:
         elif text := self._decoder.decode(data):
             await self.socket.send_str(text)
 
-    async def frame(self, stream: int, data: bytes) -> None:
+    async def send_frame(self, stream: int, data: bytes) -> None:
         await self.send(data)

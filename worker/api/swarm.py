@@ -8,7 +8,7 @@ from aiohttp import web
 
 from common import http
 from common.model.base import Spec
-from worker.membership.lifecycle import Lifecycle
+from worker.membership.lifecycle import SwarmLifecycle
 
 
 class JoinRequest(Spec, frozen=True, kw_only=True):
@@ -24,8 +24,8 @@ class UnlockRequest(Spec, frozen=True, kw_only=True):
     unlock_key: str = ""
 
 
-class Swarm:
-    def __init__(self, lifecycle: Lifecycle) -> None:
+class SwarmEndpoints:
+    def __init__(self, lifecycle: SwarmLifecycle) -> None:
         self._lifecycle = lifecycle
 
     def routes(self) -> list[web.RouteDef]:
@@ -39,10 +39,10 @@ class Swarm:
 
     async def init(self, request: web.Request) -> web.Response:
         """The manager judges what the cluster is to be; this node adds where it listens and its certificate's request."""
-        return http.answer(await self._lifecycle.found(await http.body(request, dict[str, Any])))
+        return http.json_response(await self._lifecycle.init_cluster(await http.read_json(request, dict[str, Any])))
 
     async def join(self, request: web.Request) -> web.Response:
-        wish = await http.body(request, JoinRequest)
+        wish = await http.read_json(request, JoinRequest)
         await self._lifecycle.join(
             wish.remote_addrs,
             wish.join_token,
@@ -51,22 +51,22 @@ class Swarm:
             data_path=wish.data_path_addr,
             availability=wish.availability or "active",
         )
-        return http.empty(200)
+        return http.empty_response(200)
 
     async def leave(self, request: web.Request) -> web.Response:
-        await self._lifecycle.leave(force=http.flag(request, "force"))
-        return http.empty(200)
+        await self._lifecycle.leave(force=http.query_bool(request, "force"))
+        return http.empty_response(200)
 
     async def unlock(self, request: web.Request) -> web.Response:
-        await self._lifecycle.unlock((await http.body(request, UnlockRequest)).unlock_key)
-        return http.empty(200)
+        await self._lifecycle.unlock((await http.read_json(request, UnlockRequest)).unlock_key)
+        return http.empty_response(200)
 
     async def restore(self, request: web.Request) -> web.Response:
         """The body is an unsealed backup; the parameters say where the restored manager is reached. Answers the node's id."""
         names = ("listen", "advertise", "dataPath")
         wishes = [request.query.get(name, "") for name in names]
-        return http.answer(await self._lifecycle.restore(await http.large_body(request), *wishes))
+        return http.json_response(await self._lifecycle.restore(await http.read_large_body(request), *wishes))
 
 
-def routes(lifecycle: Lifecycle) -> list[web.RouteDef]:
-    return Swarm(lifecycle).routes()
+def routes(lifecycle: SwarmLifecycle) -> list[web.RouteDef]:
+    return SwarmEndpoints(lifecycle).routes()

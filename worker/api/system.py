@@ -12,29 +12,29 @@ from aiohttp import web
 from common import http
 from common.version import ENGINE_VERSION, VERSION
 from worker.api import diskusage
-from worker.api.events import Events
-from worker.api.versions.asked import ENGINE_API, MIN_API
-from worker.membership.manager import SWARM_INFO_PATH, Manager
+from worker.api.events import EventEndpoints
+from worker.api.versions.asked import MAX_API_VERSION, MIN_API_VERSION
+from worker.membership.manager import SWARM_INFO_PATH, ManagerApi
 from worker.membership.membership import Membership
 from worker.node import host
 from worker.node.node import Engine
 
-_PING = {"Cache-Control": "no-cache, no-store, must-revalidate", "Pragma": "no-cache", "Builder-Version": "2"}
+_PING_HEADERS = {"Cache-Control": "no-cache, no-store, must-revalidate", "Pragma": "no-cache", "Builder-Version": "2"}
 
-_PENDING = {
+_PENDING_SWARM_INFO = {
     "LocalNodeState": "pending",
     "Error": "this node's manager is starting: it answers as soon as it is there",
 }
 
 
-class System:
+class SystemEndpoints:
     """The handlers, with what they need: the engine, the manager and this node's id."""
 
-    def __init__(self, engine: Engine, manager: Manager, membership: Membership) -> None:
+    def __init__(self, engine: Engine, manager: ManagerApi, membership: Membership) -> None:
         self._engine = engine
         self._manager = manager
         self._membership = membership
-        self._events = Events(engine.events)
+        self._events = EventEndpoints(engine.events)
 
     def routes(self) -> list[web.RouteDef]:
         return [
@@ -50,22 +50,22 @@ class System:
     async def ping(self, request: web.Request) -> web.Response:
         text = "" if request.method == "HEAD" else "OK"
         own = {
-            "Swarm": self._membership.state(),
+            "Swarm": self._membership.swarm_status(),
             "Docker-Experimental": str(self._engine.settings.experimental).lower(),
         }
-        return web.Response(text=text, headers=_PING | own, content_type="text/plain")
+        return web.Response(text=text, headers=_PING_HEADERS | own, content_type="text/plain")
 
     async def version(self, _: web.Request) -> web.Response:
         kernel = platform.release()
         details = {
-            "ApiVersion": ENGINE_API,
+            "ApiVersion": MAX_API_VERSION,
             "Arch": host.architecture(),
             "BuildTime": "",
             "Experimental": str(self._engine.settings.experimental).lower(),
             "GitCommit": "",
             "GoVersion": f"python {platform.python_version()}",
             "KernelVersion": kernel,
-            "MinAPIVersion": MIN_API,
+            "MinAPIVersion": MIN_API_VERSION,
             "Os": "linux",
         }
         components = [
@@ -76,13 +76,13 @@ class System:
                 for name, text in (await asyncio.to_thread(host.tool_versions, self._engine.settings)).items()
             ],
         ]
-        return http.answer(
+        return http.json_response(
             {
                 "Platform": {"Name": f"Shoal {VERSION}"},
                 "Components": components,
                 "Version": ENGINE_VERSION,
-                "ApiVersion": ENGINE_API,
-                "MinAPIVersion": MIN_API,
+                "ApiVersion": MAX_API_VERSION,
+                "MinAPIVersion": MIN_API_VERSION,
                 "GitCommit": "",
                 "GoVersion": details["GoVersion"],
                 "Os": "linux",
@@ -94,7 +94,7 @@ class System:
     async def info(self, _: web.Request) -> web.Response:
         engine = self._engine
         states = [c.state.status for c in engine.containers.list()]
-        facts: dict[str, Any] = await asyncio.to_thread(host.info, engine.settings, self._membership.node_id)
+        facts: dict[str, Any] = await asyncio.to_thread(host.host_info, engine.settings, self._membership.node_id)
         facts |= {
             "Containers": len(states),
             "ContainersRunning": states.count("running"),
@@ -103,26 +103,26 @@ class System:
             "Images": engine.images.count(),
             "NEventsListener": self._events.listeners,
             "ServerVersion": ENGINE_VERSION,
-            "Swarm": await self._swarm(),
+            "Swarm": await self._swarm_info(),
             "SystemTime": datetime.now(UTC).isoformat().replace("+00:00", "Z"),
         }
-        return http.answer(facts)
+        return http.json_response(facts)
 
-    async def _swarm(self) -> dict[str, Any]:
-        known = self._membership.info()
-        if not self._membership.manages:
+    async def _swarm_info(self) -> dict[str, Any]:
+        known = self._membership.swarm_info()
+        if not self._membership.runs_manager:
             return known
-        told: dict[str, Any] = await self._manager.get(SWARM_INFO_PATH, _PENDING)
+        told: dict[str, Any] = await self._manager.get(SWARM_INFO_PATH, _PENDING_SWARM_INFO)
         return known | told | ({"Error": known["Error"]} if known["Error"] else {})
 
     async def auth(self, request: web.Request) -> web.Response:
         from worker.distribution import login
         from worker.distribution.credentials import Credentials
 
-        account = await http.body(request, Credentials)
-        token = await login.check(account, self._engine.settings)
-        return http.answer({"Status": "Login Succeeded", "IdentityToken": token})
+        account = await http.read_json(request, Credentials)
+        token = await login.verify_login(account, self._engine.settings)
+        return http.json_response({"Status": "Login Succeeded", "IdentityToken": token})
 
 
-def routes(engine: Engine, manager: Manager, membership: Membership) -> list[web.RouteDef]:
-    return System(engine, manager, membership).routes()
+def routes(engine: Engine, manager: ManagerApi, membership: Membership) -> list[web.RouteDef]:
+    return SystemEndpoints(engine, manager, membership).routes()

@@ -12,14 +12,14 @@ from msgspec.structs import replace
 
 from common import http
 from common.errors import Conflict, InvalidArgument, NotFound, ShoalError
-from common.masking import masked
+from common.masking import mask_credentials
 from common.model import BackupTargetSpec, Target
 from common.model.base import EngineSpec
-from common.saving import TARGETS, WORK, Site, Work
-from worker.api.backups import PATH
-from worker.backups.backups import Backups
-from worker.backups.targets import check, new_key
-from worker.membership.manager import Manager
+from common.saving import BACKUP_SITE_PATH, TARGETS_PATH, BackupSite, BackupSiteRequest
+from worker.api.backups import VOLUMES_PATH
+from worker.backups.backups import BackupOperations
+from worker.backups.targets import generate_repository_key, validate_target
+from worker.membership.manager import ManagerApi
 from worker.membership.membership import Membership
 
 
@@ -31,18 +31,18 @@ class TargetRequest(EngineSpec, frozen=True, kw_only=True):
     env: list[str] = []
     key: str = ""
 
-    def target(self) -> Target:
+    def to_target(self) -> Target:
         """Raises InvalidArgument."""
         pairs = [text.partition("=") for text in self.env]
         if any(not name or not equals for name, equals, _ in pairs):
             raise InvalidArgument("Env takes NAME=VALUE")
         environment = {name: value for name, _, value in pairs}
         target = Target(name=self.name, repository=self.repository, environment=environment, key=self.key)
-        check(target)
+        validate_target(target)
         return target
 
 
-class ShownTarget(EngineSpec, frozen=True, kw_only=True):
+class TargetSummary(EngineSpec, frozen=True, kw_only=True):
     """`cluster`: it is for all nodes."""
 
     name: str
@@ -51,7 +51,7 @@ class ShownTarget(EngineSpec, frozen=True, kw_only=True):
     cluster: bool
 
 
-class Made(EngineSpec, frozen=True, kw_only=True):
+class TargetCreatedResponse(EngineSpec, frozen=True, kw_only=True):
     """`key`: a new one, which is shown this once. `warning`: why this node cannot use the target yet."""
 
     key: str = ""
@@ -59,69 +59,75 @@ class Made(EngineSpec, frozen=True, kw_only=True):
 
 
 class TargetEndpoints:
-    def __init__(self, backups: Backups, manager: Manager, membership: Membership) -> None:
+    def __init__(self, backups: BackupOperations, manager: ManagerApi, membership: Membership) -> None:
         self._backups = backups
         self._manager = manager
         self._membership = membership
 
     def routes(self) -> list[web.RouteDef]:
         return [
-            web.get(f"{PATH}/targets", self.list),
-            web.post(f"{PATH}/targets", self.add),
-            web.delete(f"{PATH}/targets/{{name:.+}}", self.remove),
+            web.get(f"{VOLUMES_PATH}/targets", self.list),
+            web.post(f"{VOLUMES_PATH}/targets", self.add),
+            web.delete(f"{VOLUMES_PATH}/targets/{{name:.+}}", self.remove),
         ]
 
     @property
-    def _is_shared(self) -> bool:
-        return self._manager.wanted and not self._membership.alone
+    def _uses_cluster_targets(self) -> bool:
+        return self._manager.has_local_manager and not self._membership.is_standalone
 
     async def list(self, _: web.Request) -> web.Response:
         """Without keys and accounts."""
         own = [
-            ShownTarget(
-                name=masked(one.name), repository=masked(one.repository), env=sorted(one.environment), cluster=False
+            TargetSummary(
+                name=mask_credentials(one.name),
+                repository=mask_credentials(one.repository),
+                env=sorted(one.environment),
+                cluster=False,
             )
             for one in self._backups.targets.list()
         ]
         shared = [
-            ShownTarget(name=one.name, repository=one.repository, env=one.variables, cluster=True)
-            for one in await self._shared()
+            TargetSummary(name=one.name, repository=one.repository, env=one.variables, cluster=True)
+            for one in await self._cluster_targets()
         ]
-        return http.answer(sorted([*own, *shared], key=lambda one: one.name))
+        return http.json_response(sorted([*own, *shared], key=lambda one: one.name))
 
-    async def _shared(self) -> Sequence[BackupTargetSpec]:
-        if not self._is_shared:
+    async def _cluster_targets(self) -> Sequence[BackupTargetSpec]:
+        if not self._uses_cluster_targets:
             return ()
-        return msgspec.json.decode(await self._manager.ask("GET", TARGETS), type=list[BackupTargetSpec])
+        return msgspec.json.decode(await self._manager.call("GET", TARGETS_PATH), type=list[BackupTargetSpec])
 
     async def add(self, request: web.Request) -> web.Response:
         """With a new key where none is given, and the repository, if there is none."""
-        given = (await http.body(request, TargetRequest)).target()
+        given = (await http.read_json(request, TargetRequest)).to_target()
         targets = self._backups.targets
         if any(one.name == given.name for one in targets.list()):
             raise Conflict(f"a target named {given.name} is there already: remove it first, or choose another name")
-        known = given.key or targets.key_of(given.repository)
-        target = replace(given, key=known or new_key())
-        if self._is_shared:
-            await self._manager.ask("POST", TARGETS, target)
-            site = msgspec.json.decode(await self._manager.ask("POST", WORK, Work(target=target.name)), type=Site)
-            target = targets.shared(site.target or target)
+        known = given.key or targets.find_key(given.repository)
+        target = replace(given, key=known or generate_repository_key())
+        if self._uses_cluster_targets:
+            await self._manager.call("POST", TARGETS_PATH, target)
+            site = msgspec.json.decode(
+                await self._manager.call("POST", BACKUP_SITE_PATH, BackupSiteRequest(target=target.name)),
+                type=BackupSite,
+            )
+            target = targets.resolve_cluster_target(site.target or target)
         else:
             target = targets.add(target)
         warning = ""
         try:
             async with http.while_connected(request):
-                await self._backups.begin(target)
+                await self._backups.ensure_repository(target)
         except ShoalError as error:
             warning = error.message
-        return http.answer(Made(key="" if known else target.key, warning=warning), 201)
+        return http.json_response(TargetCreatedResponse(key="" if known else target.key, warning=warning), 201)
 
     async def remove(self, request: web.Request) -> web.Response:
         name = request.match_info["name"]
         try:
             self._backups.targets.remove(name)
         except NotFound:
-            if not self._is_shared:
+            if not self._uses_cluster_targets:
                 raise
-            await self._manager.ask("DELETE", f"{TARGETS}/{quote(name, safe='')}")
-        return http.empty()
+            await self._manager.call("DELETE", f"{TARGETS_PATH}/{quote(name, safe='')}")
+        return http.empty_response()

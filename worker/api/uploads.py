@@ -9,13 +9,13 @@ from aiohttp.http_exceptions import HttpProcessingError
 
 from common.errors import InvalidArgument
 
-_CHUNK = 1 << 18
+_CHUNK_SIZE = 1 << 18
 
 
-async def upload(request: web.Request) -> AsyncIterator[bytes]:
+async def stream_request_body(request: web.Request) -> AsyncIterator[bytes]:
     """The body in chunks. Raises InvalidArgument where it breaks off: what came is not complete."""
     try:
-        async for chunk in request.content.iter_chunked(_CHUNK):
+        async for chunk in request.content.iter_chunked(_CHUNK_SIZE):
             yield chunk
     except (ConnectionError, HttpProcessingError) as error:
         raise InvalidArgument(f"the upload broke off: {error}") from None

@@ -9,21 +9,21 @@ import msgspec
 from aiohttp import web
 
 from common import http, limits, volume_references
-from common.compose.names import NAMESPACE
+from common.compose.names import STACK_LABEL
 from common.errors import Forbidden, NotFound, Unavailable, Unsupported
 from common.filters import Filters
 from common.model.base import EngineSpec
 from common.volume_references import ReferenceQuery, VolumeCandidate
-from worker.membership.manager import Manager
+from worker.membership.manager import ManagerApi
 from worker.node.node import Engine
-from worker.session.keeping import SLOT, VERSION
-from worker.volumes.base import ANONYMOUS, VolumeInfo
+from worker.session.keeping import SLOT_LABEL, VERSION_LABEL
+from worker.volumes.base import ANONYMOUS_LABEL, VolumeInfo
 
 _LIST_FILTERS = ("name", "label", "label!", "dangling", "driver")
 _PRUNE_FILTERS = ("label", "label!", "all")
 
 
-class CreateRequest(EngineSpec, frozen=True, kw_only=True):
+class VolumeCreateRequest(EngineSpec, frozen=True, kw_only=True):
     """The body of POST /volumes/create. `cluster_volume_spec` (CSI) is refused."""
 
     name: str = ""
@@ -33,8 +33,8 @@ class CreateRequest(EngineSpec, frozen=True, kw_only=True):
     cluster_volume_spec: dict[str, Any] | None = None
 
 
-def routes(engine: Engine, manager: Manager) -> list[web.RouteDef]:
-    handlers = _Volumes(engine, manager)
+def routes(engine: Engine, manager: ManagerApi) -> list[web.RouteDef]:
+    handlers = _VolumeEndpoints(engine, manager)
     return [
         web.get("/volumes", handlers.list),
         web.post("/volumes/create", handlers.create),
@@ -45,8 +45,8 @@ def routes(engine: Engine, manager: Manager) -> list[web.RouteDef]:
     ]
 
 
-class _Volumes:
-    def __init__(self, engine: Engine, manager: Manager) -> None:
+class _VolumeEndpoints:
+    def __init__(self, engine: Engine, manager: ManagerApi) -> None:
         self._engine = engine
         self._manager = manager
         self._volumes = engine.volumes
@@ -57,9 +57,9 @@ class _Volumes:
         shown = [
             info
             for info in self._volumes.list()
-            if filters.match("name", info.name)
-            and filters.labels(info.labels or {})
-            and filters.exact("driver", info.driver)
+            if filters.matches_regex("name", info.name)
+            and filters.matches_labels(info.labels or {})
+            and filters.matches_exact("driver", info.driver)
         ]
         if dangling is not None:
             try:
@@ -67,20 +67,20 @@ class _Volumes:
             except Unavailable:  # scripts delete what is listed as dangling, so omit whatever a service could reference
                 unused = {info.name for info in shown if not (self._volumes.users(info.name) or _as_candidate(info))}
             shown = [info for info in shown if (info.name in unused) is dangling]
-        return http.answer({"Volumes": shown, "Warnings": None})
+        return http.json_response({"Volumes": shown, "Warnings": None})
 
     async def create(self, request: web.Request) -> web.Response:
-        wanted = await http.body(request, CreateRequest)
+        wanted = await http.read_json(request, VolumeCreateRequest)
         if wanted.cluster_volume_spec is not None:
             raise Unsupported("cluster volumes (CSI) are not supported: create a local volume")
         limits.check_labels(wanted.labels or {})
         info = await self._volumes.create(
             wanted.name, driver=wanted.driver or "local", options=wanted.driver_opts, labels=wanted.labels
         )
-        return http.answer(info, 201)
+        return http.json_response(info, 201)
 
     async def inspect(self, request: web.Request) -> web.Response:
-        return http.answer(self._volumes.get(request.match_info["name"]))
+        return http.json_response(self._volumes.get(request.match_info["name"]))
 
     async def update(self, request: web.Request) -> web.Response:
         self._volumes.get(request.match_info["name"])
@@ -89,8 +89,8 @@ class _Volumes:
         )
 
     async def remove(self, request: web.Request) -> web.Response:
-        await self._volumes.remove(request.match_info["name"], force=http.flag(request, "force"))
-        return http.empty()
+        await self._volumes.remove(request.match_info["name"], force=http.query_bool(request, "force"))
+        return http.empty_response()
 
     async def prune(self, request: web.Request) -> web.Response:
         """Anonymous volumes that no container or service references; with the filter all=true named ones too."""
@@ -99,7 +99,7 @@ class _Volumes:
         selected = [
             info
             for info in msgspec.convert(await self._volumes.disk_usage(), list[VolumeInfo])
-            if filters.labels(info.labels or {}) and (every or ANONYMOUS in (info.labels or {}))
+            if filters.matches_labels(info.labels or {}) and (every or ANONYMOUS_LABEL in (info.labels or {}))
         ]
         try:
             unused = await self._find_unused(selected)
@@ -115,7 +115,7 @@ class _Volumes:
                 removed.append(info.name)
                 space += max((info.usage_data or {}).get("Size", 0), 0)
         self._engine.events.publish("volume", "prune", "", {"reclaimed": str(space)})
-        return http.answer({"VolumesDeleted": removed, "SpaceReclaimed": space})
+        return http.json_response({"VolumesDeleted": removed, "SpaceReclaimed": space})
 
     async def _find_unused(self, volumes: Sequence[VolumeInfo]) -> set[str]:
         """Return the names of the volumes that no container and no service references. Raises Unavailable without a manager."""
@@ -124,14 +124,14 @@ class _Volumes:
         if not candidates:
             return set(idle)
         try:
-            response = await self._manager.ask_any("POST", volume_references.PATH, ReferenceQuery(volumes=candidates))
+            response = await self._manager.call_any("POST", volume_references.PATH, ReferenceQuery(volumes=candidates))
         except (NotFound, Forbidden):
             # Managers of the previous release lack the endpoint. Keep every volume that was created for a service.
-            primaries = self._volumes.numbers()
+            primaries = self._volumes.epochs()
             return {
                 name
                 for name, info in idle.items()
-                if name not in primaries and {NAMESPACE, SLOT}.isdisjoint(info.labels or {})
+                if name not in primaries and {STACK_LABEL, SLOT_LABEL}.isdisjoint(info.labels or {})
             }
         return idle.keys() - msgspec.json.decode(response, type=set[str])
 
@@ -139,9 +139,9 @@ class _Volumes:
 def _as_candidate(info: VolumeInfo) -> VolumeCandidate | None:
     """Return None for an anonymous volume that no future task inherits."""
     labels = info.labels or {}
-    if ANONYMOUS not in labels:
+    if ANONYMOUS_LABEL not in labels:
         return VolumeCandidate(name=info.name)
-    if SLOT not in labels or not labels.get(VERSION, "").isdecimal():
+    if SLOT_LABEL not in labels or not labels.get(VERSION_LABEL, "").isdecimal():
         return None
-    service_id = labels[SLOT].partition(".")[0]
-    return VolumeCandidate(name=info.name, service_id=service_id, spec_version=int(labels[VERSION]))
+    service_id = labels[SLOT_LABEL].partition(".")[0]
+    return VolumeCandidate(name=info.name, service_id=service_id, spec_version=int(labels[VERSION_LABEL]))

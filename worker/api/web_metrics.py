@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-from common.metrics import Page
-from worker.engine.answered import answers
+from common.metrics import MetricsPage
+from worker.engine.answered import collect_http_stats
 from worker.node.node import Engine
 
 
-async def page(engine: Engine) -> Page:
-    found = await answers(engine)
+async def collect_web_metrics(engine: Engine) -> MetricsPage:
+    found = await collect_http_stats(engine)
     statuses = {
         (service, f"{number}xx"): count
         for service, one in found.items()
         for number, count in enumerate(one.counts, start=1)
     }
-    made = Page("shoal_web_")
+    made = MetricsPage("shoal_web_")
     made.counters("answers", "Answers of the service's tasks", ("service", "status"), statuses.items())
     failed = [((service,), one.failed) for service, one in found.items()]
     made.counters("errors", "Connections and answers of the service's tasks that failed", ("service",), failed)

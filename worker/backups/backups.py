@@ -17,37 +17,37 @@ import structlog
 from msgspec.structs import replace
 
 from common.errors import Conflict, Forbidden, NotFound, ShoalError
-from common.masking import masked
+from common.masking import mask_credentials
 from common.model import Target
-from common.moments import date
+from common.moments import parse_datetime
 from worker.backups import retention
-from worker.backups.copying import Prepared, copied
-from worker.backups.inside import VOLUMES
-from worker.backups.programs import require
+from worker.backups.copying import BackupHooks, stage_volume
+from worker.backups.inside import VOLUMES_ROOT
+from worker.backups.programs import require_tools
 from worker.backups.restic import Restic
-from worker.backups.road import told as told_of
+from worker.backups.road import describe_node_errors as told_of
 from worker.backups.series import assign_series, format_series_tag, parse_series_tag
-from worker.backups.targets import Targets, new_key
-from worker.copies.pause import let_go
-from worker.node.locks import Locks
+from worker.backups.targets import TargetStore, generate_repository_key
+from worker.copies.pause import release_volume
+from worker.node.locks import KeyedLocks
 from worker.node.node import Engine
 from worker.volumes.base import FIRST_CREATED, first_creation_time
 
 log = structlog.get_logger()
-Messages = AsyncGenerator[dict[str, Any], None]
-_KEY = """The repository at {place} has a new key:
+ProgressMessages = AsyncGenerator[dict[str, Any], None]
+_NEW_KEY_NOTICE = """The repository at {place} has a new key:
 
     {key}
 
 Keep it in another place than this node: without it, nobody can read the backups.
 
 """
-CLUSTER = "cluster-"  # how the tag of backups by a plan begins
+CLUSTER_TAG_PREFIX = "cluster-"  # how the tag of backups by a plan begins
 RECREATION_WARNING_PERIOD = timedelta(days=7)  # after this, restore defaults to the backups of a recreated volume
-Place = str | Target  # by what a user calls it, or as the managers or another node gave it
+TargetRef = str | Target  # by what a user calls it, or as the managers or another node gave it
 
 
-class Snapshot(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
+class BackupSnapshot(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
     """`node`: the id of the one that made it. Those with a cluster's tag are of one volume, wherever its home was."""
 
     id: str = msgspec.field(name="ID")
@@ -58,21 +58,21 @@ class Snapshot(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
 
     @property
     def origin(self) -> str:
-        return next((tag for tag in self.tags if tag.startswith(CLUSTER)), self.node)
+        return next((tag for tag in self.tags if tag.startswith(CLUSTER_TAG_PREFIX)), self.node)
 
 
-class Running(NamedTuple):
+class BackupProgress(NamedTuple):
     """A backup that goes on, with how much of it is done: percent, in tens."""
 
     since: datetime
     percent: int = 0
 
-    def after(self, message: Mapping[str, Any]) -> Running:
+    def updated_from(self, message: Mapping[str, Any]) -> BackupProgress:
         detail = message.get("progressDetail")
         return self._replace(percent=detail["current"] * 10 // detail["total"] * 10) if detail else self
 
 
-class _Found(msgspec.Struct, frozen=True):
+class _ResticSnapshot(msgspec.Struct, frozen=True):
     """A snapshot as restic lists it."""
 
     id: str
@@ -82,31 +82,33 @@ class _Found(msgspec.Struct, frozen=True):
     tags: list[str] | None = None
 
 
-class Backups:
+class BackupOperations:
     def __init__(self, engine: Engine, node: Callable[[], str], cluster: Callable[[], str]) -> None:
         """`node`, `cluster`: their ids, which change when the node joins another cluster."""
         self._engine = engine
-        self._node = node
-        self._cluster = cluster
-        self._beginning = Locks()
-        self.running: Mapping[str, Running] = {}  # by volume
-        self.changed: Callable[[], None] = lambda: None  # is called when `running` is another
-        self.copies: Callable[[str, Target, str], Messages] | None = None  # saves a volume from a copy on another node
-        self.prepared: Prepared = lambda name: nullcontext(True)
-        self.targets = Targets(engine.settings.root / "backups")
+        self._node_id = node
+        self._cluster_id = cluster
+        self._init_locks = KeyedLocks()
+        self.in_progress: Mapping[str, BackupProgress] = {}  # by volume
+        self.on_change: Callable[[], None] = lambda: None  # is called when `running` is another
+        self.back_up_from_replica: Callable[[str, Target, str], ProgressMessages] | None = (
+            None  # saves a volume from a copy on another node
+        )
+        self.backup_hooks: BackupHooks = lambda name: nullcontext(True)
+        self.targets = TargetStore(engine.settings.root / "backups")
 
-    async def back_up(self, name: str, place: Place, key: str = "", tag: str = "") -> Messages:
+    async def back_up(self, name: str, place: TargetRef, key: str = "", tag: str = "") -> ProgressMessages:
         """The message `aux` at the end has the snapshot's ID, the volume's Size, and what was Added to the repository, in bytes.
 
         With a `tag`, which backups by a plan have, a copy on another node will do.
         """
-        target = masked(place if isinstance(place, str) else place.name)
+        target = mask_credentials(place if isinstance(place, str) else place.name)
         self._engine.events.publish("volume", "backup_start", name, {"target": target})
-        self._note(name, now := Running(datetime.now(UTC)))
+        self._set_progress(name, now := BackupProgress(datetime.now(UTC)))
         try:
             async with aclosing(self._back_up(name, place, key, tag)) as messages:
                 async for message in messages:
-                    self._note(name, now := now.after(message))
+                    self._set_progress(name, now := now.updated_from(message))
                     if made := message.get("aux"):
                         told = {"target": target, "snapshot": made["ID"], "size": str(made["Size"])}
                         self._engine.events.publish("volume", "backup", name, told)
@@ -115,152 +117,154 @@ class Backups:
             self._engine.events.publish("volume", "backup_failed", name, {"error": error.message})
             raise
         finally:
-            self._note(name, None)
+            self._set_progress(name, None)
 
-    def _note(self, name: str, running: Running | None) -> None:
-        if self.running.get(name) != running:
-            others = {volume: one for volume, one in self.running.items() if volume != name}
-            self.running = {**others, name: running} if running else others
-            self.changed()
+    def _set_progress(self, name: str, running: BackupProgress | None) -> None:
+        if self.in_progress.get(name) != running:
+            others = {volume: one for volume, one in self.in_progress.items() if volume != name}
+            self.in_progress = {**others, name: running} if running else others
+            self.on_change()
 
-    async def _back_up(self, name: str, place: Place, key: str, tag: str) -> Messages:
-        require("restic", "rsync")
+    async def _back_up(self, name: str, place: TargetRef, key: str, tag: str) -> ProgressMessages:
+        require_tools("restic", "rsync")
         volume = self._engine.volumes.get(name)
         if tag:  # restic splits the value at commas, so nodes of the previous release also write both tags
             tag = f"{tag},{format_series_tag(first_creation_time(volume))}"
-        found = self._found(place)
-        async with self._beginning[found.repository]:
-            target, made = await self._begun(found, key)
+        found = self._resolve_target(place)
+        async with self._init_locks[found.repository]:
+            target, made = await self._open_or_init(found, key)
         if made:
-            yield {"stream": _KEY.format(place=target.where, key=target.key)}
-        if tag and self.copies:
+            yield {"stream": _NEW_KEY_NOTICE.format(place=target.location, key=target.key)}
+        if tag and self.back_up_from_replica:
             try:
-                async with aclosing(self.copies(name, target, tag)) as messages:
+                async with aclosing(self.back_up_from_replica(name, target, tag)) as messages:
                     async for message in messages:
                         yield message
                 return
             except ShoalError as error:
                 log.info("a volume is saved where it is", volume=name, reason=error.message)
-        yield _progress(name, "Copying")
-        async with copied(self._engine, name, self.prepared) as copy:
+        yield _progress_message(name, "Copying")
+        async with stage_volume(self._engine, name, self.backup_hooks) as copy:
             if copy.held:
                 who = "1 container" if copy.held == 1 else f"{copy.held} containers"
-                yield _progress(name, f"Copied, {who} stood still for {copy.seconds:.1f} s")
+                yield _progress_message(name, f"Copied, {who} stood still for {copy.seconds:.1f} s")
             # The copy's files are new ones, whose inodes and times of change say nothing: restic reads them all, and sends what is new.
             options = "--force", *(("--tag", tag) if tag else ())
-            async with aclosing(self.save(name, copy.folder, target, *options)) as messages:
+            async with aclosing(self.back_up_directory(name, copy.folder, target, *options)) as messages:
                 async for message in messages:
                     yield message
 
-    async def save(self, name: str, folder: Path, target: Target, *options: str) -> Messages:
+    async def back_up_directory(self, name: str, folder: Path, target: Target, *options: str) -> ProgressMessages:
         """What is in the folder, which nobody changes meanwhile, as the volume's new snapshot. `options` of `restic backup`."""
         restic, done = self._restic(target), dict[str, Any]()
-        arguments = "backup", *options, f"{VOLUMES}/{name}"
-        async with aclosing(restic.documents(*arguments, name=name, folder=folder)) as documents:
+        arguments = "backup", *options, f"{VOLUMES_ROOT}/{name}"
+        async with aclosing(restic.stream_json(*arguments, name=name, folder=folder)) as documents:
             async for document in documents:
                 if document["message_type"] == "status":
-                    yield _progress(name, "Saving", document.get("bytes_done", 0), document.get("total_bytes", 0))
+                    yield _progress_message(
+                        name, "Saving", document.get("bytes_done", 0), document.get("total_bytes", 0)
+                    )
                 elif document["message_type"] == "summary":
                     done = document
         snapshot, size = done.get("snapshot_id", ""), done.get("total_bytes_processed", 0)
-        yield _progress(name, "Saved")
-        if restic.behind:
+        yield _progress_message(name, "Saved")
+        if restic.failed_nodes:
             yield {
-                "status": f"Not on all nodes of the target yet, the others pass it on later: {told_of(restic.behind)}"
+                "status": f"Not on all nodes of the target yet, the others pass it on later: {told_of(restic.failed_nodes)}"
             }
         yield {"status": f"Volume {name} is saved as snapshot {snapshot[:8]}"}
         yield {"aux": {"ID": snapshot, "Size": size, "Added": done.get("data_added", 0)}}
 
-    async def begin(self, target: Target) -> None:
+    async def ensure_repository(self, target: Target) -> None:
         """Make the repository where none is. Raises what keeps this node from using it."""
-        require("restic")
-        async with self._beginning[target.repository]:
-            await self._begun(target, "")
+        require_tools("restic")
+        async with self._init_locks[target.repository]:
+            await self._open_or_init(target, "")
 
     @property
-    def tag(self) -> str:
-        return f"{CLUSTER}{self._cluster()}"
+    def cluster_tag(self) -> str:
+        return f"{CLUSTER_TAG_PREFIX}{self._cluster_id()}"
 
-    def _found(self, place: Place) -> Target:
-        return self.targets.find(place) if isinstance(place, str) else self.targets.shared(place)
+    def _resolve_target(self, place: TargetRef) -> Target:
+        return self.targets.find(place) if isinstance(place, str) else self.targets.resolve_cluster_target(place)
 
-    async def _begun(self, target: Target, key: str) -> tuple[Target, bool]:
+    async def _open_or_init(self, target: Target, key: str) -> tuple[Target, bool]:
         """The target with a repository, and whether its key is to be shown: `target add` has shown that of one with a name. Where one was
         before, no other is made."""
-        wanted = replace(target, key=key or target.key or new_key())
+        wanted = replace(target, key=key or target.key or generate_repository_key())
         try:
-            await self._open(wanted, known=bool(key or target.key))
+            await self._verify_repository(wanted, known=bool(key or target.key))
         except NotFound as error:
             if target.begun:
                 raise NotFound(
                     f"{error.message}. There was one before: is its disk mounted? To begin anew, use `shoal volume target rm {target.name}`"
                 ) from None
             self.targets.save(wanted)  # first: nobody could read what is saved with a lost key
-            await self._restic(wanted).read("init")
-            return self._keep(wanted), not key and target.name == target.repository
-        return self._keep(wanted), False
+            await self._restic(wanted).run("init")
+            return self._mark_initialized(wanted), not key and target.name == target.repository
+        return self._mark_initialized(wanted), False
 
-    async def _open(self, target: Target, *, known: bool) -> None:
+    async def _verify_repository(self, target: Target, *, known: bool) -> None:
         """Raises NotFound where no repository is there, Forbidden where the key is not its."""
         try:
-            await self._restic(target).read("cat", "config", "--no-lock")
+            await self._restic(target).run("cat", "config", "--no-lock")
         except Forbidden:
             if known:
                 raise
             raise Forbidden(
-                f"this node does not know the key of the repository at {target.where}: give it by --key-file"
+                f"this node does not know the key of the repository at {target.location}: give it by --key-file"
             ) from None
 
-    def _keep(self, target: Target) -> Target:
+    def _mark_initialized(self, target: Target) -> Target:
         begun = replace(target, begun=True)
         if not target.begun if target.shared else begun != self.targets.find(target.name):
             self.targets.save(begun)
         return begun
 
-    async def _existing(self, place: Place, key: str) -> Target:
+    async def _open_existing(self, place: TargetRef, key: str) -> Target:
         """A target that has a repository already."""
-        require("restic")
-        target = self._found(place)
-        wanted = replace(target, key=key or target.key or new_key())
-        await self._open(wanted, known=bool(key or target.key))
-        return self._keep(wanted)
+        require_tools("restic")
+        target = self._resolve_target(place)
+        wanted = replace(target, key=key or target.key or generate_repository_key())
+        await self._verify_repository(wanted, known=bool(key or target.key))
+        return self._mark_initialized(wanted)
 
-    async def snapshots(self, place: Place, volume: str = "", key: str = "") -> Sequence[Snapshot]:
+    async def list_snapshots(self, place: TargetRef, volume: str = "", key: str = "") -> Sequence[BackupSnapshot]:
         """The oldest first; of all nodes."""
-        return await self._snapshots(await self._existing(place, key), volume)
+        return await self._list_snapshots(await self._open_existing(place, key), volume)
 
-    async def _snapshots(self, target: Target, volume: str) -> Sequence[Snapshot]:
+    async def _list_snapshots(self, target: Target, volume: str) -> Sequence[BackupSnapshot]:
         found = msgspec.json.decode(
-            await self._restic(target).read("snapshots", "--json", "--no-lock"), type=list[_Found] | None
+            await self._restic(target).run("snapshots", "--json", "--no-lock"), type=list[_ResticSnapshot] | None
         )
         shown = [
-            Snapshot(
+            BackupSnapshot(
                 id=one.id,
-                volume=path.removeprefix(f"{VOLUMES}/"),
+                volume=path.removeprefix(f"{VOLUMES_ROOT}/"),
                 node=one.hostname,
                 time=one.time,
                 tags=one.tags or [],
             )
             for one in found or []
             for path in one.paths
-            if path.startswith(f"{VOLUMES}/") and volume in ("", path.removeprefix(f"{VOLUMES}/"))
+            if path.startswith(f"{VOLUMES_ROOT}/") and volume in ("", path.removeprefix(f"{VOLUMES_ROOT}/"))
         ]
         return sorted(shown, key=lambda snapshot: snapshot.time)
 
     async def restore(
         self,
         name: str,
-        place: Place,
+        place: TargetRef,
         *,
         to: str = "",
         at: str = "",
         node: str = "",
         key: str = "",
         set_aside: bool = False,
-    ) -> Messages:
+    ) -> ProgressMessages:
         """Into a new volume, which is there when all of its content is. Raises Conflict where there is one of that name that is not to be
         set aside, or is in use."""
-        latest = date(at) if at else None
+        latest = parse_datetime(at) if at else None
         to = to or name
         if not set_aside and to in self._engine.volumes.names():
             raise Conflict(
@@ -268,53 +272,55 @@ class Backups:
                 "by --set-aside",
                 ("volume", to),
             )
-        target = await self._existing(place, key)
-        own = self._node(), self.tag
-        snapshots = await self._snapshots(target, name)
-        snapshot = chosen(snapshots, name, own=own, node=node, latest=latest)
+        target = await self._open_existing(place, key)
+        own = self._node_id(), self.cluster_tag
+        snapshots = await self._list_snapshots(target, name)
+        snapshot = select_snapshot(snapshots, name, own=own, node=node, latest=latest)
         labels = {FIRST_CREATED: f"{assign_series(snapshots)[snapshot.id].astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"}
-        yield _progress(to, "Restoring")
+        yield _progress_message(to, "Restoring")
         if set_aside:
-            await let_go(self._engine, to)
-        async with self._engine.volumes.restored(to, set_aside=set_aside, labels=labels) as folder:
-            arguments = "restore", "--no-lock", "--target", "/", "--include", f"{VOLUMES}/{name}", snapshot.id
-            async with aclosing(self._restic(target).documents(*arguments, name=name, folder=folder)) as documents:
+            await release_volume(self._engine, to)
+        async with self._engine.volumes.restore_into(to, set_aside=set_aside, labels=labels) as folder:
+            arguments = "restore", "--no-lock", "--target", "/", "--include", f"{VOLUMES_ROOT}/{name}", snapshot.id
+            async with aclosing(self._restic(target).stream_json(*arguments, name=name, folder=folder)) as documents:
                 async for document in documents:
                     if document["message_type"] == "status":
-                        yield _progress(
+                        yield _progress_message(
                             to, "Restoring", document.get("bytes_restored", 0), document.get("total_bytes", 0)
                         )
-        yield _progress(to, "Restored")
+        yield _progress_message(to, "Restored")
         yield {"status": f"Volume {to} is as {name} was at {snapshot.time.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC"}
 
-    async def check(self, place: Place, *, data: bool = False, key: str = "") -> Messages:
+    async def check(self, place: TargetRef, *, data: bool = False, key: str = "") -> ProgressMessages:
         """`data`: read all of it, too."""
-        restic = self._restic(await self._existing(place, key))
-        async with aclosing(restic.lines("check", *(["--read-data"] if data else []))) as lines:
+        restic = self._restic(await self._open_existing(place, key))
+        async with aclosing(restic.stream_lines("check", *(["--read-data"] if data else []))) as lines:
             async for line in lines:
                 yield {"stream": f"{line.decode(errors='replace')}\n"}
 
-    async def unlock(self, place: Place) -> None:
+    async def unlock(self, place: TargetRef) -> None:
         """Remove what killed runs on this node left. Locks of living ones stay."""
-        await self._restic(self._found(place)).read("unlock")
+        await self._restic(self._resolve_target(place)).run("unlock")
 
-    async def thin_out(self, name: str, place: Place, keep: Mapping[str, int]) -> None:
+    async def apply_retention(self, name: str, place: TargetRef, keep: Mapping[str, int]) -> None:
         """Of the backups by a plan only `keep` stay (common/notation/backups.py). Raises Conflict while others use the repository."""
-        await retention.thin_out(self._restic(self._found(place)), f"{VOLUMES}/{name}", self.tag, keep)
+        await retention.forget_expired(
+            self._restic(self._resolve_target(place)), f"{VOLUMES_ROOT}/{name}", self.cluster_tag, keep
+        )
 
-    async def tidy_up(self, place: Place) -> None:
+    async def prune_if_responsible(self, place: TargetRef) -> None:
         """Free the space of what was removed, if it is this node's turn."""
-        target = self._found(place)
-        if target.places or retention.keeper(await self._snapshots(target, "")) == self._node():
+        target = self._resolve_target(place)
+        if target.places or retention.elect_pruner(await self._list_snapshots(target, "")) == self._node_id():
             await retention.prune(self._restic(target))
 
     def _restic(self, target: Target) -> Restic:
-        return Restic(self._engine.settings, self._node(), target, self._engine.sharing.peers)
+        return Restic(self._engine.settings, self._node_id(), target, self._engine.sharing.peers)
 
 
-def chosen(
-    found: Sequence[Snapshot], name: str, *, own: Collection[str], node: str, latest: datetime | None
-) -> Snapshot:
+def select_snapshot(
+    found: Sequence[BackupSnapshot], name: str, *, own: Collection[str], node: str, latest: datetime | None
+) -> BackupSnapshot:
     """The newest one, as old as `latest` says; one whose origin is among `own` where there is any. Raises NotFound, Conflict."""
     fitting = [one for one in found if one.node.startswith(node) and (latest is None or one.time <= latest)]
     if not fitting:
@@ -341,21 +347,23 @@ def chosen(
 
 
 def _has_foreign_series(
-    snapshots: Sequence[Snapshot], selected: Snapshot, own: Collection[str], series: Mapping[str, datetime]
+    snapshots: Sequence[BackupSnapshot], selected: BackupSnapshot, own: Collection[str], series: Mapping[str, datetime]
 ) -> bool:
     """Return whether another cluster has scheduled backups that the selected snapshot does not descend from."""
-    newest = {one.origin: one for one in snapshots if one.origin.startswith(CLUSTER) and one.origin not in own}
+    newest = {
+        one.origin: one for one in snapshots if one.origin.startswith(CLUSTER_TAG_PREFIX) and one.origin not in own
+    }
     return any(series[last.id] != parse_series_tag(selected) for last in newest.values())
 
 
-def _is_recently_recreated(snapshots: Sequence[Snapshot], selected: Snapshot) -> bool:
+def _is_recently_recreated(snapshots: Sequence[BackupSnapshot], selected: BackupSnapshot) -> bool:
     created = parse_series_tag(selected)
     if created is None or selected.time - created > RECREATION_WARNING_PERIOD:
         return False
     return any((parse_series_tag(snapshot) or snapshot.time) < created for snapshot in snapshots)
 
 
-def _format_choices(snapshots: Sequence[Snapshot], series: Mapping[str, datetime]) -> str:
+def _format_choices(snapshots: Sequence[BackupSnapshot], series: Mapping[str, datetime]) -> str:
     """Return the flags that select the newest snapshot of each origin and series. Times are rounded up, as `--at` is an upper bound."""
     newest = {(snapshot.origin, series[snapshot.id]): snapshot for snapshot in snapshots}
     return " or ".join(
@@ -364,5 +372,5 @@ def _format_choices(snapshots: Sequence[Snapshot], series: Mapping[str, datetime
     )
 
 
-def _progress(name: str, status: str, done: int = 0, total: int = 0) -> dict[str, Any]:
+def _progress_message(name: str, status: str, done: int = 0, total: int = 0) -> dict[str, Any]:
     return {"id": name, "status": status, "progressDetail": {"current": done, "total": total} if total else {}}

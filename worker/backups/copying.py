@@ -16,22 +16,22 @@ from pathlib import Path
 from typing import NamedTuple
 
 from common.ids import hex_id
-from worker.backups.programs import run
-from worker.copies.clones import can_clone
-from worker.copies.pause import still
+from worker.backups.programs import run_command
+from worker.copies.clones import supports_reflink
+from worker.copies.pause import quiesced
 from worker.images.layout import remove_tree
-from worker.node.host import file_system
+from worker.node.host import filesystem_type
 from worker.node.node import Engine
 from worker.runtime.syscalls import open_beneath, syncfs
 
-_CLOCK = 1.0  # seconds by which the times of files may lie behind the clock
-_RSYNC = ("rsync", "-aHAXS", "--numeric-ids", "--delete", "--modify-window=-1")
-_VANISHED = (0, 23, 24)  # exit codes of rsync that say that files went or changed on the way
+_TIMESTAMP_SLACK = 1.0  # seconds by which the times of files may lie behind the clock
+_RSYNC_COMMAND = ("rsync", "-aHAXS", "--numeric-ids", "--delete", "--modify-window=-1")
+_LIVE_COPY_EXIT_CODES = (0, 23, 24)  # exit codes of rsync that say that files went or changed on the way
 
-Prepared = Callable[[str], AbstractAsyncContextManager[bool]]  # see Copies.prepared
+BackupHooks = Callable[[str], AbstractAsyncContextManager[bool]]  # see Copies.prepared
 
 
-class Copy(NamedTuple):
+class StagingCopy(NamedTuple):
     """`held`: how many containers stood still for it, for `seconds`."""
 
     folder: Path
@@ -40,50 +40,52 @@ class Copy(NamedTuple):
 
 
 @asynccontextmanager
-async def copied(engine: Engine, name: str, prepared: Prepared) -> AsyncIterator[Copy]:
+async def stage_volume(engine: Engine, name: str, prepared: BackupHooks) -> AsyncIterator[StagingCopy]:
     """The copy lies beside the volumes while the block runs. Raises NotFound, Unavailable, NoSpace."""
     user = f"backup-{hex_id()[:12]}"
     source = await engine.volumes.acquire(name, user)
     folder = source.parents[1] / f".{user}"  # a daemon that starts removes what is left of one
     try:
         folder.mkdir(mode=0o700)
-        yield await _copy(engine, name, source, folder / "data", prepared)
+        yield await _make_staging_copy(engine, name, source, folder / "data", prepared)
     finally:
         await engine.volumes.release(name, user)
         await remove_tree(folder)
 
 
-async def _copy(engine: Engine, name: str, source: Path, folder: Path, prepared: Prepared) -> Copy:
+async def _make_staging_copy(
+    engine: Engine, name: str, source: Path, folder: Path, prepared: BackupHooks
+) -> StagingCopy:
     folder.mkdir()
-    cloned = await asyncio.to_thread(_clones, source, folder)
-    since = time.time() - _CLOCK
+    cloned = await asyncio.to_thread(_can_reflink, source, folder)
+    since = time.time() - _TIMESTAMP_SLACK
     if not cloned:
-        await asyncio.to_thread(_sync, source)
-        await run(*_RSYNC, f"{source}/", f"{folder}/", fine=_VANISHED)
-    async with prepared(name) as pause, still(engine, name) if pause else nullcontext(()) as writers:
+        await asyncio.to_thread(_sync_filesystem, source)
+        await run_command(*_RSYNC_COMMAND, f"{source}/", f"{folder}/", fine=_LIVE_COPY_EXIT_CODES)
+    async with prepared(name) as pause, quiesced(engine, name) if pause else nullcontext(()) as writers:
         began = time.monotonic()
-        await asyncio.to_thread(_sync, source)
+        await asyncio.to_thread(_sync_filesystem, source)
         if cloned:
-            await run("cp", "-a", "--reflink=auto", f"{source}/.", f"{folder}/")
+            await run_command("cp", "-a", "--reflink=auto", f"{source}/.", f"{folder}/")
         else:
-            await _copy_rest(source, folder, since, fine=(0,) if pause else _VANISHED)
-        return Copy(folder, len(writers), time.monotonic() - began)
+            await _copy_changes(source, folder, since, fine=(0,) if pause else _LIVE_COPY_EXIT_CODES)
+        return StagingCopy(folder, len(writers), time.monotonic() - began)
 
 
-async def _copy_rest(source: Path, folder: Path, since: float, fine: tuple[int, ...] = (0,)) -> None:
-    if await asyncio.to_thread(file_system, source) in ("tmpfs", "ramfs"):
-        await run(*_RSYNC, "--checksum", f"{source}/", f"{folder}/", fine=fine)
+async def _copy_changes(source: Path, folder: Path, since: float, fine: tuple[int, ...] = (0,)) -> None:
+    if await asyncio.to_thread(filesystem_type, source) in ("tmpfs", "ramfs"):
+        await run_command(*_RSYNC_COMMAND, "--checksum", f"{source}/", f"{folder}/", fine=fine)
         return
-    changed = await run(
+    changed = await run_command(
         "find", str(source), "-ignore_readdir_race", "-type", "f", "-newerct", f"@{since:.3f}", "-printf", r"%P\0"
     )
-    await asyncio.to_thread(_forget_times, folder, changed.split(b"\0")[:-1])
-    await run(*_RSYNC, f"{source}/", f"{folder}/", fine=fine)
+    await asyncio.to_thread(_reset_mtimes, folder, changed.split(b"\0")[:-1])
+    await run_command(*_RSYNC_COMMAND, f"{source}/", f"{folder}/", fine=fine)
 
 
-def _forget_times(folder: Path, names: list[bytes]) -> None:
+def _reset_mtimes(folder: Path, names: list[bytes]) -> None:
     """So that rsync takes these files for changed. A link that the volume's users made leads nowhere else."""
-    with _opened(folder) as top:
+    with _open_directory(folder) as top:
         for name in names:
             with suppress(OSError):  # it is new, or was no file before
                 file = open_beneath(top, os.fsdecode(name), os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
@@ -93,18 +95,18 @@ def _forget_times(folder: Path, names: list[bytes]) -> None:
                     os.close(file)
 
 
-def _sync(folder: Path) -> None:
-    with _opened(folder) as descriptor:
+def _sync_filesystem(folder: Path) -> None:
+    with _open_directory(folder) as descriptor:
         syncfs(descriptor)
 
 
-def _clones(source: Path, folder: Path) -> bool:
+def _can_reflink(source: Path, folder: Path) -> bool:
     """Whether files of the one can share their blocks with files of the other."""
-    return source.stat().st_dev == folder.stat().st_dev and can_clone(folder.parent)
+    return source.stat().st_dev == folder.stat().st_dev and supports_reflink(folder.parent)
 
 
 @contextmanager
-def _opened(folder: Path) -> Iterator[int]:
+def _open_directory(folder: Path) -> Iterator[int]:
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         yield descriptor

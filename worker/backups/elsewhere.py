@@ -16,23 +16,23 @@ import msgspec
 from aiohttp import web
 
 from common import http
-from common.errors import InvalidArgument, NotFound, ShoalError, Unavailable, error_of
+from common.errors import InvalidArgument, NotFound, ShoalError, Unavailable, error_from_status
 from common.identity.tls import Peer
 from common.model import Target
-from common.reasons import reason
-from worker.backups.backups import Backups, Messages
-from worker.copies.part import Copies
-from worker.sharing.peers import DIAL, Peers
+from common.reasons import describe_request_error
+from worker.backups.backups import BackupOperations, ProgressMessages
+from worker.copies.part import VolumeReplicator
+from worker.sharing.peers import CONNECT_TIMEOUT, PeerClient
 from worker.sharing.server import PeerRoute
 
-PATH = "/shoal/v1/copies/{name}/backup"
-FRESH = timedelta(minutes=5)  # how old a copy may be that is saved in the volume's place
-_SILENCE = aiohttp.ClientTimeout(
-    total=None, sock_connect=DIAL, sock_read=60.0
+REPLICA_BACKUP_PATH = "/shoal/v1/copies/{name}/backup"
+MAX_REPLICA_AGE = timedelta(minutes=5)  # how old a copy may be that is saved in the volume's place
+_IDLE_TIMEOUT = aiohttp.ClientTimeout(
+    total=None, sock_connect=CONNECT_TIMEOUT, sock_read=60.0
 )  # restic tells all the time how far it is
 
 
-class Asked(msgspec.Struct, frozen=True, kw_only=True):
+class ReplicaBackupRequest(msgspec.Struct, frozen=True, kw_only=True):
     """`target`: its name. `since`: how old the copy may be, by the home's clock. `tag`: of the snapshot."""
 
     target: str
@@ -40,39 +40,41 @@ class Asked(msgspec.Struct, frozen=True, kw_only=True):
     since: datetime
 
 
-class Elsewhere:
-    def __init__(self, backups: Backups, copies: Copies, peers: Peers) -> None:
+class ReplicaBackups:
+    def __init__(self, backups: BackupOperations, copies: VolumeReplicator, peers: PeerClient) -> None:
         self._backups = backups
-        self._copies = copies
+        self._replicator = copies
         self._peers = peers
 
     # -- at the volume's home
 
-    async def save(self, name: str, target: Target, tag: str) -> Messages:
+    async def back_up(self, name: str, target: Target, tag: str) -> ProgressMessages:
         """From the first copy that will do. Raises ShoalError where there is none."""
         error: ShoalError = Unavailable(f"no other node has a copy of volume {name}")
-        for node_id, address in self._copies.nodes_of(name):
+        for node_id, address in self._replicator.consistent_replicas(name):
             try:
                 async with (
-                    self._copies.left_alone(name, node_id),
+                    self._replicator.pin_replica(name, node_id),
                     self._peers.use(),
-                    aclosing(self._asked(name, address, target, tag)) as messages,
+                    aclosing(self._request_backup(name, address, target, tag)) as messages,
                 ):
                     async for message in messages:
                         yield message
                 return
             except (aiohttp.ClientError, OSError, ShoalError) as failure:
-                error = Unavailable(f"the copy on node {node_id} was not saved: {reason(failure)}")
+                error = Unavailable(f"the copy on node {node_id} was not saved: {describe_request_error(failure)}")
         raise error
 
-    async def _asked(self, name: str, address: str, target: Target, tag: str) -> Messages:
-        body = msgspec.json.encode(Asked(target=target.name, tag=tag, since=datetime.now(UTC) - FRESH))
-        path, last = PATH.format(name=name), dict[str, Any]()
-        async with self._peers.answered("POST", address, path, data=body, timeout=_SILENCE) as answer:
+    async def _request_backup(self, name: str, address: str, target: Target, tag: str) -> ProgressMessages:
+        body = msgspec.json.encode(
+            ReplicaBackupRequest(target=target.name, tag=tag, since=datetime.now(UTC) - MAX_REPLICA_AGE)
+        )
+        path, last = REPLICA_BACKUP_PATH.format(name=name), dict[str, Any]()
+        async with self._peers.checked_request("POST", address, path, data=body, timeout=_IDLE_TIMEOUT) as answer:
             async for line in answer.content:
                 last = msgspec.json.decode(line, type=dict[str, Any])
                 if "error" in last:
-                    raise error_of(last["status"], last["error"])
+                    raise error_from_status(last["status"], last["error"])
                 yield last
         if "aux" not in last:
             raise Unavailable("its answer was cut short")
@@ -80,29 +82,31 @@ class Elsewhere:
     # -- at the node with a copy
 
     def route(self) -> PeerRoute:
-        return PeerRoute("POST", PATH, self._answer)
+        return PeerRoute("POST", REPLICA_BACKUP_PATH, self._handle_request)
 
-    async def _answer(self, request: web.Request, peer: Peer) -> web.StreamResponse:
+    async def _handle_request(self, request: web.Request, peer: Peer) -> web.StreamResponse:
         name = request.match_info["name"]
-        self._copies.check_home(name, peer.node_id)
+        self._replicator.require_primary(name, peer.node_id)
         try:
-            asked = msgspec.json.decode(await request.read(), type=Asked)
+            asked = msgspec.json.decode(await request.read(), type=ReplicaBackupRequest)
         except msgspec.MsgspecError as error:
             raise InvalidArgument(f"what is to be saved cannot be read: {error}") from None
-        return await http.stream(request, self._lines(name, asked, peer.node_id), whole=True)
+        return await http.stream_response(request, self._stream_backup(name, asked, peer.node_id), whole=True)
 
-    def _target(self, name: str) -> Target:
+    def _assigned_target(self, name: str) -> Target:
         """Raises NotFound."""
-        if name not in self._backups.targets.given:
+        if name not in self._backups.targets.assigned:
             raise NotFound(f"the managers have not told this node of target {name}", ("target", name))
         return self._backups.targets.find(name)
 
-    async def _lines(self, name: str, asked: Asked, home: str) -> AsyncGenerator[bytes, None]:
+    async def _stream_backup(self, name: str, asked: ReplicaBackupRequest, home: str) -> AsyncGenerator[bytes, None]:
         """What fails is the last one. For restic the home has saved the volume, wherever it was read."""
         try:
-            async with self._copies.readings.open(name, asked.since) as folder:
+            async with self._replicator.replica_readers.open(name, asked.since) as folder:
                 options = "--host", home, "--tag", asked.tag
-                async with aclosing(self._backups.save(name, folder, self._target(asked.target), *options)) as messages:
+                async with aclosing(
+                    self._backups.back_up_directory(name, folder, self._assigned_target(asked.target), *options)
+                ) as messages:
                     async for message in messages:
                         yield msgspec.json.encode(message) + b"\n"
         except (ShoalError, OSError) as error:

@@ -14,7 +14,7 @@ import sys
 from worker.runtime import syscalls
 from worker.runtime.syscalls import MS_BIND, MS_REC, MS_SLAVE, MS_UNBINDABLE
 
-VOLUMES = "/volumes"
+VOLUMES_ROOT = "/volumes"
 
 
 def main(parent: str, machine: str, root: str, name: str, folder: str, *command: str) -> None:
@@ -27,11 +27,11 @@ def main(parent: str, machine: str, root: str, name: str, folder: str, *command:
     socket.sethostname(machine)
     syscalls.mount("", "/", flags=MS_REC | MS_SLAVE)  # what the node unmounts goes here, too
     if folder:
-        _make_root(root, name, folder)
+        _enter_private_root(root, name, folder)
     os.execvp(command[0], command)
 
 
-def _make_root(root: str, name: str, folder: str) -> None:
+def _enter_private_root(root: str, name: str, folder: str) -> None:
     """Nothing is made in the node's own root folder."""
     syscalls.mount("root", root, "tmpfs", options="mode=755")
     syscalls.mount("", root, flags=MS_UNBINDABLE)
@@ -39,10 +39,10 @@ def _make_root(root: str, name: str, folder: str) -> None:
         place = f"{root}/{entry.name}"
         if entry.is_symlink():
             os.symlink(os.readlink(entry.path), place)
-        elif entry.is_dir() and entry.path != VOLUMES:
+        elif entry.is_dir() and entry.path != VOLUMES_ROOT:
             os.mkdir(place)
             syscalls.mount(entry.path, place, flags=MS_BIND | MS_REC)
-    place = f"{root}{VOLUMES}/{name}"
+    place = f"{root}{VOLUMES_ROOT}/{name}"
     os.makedirs(place)
     syscalls.mount(folder, place, flags=MS_BIND)
     os.chroot(root)

@@ -17,118 +17,124 @@ import msgspec
 import structlog
 from msgspec.structs import replace
 
-from common.durable import private_folder, write_file
+from common.durable import ensure_private_dir, write_file
 from common.errors import Conflict, ShoalError
 from common.model import BackupPlan, Target, VolumeHome
-from common.within import until_due
-from worker.backups.backups import Backups
-from worker.backups.retention import patiently
-from worker.backups.timing import TIDY, Saved, due
+from common.within import wait_wall_clock
+from worker.backups.backups import BackupOperations
+from worker.backups.retention import retry_while_locked
+from worker.backups.timing import PRUNE_INTERVAL, BackupStatus, next_backup_time
 
 log = structlog.get_logger()
-_FAILURES = (ShoalError, OSError, msgspec.MsgspecError)
+_BACKUP_ERRORS = (ShoalError, OSError, msgspec.MsgspecError)
 
 
-class Followed(NamedTuple):
+class ActivePlan(NamedTuple):
     """A plan of this node, and what became of it."""
 
     plan: BackupPlan
-    saved: Saved
+    saved: BackupStatus
 
 
-class Plans:
+class BackupScheduler:
     """`node`: this node's id. `volumes`: numbers of the homes that the data here is of, by volume. `changed` is called when
     something is known anew."""
 
     def __init__(
         self,
-        backups: Backups,
+        backups: BackupOperations,
         folder: Path,
         node: Callable[[], str],
         volumes: Callable[[], Mapping[str, int]],
         clock: Callable[[], float] = time.time,
     ) -> None:
-        self.changed: Callable[[], None] = lambda: None
+        self.on_change: Callable[[], None] = lambda: None
         self.backups = backups
         self._file = folder / "plans.json"
-        self._node = node
-        self._volumes = volumes
+        self._node_id = node
+        self._get_volume_epochs = volumes
         self._clock = clock
-        self._homes: Mapping[str, VolumeHome] = {}
+        self._placements: Mapping[str, VolumeHome] = {}
         self._targets: Mapping[str, Target] = {}
-        self._saved = _read(self._file)
-        self._tidied: dict[str, float] = {}  # when a target's repository was looked after, by this run of the daemon
-        self._told = asyncio.Event()
+        self._statuses = _load_statuses(self._file)
+        self._last_maintenance_times: dict[
+            str, float
+        ] = {}  # when a target's repository was looked after, by this run of the daemon
+        self._assignments_changed = asyncio.Event()
 
-    def want(self, homes: Mapping[str, VolumeHome], targets: Mapping[str, Target]) -> None:
+    def set_desired(self, homes: Mapping[str, VolumeHome], targets: Mapping[str, Target]) -> None:
         """What the managers have assigned to this node, by id and by name."""
-        if homes is not self._homes or targets is not self._targets:
-            self._homes, self._targets = homes, targets
-            self.backups.targets.given = {
+        if homes is not self._placements or targets is not self._targets:
+            self._placements, self._targets = homes, targets
+            self.backups.targets.assigned = {
                 name: target for name, target in targets.items() if target.key or not target.places
             }
-            self._told.set()
-            self.changed()
+            self._assignments_changed.set()
+            self.on_change()
 
-    def followed(self) -> dict[str, Followed]:
+    def active_plans(self) -> dict[str, ActivePlan]:
         """By the volume's name; of those that are here."""
-        here, own = self._volumes(), self._node()
+        here, own = self._get_volume_epochs(), self._node_id()
         found = {}
-        for home in self._homes.values():
+        for home in self._placements.values():
             plan, name = home.spec.backup, home.spec.name
             if plan and home.node_id == own and not home.closed and here.get(name) == home.number:
-                found[name] = Followed(plan, self._saved_as(name, plan))
+                found[name] = ActivePlan(plan, self._ensure_status(name, plan))
         return found
 
-    def _saved_as(self, name: str, plan: BackupPlan) -> Saved:
-        saved = self._saved.get(name)
+    def _ensure_status(self, name: str, plan: BackupPlan) -> BackupStatus:
+        saved = self._statuses.get(name)
         if saved is None or saved.target != plan.to:
-            saved = self._saved[name] = Saved(target=plan.to, since=self._clock())
+            saved = self._statuses[name] = BackupStatus(target=plan.to, since=self._clock())
         return saved
 
     async def run(self) -> None:
         while True:
-            self._told.clear()
-            times = {name: due(plan, name, saved) for name, (plan, saved) in self.followed().items()}
+            self._assignments_changed.clear()
+            times = {name: next_backup_time(plan, name, saved) for name, (plan, saved) in self.active_plans().items()}
             name = min(times, key=times.__getitem__, default="")
             if name and times[name] <= self._clock():
-                await self._follow(name)
+                await self._run_plan(name)
                 continue
-            await until_due(times.get(name, inf) - self._clock(), self._told)  # and see whether volumes have come
+            await wait_wall_clock(
+                times.get(name, inf) - self._clock(), self._assignments_changed
+            )  # and see whether volumes have come
 
-    async def _follow(self, name: str) -> None:
-        plan, before = self.followed()[name]
+    async def _run_plan(self, name: str) -> None:
+        plan, before = self.active_plans()[name]
         began = self._clock()
         try:
-            if not (before.began or before.tried) and (last := await self._last(name, plan)):
-                await self._note(name, replace(before, began=last))
+            if not (before.began or before.tried) and (last := await self._fetch_last_backup_time(name, plan)):
+                await self._record_status(name, replace(before, began=last))
                 return
-            after = await self._save(name, plan, replace(before, tried=began))
-        except _FAILURES as error:
+            after = await self._back_up(name, plan, replace(before, tried=began))
+        except _BACKUP_ERRORS as error:
             log.warning("volume was not saved", volume=name, target=plan.to, error=str(error))
-            await self._note(name, replace(before, tried=began, failures=before.failures + 1, trouble=str(error)))
+            await self._record_status(
+                name, replace(before, tried=began, failures=before.failures + 1, trouble=str(error))
+            )
             return
-        await self._note(name, after)
-        if trouble := await self._look_after(name, plan):
-            await self._note(name, replace(after, trouble=trouble))
+        await self._record_status(name, after)
+        if trouble := await self._apply_retention(name, plan):
+            await self._record_status(name, replace(after, trouble=trouble))
 
-    async def _last(self, name: str, plan: BackupPlan) -> float:
+    async def _fetch_last_backup_time(self, name: str, plan: BackupPlan) -> float:
         """When the volume was last saved by its plan, wherever its home was; 0 where it never was."""
-        await self.backups.begin(self._target(plan))
-        found = await self.backups.snapshots(plan.to, name)
-        return max((one.time.timestamp() for one in found if self.backups.tag in one.tags), default=0.0)
+        await self.backups.ensure_repository(self._resolve_target(plan))
+        found = await self.backups.list_snapshots(plan.to, name)
+        return max((one.time.timestamp() for one in found if self.backups.cluster_tag in one.tags), default=0.0)
 
-    async def _save(self, name: str, plan: BackupPlan, before: Saved) -> Saved:
-        self._target(plan)
+    async def _back_up(self, name: str, plan: BackupPlan, before: BackupStatus) -> BackupStatus:
+        self._resolve_target(plan)
         size = 0
-        async with aclosing(self.backups.back_up(name, plan.to, tag=self.backups.tag)) as messages:
+        async with aclosing(self.backups.back_up(name, plan.to, tag=self.backups.cluster_tag)) as messages:
             async for message in messages:
                 size = message.get("aux", {}).get("Size", size)
         seconds = self._clock() - before.tried
         log.info("volume is saved", volume=name, target=plan.to, seconds=round(seconds, 1), size=size)
         return replace(before, began=before.tried, seconds=seconds, size=size, failures=0, trouble="")
 
-    def _target(self, plan: BackupPlan) -> Target:
+    def _resolve_target(self, plan: BackupPlan) -> Target:
         """Raises NotFound, and Conflict where nobody has seen the key."""
         target = self.backups.targets.find(plan.to)
         if not target.key:
@@ -137,43 +143,43 @@ class Plans:
             )
         return target
 
-    async def _look_after(self, name: str, plan: BackupPlan) -> str:
+    async def _apply_retention(self, name: str, plan: BackupPlan) -> str:
         """Remove what is not kept, and free its space once a day. Why that failed, as a sentence.
 
         Nodes that keep backups do it themselves (care.py), once nothing of a killed daemon's runs is in their way.
         """
         try:
-            if self._target(plan).places:
-                if plan.to not in self._tidied:
+            if self._resolve_target(plan).places:
+                if plan.to not in self._last_maintenance_times:
                     await self.backups.unlock(plan.to)
-                    self._tidied[plan.to] = self._clock()
+                    self._last_maintenance_times[plan.to] = self._clock()
                 return ""
-            await patiently(lambda: self.backups.thin_out(name, plan.to, plan.keep))
-            if plan.keep and self._clock() - self._tidied.get(plan.to, 0.0) > TIDY:
-                await patiently(lambda: self.backups.tidy_up(plan.to))
-                self._tidied[plan.to] = self._clock()
-        except _FAILURES as error:
+            await retry_while_locked(lambda: self.backups.apply_retention(name, plan.to, plan.keep))
+            if plan.keep and self._clock() - self._last_maintenance_times.get(plan.to, 0.0) > PRUNE_INTERVAL:
+                await retry_while_locked(lambda: self.backups.prune_if_responsible(plan.to))
+                self._last_maintenance_times[plan.to] = self._clock()
+        except _BACKUP_ERRORS as error:
             log.warning("old backups stay", volume=name, target=plan.to, error=str(error))
             return "" if isinstance(error, Conflict) else f"old backups stay: {error}"
         return ""
 
-    async def _note(self, name: str, saved: Saved) -> None:
+    async def _record_status(self, name: str, saved: BackupStatus) -> None:
         """A full disk stops no backup."""
-        self._saved = {known: self._saved[known] for known in self.followed()} | {name: saved}
-        self.changed()
+        self._statuses = {known: self._statuses[known] for known in self.active_plans()} | {name: saved}
+        self.on_change()
         try:
-            await asyncio.to_thread(_write, self._file, self._saved)
+            await asyncio.to_thread(_save_statuses, self._file, self._statuses)
         except OSError as error:
             log.warning("what became of backups is not on the disk", error=str(error))
 
 
-def _read(file: Path) -> dict[str, Saved]:
+def _load_statuses(file: Path) -> dict[str, BackupStatus]:
     """Without it, repositories are asked."""
     with suppress(OSError, msgspec.MsgspecError):
-        return msgspec.json.decode(file.read_bytes(), type=dict[str, Saved])
+        return msgspec.json.decode(file.read_bytes(), type=dict[str, BackupStatus])
     return {}
 
 
-def _write(file: Path, saved: Mapping[str, Saved]) -> None:
-    private_folder(file.parent)
+def _save_statuses(file: Path, saved: Mapping[str, BackupStatus]) -> None:
+    ensure_private_dir(file.parent)
     write_file(file, msgspec.json.encode(saved))

@@ -14,89 +14,110 @@ from typing import Any
 
 import msgspec
 
-from common.durable import private_folder
+from common.durable import ensure_private_dir
 from common.errors import Conflict, Forbidden, NoSpace, NotFound, ShoalError, Unavailable
 from common.model import Target
-from common.model.target import NODES
+from common.model.target import NODES_PREFIX
 from common.settings import Settings
-from worker.backups.programs import complaints, interrupt, require, running, told
-from worker.backups.remote import Remote
-from worker.backups.road import Road
+from worker.backups.programs import (
+    create_stderr_file,
+    interrupt_process,
+    read_stderr_tail,
+    require_tools,
+    spawn_process,
+)
+from worker.backups.remote import RepoClient
+from worker.backups.road import ResticProxy
 from worker.images.jobs import child_environment
-from worker.sharing.peers import Peers
+from worker.sharing.peers import PeerClient
 
-_NO_REPOSITORY, _LOCKED, _WRONG_KEY = 10, 11, 12  # exit codes since restic 0.17; it had 1 for all before
-NOT_REMOVED = "blob not removed, server response: 403"
-_MEANT: Sequence[tuple[str, int, type[ShoalError], str]] = (  # what restic says, its exit code, and what we do
-    ("wrong password", _WRONG_KEY, Forbidden, "the key does not open the repository at {place}: give the right one by --key-file"),
-    ("is there a repository at", _NO_REPOSITORY, NotFound, "there is no repository at {place}, or it cannot be read: {said}"),
-    ("already locked", _LOCKED, Conflict,
+_EXIT_NO_REPOSITORY, _EXIT_LOCKED, _EXIT_WRONG_KEY = 10, 11, 12  # exit codes since restic 0.17; it had 1 for all before
+DELETE_FORBIDDEN_MESSAGE = "blob not removed, server response: 403"
+_KNOWN_ERRORS: Sequence[tuple[str, int, type[ShoalError], str]] = (  # what restic says, its exit code, and what we do
+    ("wrong password", _EXIT_WRONG_KEY, Forbidden, "the key does not open the repository at {place}: give the right one by --key-file"),
+    ("is there a repository at", _EXIT_NO_REPOSITORY, NotFound, "there is no repository at {place}, or it cannot be read: {said}"),
+    ("already locked", _EXIT_LOCKED, Conflict,
      "the repository at {place} is locked by another operation: try again later. A failed node's lock expires after 30 minutes"),
     ("no space left on device", 0, NoSpace, "the disk that holds {place} is full: free some space, or choose another target"),
-    (NOT_REMOVED, 0, Forbidden, "the server of {place} lets nothing be removed: take `keep` out of the plan, and remove old backups there"),
+    (DELETE_FORBIDDEN_MESSAGE, 0, Forbidden, "the server of {place} lets nothing be removed: take `keep` out of the plan, and remove old backups there"),
     ("host key verification failed", 0, Unavailable,
      "root on this node does not know the server of {place}: connect to it once by ssh as root, then try again"),
     ("permission denied (", 0, Forbidden, "the server of {place} does not let root on this node in: give it root's ssh key"),
 )  # fmt: skip
-_NOISE = re.compile(r"^(Fatal: |Error: )+")
+_ERROR_PREFIX = re.compile(r"^(Fatal: |Error: )+")
 
 
 class Restic:
     """One repository, as the node `machine` uses it; by `peers` where nodes of the cluster keep it. `behind`: why some of them did not get
     all that was written."""
 
-    def __init__(self, settings: Settings, machine: str, target: Target, peers: Peers | None = None) -> None:
-        self.behind: Mapping[Remote, Exception] = {}
+    def __init__(self, settings: Settings, machine: str, target: Target, peers: PeerClient | None = None) -> None:
+        self.failed_nodes: Mapping[RepoClient, Exception] = {}
         self._peers = peers
-        self._cache = settings.root / "backups" / "cache"
-        self._room = settings.state / "backups"
-        self._machine = machine
+        self._cache_dir = settings.root / "backups" / "cache"
+        self._chroot_dir = settings.state / "backups"
+        self._hostname = machine
         self._target = target
-        self.place = target.where
+        self.location = target.location
 
-    async def lines(self, *arguments: str, name: str = "", folder: Path | None = None) -> AsyncGenerator[bytes, None]:
+    async def stream_lines(
+        self, *arguments: str, name: str = "", folder: Path | None = None
+    ) -> AsyncGenerator[bytes, None]:
         """What it writes, line by line. `folder` is /volumes/NAME to it. Raises ShoalError where it fails.
 
         If the repository is locked, stale locks are removed and the command runs once more. `restic unlock` removes a lock only if its
         process on this node has exited, or if it was not refreshed for 30 minutes. Live processes refresh their locks every 5 minutes.
         """
         try:
-            async with aclosing(self._run(*arguments, name=name, folder=folder)) as output:
+            async with aclosing(self._run_once(*arguments, name=name, folder=folder)) as output:
                 async for line in output:
                     yield line
         except Conflict:
-            async for _ in self._run("unlock"):
+            async for _ in self._run_once("unlock"):
                 pass
-            async with aclosing(self._run(*arguments, name=name, folder=folder)) as output:
+            async with aclosing(self._run_once(*arguments, name=name, folder=folder)) as output:
                 async for line in output:
                     yield line
 
-    async def _run(self, *arguments: str, name: str = "", folder: Path | None = None) -> AsyncGenerator[bytes, None]:
-        require("restic")
-        private_folder(self._cache)
-        private_folder(self._room)
-        inside = [sys.executable, "-m", "worker.backups.inside", str(os.getpid()), self._machine, str(self._room)]
+    async def _run_once(
+        self, *arguments: str, name: str = "", folder: Path | None = None
+    ) -> AsyncGenerator[bytes, None]:
+        require_tools("restic")
+        ensure_private_dir(self._cache_dir)
+        ensure_private_dir(self._chroot_dir)
+        inside = [
+            sys.executable,
+            "-m",
+            "worker.backups.inside",
+            str(os.getpid()),
+            self._hostname,
+            str(self._chroot_dir),
+        ]
         command = [*inside, name, str(folder or ""), "restic", *arguments]
-        road = Road(self._peers, self._target) if self._peers and self._target.repository.startswith(NODES) else None
-        async with road.open() if road else nullcontext(self._target.repository) as address:
-            with complaints() as file:
-                async with running(*command, env=self._environment(address), complaints=file.fileno()) as process:
+        road = (
+            ResticProxy(self._peers, self._target)
+            if self._peers and self._target.repository.startswith(NODES_PREFIX)
+            else None
+        )
+        async with road.serve() if road else nullcontext(self._target.repository) as address:
+            with create_stderr_file() as file:
+                async with spawn_process(*command, env=self._environment(address), complaints=file.fileno()) as process:
                     if road:
-                        road.stop = partial(interrupt, process)
+                        road.stop_restic = partial(interrupt_process, process)
                     assert process.stdout is not None
                     async for line in process.stdout:
                         yield line.rstrip(b"\n")
                     code = await process.wait()
-                self.behind = road.behind if road else {}
+                self.failed_nodes = road.failed_nodes if road else {}
                 if code:
-                    raise (road and road.failure) or failure(code, told(file), self.place)
+                    raise (road and road.failure) or translate_restic_error(code, read_stderr_tail(file), self.location)
 
-    async def read(self, *arguments: str) -> bytes:
-        return b"\n".join([line async for line in self.lines(*arguments)])
+    async def run(self, *arguments: str) -> bytes:
+        return b"\n".join([line async for line in self.stream_lines(*arguments)])
 
-    async def documents(self, *arguments: str, name: str, folder: Path) -> AsyncGenerator[dict[str, Any], None]:
+    async def stream_json(self, *arguments: str, name: str, folder: Path) -> AsyncGenerator[dict[str, Any], None]:
         """Its messages with --json."""
-        async for line in self.lines("--json", *arguments, name=name, folder=folder):
+        async for line in self.stream_lines("--json", *arguments, name=name, folder=folder):
             if line.startswith(b"{"):
                 yield msgspec.json.decode(line, type=dict[str, Any])
 
@@ -107,17 +128,17 @@ class Restic:
             **child_environment(),
             "RESTIC_REPOSITORY": address,
             "RESTIC_PASSWORD": self._target.key,
-            "RESTIC_CACHE_DIR": str(self._cache),
+            "RESTIC_CACHE_DIR": str(self._cache_dir),
             "RESTIC_PROGRESS_FPS": "2",
         }
 
 
-def failure(code: int, complaint: str, place: str) -> ShoalError:
+def translate_restic_error(code: int, complaint: str, place: str) -> ShoalError:
     """An error with a sentence for what restic said at its end."""
     said = " ".join(
-        _NOISE.sub("", line) for line in complaint.partition("\nIs there a")[0].splitlines() if line.strip()
+        _ERROR_PREFIX.sub("", line) for line in complaint.partition("\nIs there a")[0].splitlines() if line.strip()
     )
-    for words, number, kind, sentence in _MEANT:
+    for words, number, kind, sentence in _KNOWN_ERRORS:
         if code == number or words in complaint.lower():
             return kind(sentence.format(place=place, said=said))
     return ShoalError(f"restic failed at {place} with exit code {code}: {said}")

@@ -14,24 +14,24 @@ from typing import TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from common.durable import private_folder, write_file
+from common.durable import ensure_private_dir, write_file
 from common.errors import Conflict, InvalidArgument, NotFound
 from common.ids import check_name
 from common.model import Target
-from common.model.target import NODES
-from worker.backups.inside import VOLUMES
+from common.model.target import NODES_PREFIX
+from worker.backups.inside import VOLUMES_ROOT
 
 T = TypeVar("T")
 
 
-class Targets:
+class TargetStore:
     """`given`: those that the managers have given to this node, by name."""
 
     def __init__(self, folder: Path) -> None:
-        self.given: Mapping[str, Target] = {}
-        self._folder = folder
+        self.assigned: Mapping[str, Target] = {}
+        self._directory = folder
         self._file = folder / "targets.json"
-        self._begun = folder / "begun.json"
+        self._initialized_file = folder / "begun.json"
 
     def list(self) -> Sequence[Target]:
         """This node's own, by name."""
@@ -41,8 +41,8 @@ class Targets:
         """By name, folder or address; one that nobody has used yet is new. Raises NotFound, InvalidArgument."""
         if not text:
             raise InvalidArgument("no target is given, and no plan says one: name it by --to or --from")
-        if text in self.given:
-            return self.shared(self.given[text])
+        if text in self.assigned:
+            return self.resolve_cluster_target(self.assigned[text])
         known = self._read()
         if text in known:
             return known[text]
@@ -51,26 +51,26 @@ class Targets:
                 f"no target is named {text!r}: `shoal volume target ls` shows all. A folder begins with /",
                 ("target", text),
             )
-        return _same(known, text) or Target(name=text, repository=check_own(text))
+        return _find_by_repository(known, text) or Target(name=text, repository=validate_local_repository(text))
 
-    def key_of(self, repository: str) -> str:
+    def find_key(self, repository: str) -> str:
         """Where this node knows it."""
-        before = _same(self._read(), repository)
+        before = _find_by_repository(self._read(), repository)
         return before.key if before else ""
 
-    def shared(self, target: Target) -> Target:
+    def resolve_cluster_target(self, target: Target) -> Target:
         """One of the managers', with what this node knows of its repository."""
-        begun = _mark(target.repository) in _content(self._begun, set[str], set())
+        begun = _repository_digest(target.repository) in _read_json(self._initialized_file, set[str], set())
         return replace(target, begun=begun, shared=True)
 
     def add(self, target: Target) -> Target:
         """As it is kept. Raises Conflict, InvalidArgument. The key of a repository that was used without a name is taken over."""
-        check(target)
-        check_own(target.repository)
+        validate_target(target)
+        validate_local_repository(target.repository)
         known = self._read()
         if target.name in known:
             raise Conflict(f"a target named {target.name} is there already: remove it first, or choose another name")
-        before = _same(known, target.repository)
+        before = _find_by_repository(known, target.repository)
         if before is not None:
             target = replace(target, key=target.key or before.key, begun=before.begun)
             if before.name == before.repository:
@@ -82,9 +82,11 @@ class Targets:
         if not target.shared:
             self._write(self._read() | {target.name: target})
         elif target.begun:
-            marks = _content(self._begun, set[str], set())
-            private_folder(self._folder)
-            write_file(self._begun, msgspec.json.encode(sorted(marks | {_mark(target.repository)})))
+            marks = _read_json(self._initialized_file, set[str], set())
+            ensure_private_dir(self._directory)
+            write_file(
+                self._initialized_file, msgspec.json.encode(sorted(marks | {_repository_digest(target.repository)}))
+            )
 
     def remove(self, name: str) -> None:
         """Raises NotFound. The repository itself stays as it is."""
@@ -95,54 +97,54 @@ class Targets:
         self._write(known)
 
     def _read(self) -> dict[str, Target]:
-        return _content(self._file, dict[str, Target], {})
+        return _read_json(self._file, dict[str, Target], {})
 
     def _write(self, targets: dict[str, Target]) -> None:
-        private_folder(self._folder)
+        ensure_private_dir(self._directory)
         write_file(self._file, msgspec.json.encode(targets))
 
 
-def _content(file: Path, kind: type[T], default: T) -> T:
+def _read_json(file: Path, kind: type[T], default: T) -> T:
     try:
         return msgspec.json.decode(file.read_bytes(), type=kind)
     except FileNotFoundError:
         return default
 
 
-def _same(known: dict[str, Target], repository: str) -> Target | None:
+def _find_by_repository(known: dict[str, Target], repository: str) -> Target | None:
     return next((target for target in known.values() if target.repository == repository), None)
 
 
-def _mark(repository: str) -> str:
+def _repository_digest(repository: str) -> str:
     """Says that a repository is the same, and not which: its address may hold a password."""
     return hashlib.sha256(repository.encode()).hexdigest()[:32]
 
 
-def check(target: Target) -> None:
+def validate_target(target: Target) -> None:
     """Raises InvalidArgument."""
     check_name("target", target.name)
-    check_repository(target.repository)
+    validate_repository(target.repository)
 
 
-def check_own(text: str) -> str:
+def validate_local_repository(text: str) -> str:
     """For a target of this node alone. Raises InvalidArgument."""
-    if text.startswith(NODES):
+    if text.startswith(NODES_PREFIX):
         raise InvalidArgument(
             f"only a cluster's managers know its nodes: use `shoal volume target add NAME {text}` on one, and NAME"
         )
-    return check_repository(text)
+    return validate_repository(text)
 
 
-def check_repository(text: str) -> str:
+def validate_repository(text: str) -> str:
     """Raises InvalidArgument."""
     if not text.startswith("/") and not text.partition(":")[2]:
         raise InvalidArgument(
             f"{text!r} is no place for backups: use a folder's whole path, or an address as s3:, sftp: or rest:"
         )
-    if text.startswith("-") or "\0" in text or f"{text}/".startswith(f"{VOLUMES}/"):
+    if text.startswith("-") or "\0" in text or f"{text}/".startswith(f"{VOLUMES_ROOT}/"):
         raise InvalidArgument(f"{text!r} cannot be a place for backups: choose another one")
     return text
 
 
-def new_key() -> str:
+def generate_repository_key() -> str:
     return secrets.token_urlsafe(32)

@@ -8,21 +8,21 @@ from datetime import UTC, datetime
 from msgspec.structs import replace
 
 from common.checkup import WARNING, Finding
-from common.metrics import Page
+from common.metrics import MetricsPage
 from common.model import VolumeState
-from worker.backups.backups import Running
-from worker.backups.plans import Followed
-from worker.backups.timing import is_late, rhythm
+from worker.backups.backups import BackupProgress
+from worker.backups.plans import ActivePlan
+from worker.backups.timing import backup_interval, is_overdue
 
-_OFTEN = 3  # failures in a row: one may be a line that was cut for a moment
+_WARNING_THRESHOLD = 3  # failures in a row: one may be a line that was cut for a moment
 
 
-def findings(followed: Mapping[str, Followed], now: float) -> Iterator[Finding]:
+def backup_findings(followed: Mapping[str, ActivePlan], now: float) -> Iterator[Finding]:
     for name, (plan, saved) in sorted(followed.items()):
         step = f"`shoal volume backup {name}` tries it now, `shoal volume check {plan.to}` tells more of the target"
-        if is_late(plan, saved, now):
-            text = f"volume {name} was {_words(saved.began)}, though it is to be every {_time(rhythm(plan))}"
-        elif saved.failures >= _OFTEN or (saved.trouble and not saved.failures):
+        if is_overdue(plan, saved, now):
+            text = f"volume {name} was {_format_last_backup(saved.began)}, though it is to be every {_format_interval(backup_interval(plan))}"
+        elif saved.failures >= _WARNING_THRESHOLD or (saved.trouble and not saved.failures):
             text = f"backups of volume {name} to {plan.to} have trouble"
         else:
             continue
@@ -30,15 +30,15 @@ def findings(followed: Mapping[str, Followed], now: float) -> Iterator[Finding]:
         yield Finding(level=WARNING, topic="backups", text=text + why, next=step)
 
 
-def _words(began: float) -> str:
+def _format_last_backup(began: float) -> str:
     return f"last saved on {datetime.fromtimestamp(began, UTC):%Y-%m-%d at %H:%M} UTC" if began else "never saved"
 
 
-def _time(seconds: float) -> str:
+def _format_interval(seconds: float) -> str:
     return f"{seconds / 3600:g} hours" if seconds >= 3600 else f"{seconds / 60:g} minutes"
 
 
-def states(followed: Mapping[str, Followed], running: Mapping[str, Running]) -> dict[str, VolumeState]:
+def backup_states(followed: Mapping[str, ActivePlan], running: Mapping[str, BackupProgress]) -> dict[str, VolumeState]:
     """What there is to say of backups, by volume."""
     found = {
         name: VolumeState(
@@ -52,18 +52,18 @@ def states(followed: Mapping[str, Followed], running: Mapping[str, Running]) -> 
     return found
 
 
-def page(followed: Mapping[str, Followed]) -> Page:
-    def by_volume(what: str, words: str, values: Mapping[str, float]) -> None:
+def backup_metrics(followed: Mapping[str, ActivePlan]) -> MetricsPage:
+    def add_gauge(what: str, words: str, values: Mapping[str, float]) -> None:
         made.gauges(what, words, "volume", values)
 
-    made, saved = Page("shoal_backup_"), {name: one.saved for name, one in followed.items()}
+    made, saved = MetricsPage("shoal_backup_"), {name: one.saved for name, one in followed.items()}
     last = {name: one.began or one.since for name, one in saved.items()}
-    by_volume(
+    add_gauge(
         "last_seconds", "When the last good backup began, Unix time; before the first one, when its plan did", last
     )
-    every = {name: rhythm(one.plan) for name, one in followed.items()}
-    by_volume("every_seconds", "Time between two backups, as the plan has it", every)
-    by_volume("duration_seconds", "How long the last good one took", {name: one.seconds for name, one in saved.items()})
-    by_volume("size_bytes", "Size of the volume then", {name: one.size for name, one in saved.items()})
-    by_volume("failures", "Backups that failed since", {name: one.failures for name, one in saved.items()})
+    every = {name: backup_interval(one.plan) for name, one in followed.items()}
+    add_gauge("every_seconds", "Time between two backups, as the plan has it", every)
+    add_gauge("duration_seconds", "How long the last good one took", {name: one.seconds for name, one in saved.items()})
+    add_gauge("size_bytes", "Size of the volume then", {name: one.size for name, one in saved.items()})
+    add_gauge("failures", "Backups that failed since", {name: one.failures for name, one in saved.items()})
     return made

@@ -11,29 +11,29 @@ import hashlib
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 
-from common.listing import record
+from common.listing import encode_record
 from worker.build.base import BuildContext
-from worker.build.contexts import chained, take
-from worker.build.helpers import Helpers
+from worker.build.contexts import prepend_bytes, receive_context
+from worker.build.helpers import HelperPool
 
-_SMALL = 1 << 20  # bytes that are held in memory
-_REMEMBERED, _SHORT = 200, 16 << 10  # archives, and characters of their Dockerfiles
+_MAX_BUFFERED_SIZE = 1 << 20  # bytes that are held in memory
+_MAX_CACHED, _MAX_CACHED_LENGTH = 200, 16 << 10  # archives, and characters of their Dockerfiles
 
 
-class Archives:
+class ArchiveContexts:
     def __init__(self) -> None:
         self._dockerfiles: dict[str, str] = {}  # by identity, the longest unused first
 
-    async def take(
-        self, body: AsyncIterator[bytes], folder: Path, name: str, helpers: Helpers, room: int
+    async def receive(
+        self, body: AsyncIterator[bytes], folder: Path, name: str, helpers: HelperPool, room: int
     ) -> tuple[str, BuildContext]:
         """The text of the Dockerfile `name`, and the context in the empty `folder`. Raises InvalidArgument."""
-        start, digest = bytearray(), hashlib.sha256(record(name.encode(errors="surrogatepass")))
-        body = _heard(body, digest.update)
+        start, digest = bytearray(), hashlib.sha256(encode_record(name.encode(errors="surrogatepass")))
+        body = _tee_chunks(body, digest.update)
         async for chunk in body:
             start += chunk
-            if len(start) > _SMALL:
-                text = await take(chained(bytes(start), body), folder, name, helpers, room)
+            if len(start) > _MAX_BUFFERED_SIZE:
+                text = await receive_context(prepend_bytes(bytes(start), body), folder, name, helpers, room)
                 return text, BuildContext(folder=folder, identity=digest.hexdigest())
         identity = digest.hexdigest()
         turn, unpacked = asyncio.Lock(), ""
@@ -41,19 +41,21 @@ class Archives:
         async def fill() -> None:
             nonlocal unpacked
             async with turn:
-                unpacked = unpacked or await take(chained(bytes(start), body), folder, name, helpers, room)
+                unpacked = unpacked or await receive_context(
+                    prepend_bytes(bytes(start), body), folder, name, helpers, room
+                )
 
         if not (text := self._dockerfiles.pop(identity, "")):
             await fill()
             text = unpacked
-        if len(text) <= _SHORT:
+        if len(text) <= _MAX_CACHED_LENGTH:
             self._dockerfiles[identity] = text
-        if len(self._dockerfiles) > _REMEMBERED:
+        if len(self._dockerfiles) > _MAX_CACHED:
             del self._dockerfiles[next(iter(self._dockerfiles))]
         return text, BuildContext(folder=folder, identity=identity, fill=fill)
 
 
-async def _heard(chunks: AsyncIterator[bytes], hear: Callable[[bytes], None]) -> AsyncIterator[bytes]:
+async def _tee_chunks(chunks: AsyncIterator[bytes], hear: Callable[[bytes], None]) -> AsyncIterator[bytes]:
     async for chunk in chunks:
         hear(chunk)
         yield chunk

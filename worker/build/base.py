@@ -16,11 +16,11 @@ import msgspec
 
 from common.errors import ShoalError
 from common.model.container import Resources
-from worker.distribution.credentials import NOBODY, Credentials
+from worker.distribution.credentials import ANONYMOUS, Credentials
 
 if TYPE_CHECKING:
-    from worker.build.helpers import Helpers
-    from worker.build.leftovers import Leftovers
+    from worker.build.helpers import HelperPool
+    from worker.build.leftovers import IntermediateContainers
 
 
 class BuildFailed(ShoalError):
@@ -83,40 +83,40 @@ class BuildRequest(msgspec.Struct, frozen=True, kw_only=True):
 class BuildClient(Protocol):
     """Who wants the build, for what only the client has."""
 
-    async def secret(self, id: str) -> bytes | None:
+    async def get_secret(self, id: str) -> bytes | None:
         """None where the client has no such secret. Never kept: neither in a layer nor in the cache nor in a log."""
 
-    async def credentials(self, registry: str) -> Credentials:
+    async def get_credentials(self, registry: str) -> Credentials:
         """For pulling from a registry (its domain); NOBODY without."""
 
-    async def has_agent(self, id: str) -> bool:
+    async def has_ssh_agent(self, id: str) -> bool:
         """Whether the client offers an SSH agent, or keys, by this id."""
 
-    async def talk_to_agent(self, id: str, reader: StreamReader, writer: StreamWriter) -> None:
+    async def forward_ssh_agent(self, id: str, reader: StreamReader, writer: StreamWriter) -> None:
         """Carry bytes between a connection and the client's agent until one of them ends."""
 
 
-class GivenClient:
+class StaticBuildClient:
     """A client that has said all beforehand."""
 
     def __init__(self, secrets: Mapping[str, bytes] | None = None, accounts: Mapping[str, Credentials] | None = None):
         self._secrets = secrets or {}
-        self._accounts = accounts or {}
+        self._credentials = accounts or {}
 
-    async def secret(self, id: str) -> bytes | None:
+    async def get_secret(self, id: str) -> bytes | None:
         return self._secrets.get(id)
 
-    async def credentials(self, registry: str) -> Credentials:
-        return self._accounts.get(registry, NOBODY)
+    async def get_credentials(self, registry: str) -> Credentials:
+        return self._credentials.get(registry, ANONYMOUS)
 
-    async def has_agent(self, id: str) -> bool:
+    async def has_ssh_agent(self, id: str) -> bool:
         return False
 
-    async def talk_to_agent(self, id: str, reader: StreamReader, writer: StreamWriter) -> None:
+    async def forward_ssh_agent(self, id: str, reader: StreamReader, writer: StreamWriter) -> None:
         raise NotImplementedError("who has no agent is not asked for one")
 
 
-class Step(msgspec.Struct, frozen=True, kw_only=True):
+class BuildStep(msgspec.Struct, frozen=True, kw_only=True):
     """One instruction of a needed stage, or another piece of work with a name of its own (number 0: "exporting to image").
 
     `id`: "sha256:…", unique in the build, the same for the same step of the next build. `inputs`: ids of the steps it waits for.
@@ -139,24 +139,24 @@ class Step(msgspec.Struct, frozen=True, kw_only=True):
 class Planned(msgspec.Struct, frozen=True, tag=True):
     """First of all events: every step there will be, in the Dockerfile's order."""
 
-    steps: tuple[Step, ...]
+    steps: tuple[BuildStep, ...]
 
 
 class Started(msgspec.Struct, frozen=True, tag=True):
-    step: Step
+    step: BuildStep
     at: datetime
 
 
 class Cached(msgspec.Struct, frozen=True, tag=True):
     """The step's result was there already; Done follows."""
 
-    step: Step
+    step: BuildStep
 
 
 class Log(msgspec.Struct, frozen=True, tag=True):
     """Output of a step, as it came (pieces of lines): `stream` 1 standard output, 2 standard error."""
 
-    step: Step
+    step: BuildStep
     stream: int
     data: bytes
 
@@ -164,7 +164,7 @@ class Log(msgspec.Struct, frozen=True, tag=True):
 class Transfer(msgspec.Struct, frozen=True, tag=True):
     """How far a part of a step is (a layer of a pull, a download): bytes; `total` 0 where it is not known."""
 
-    step: Step
+    step: BuildStep
     name: str
     status: str
     current: int = 0
@@ -175,7 +175,7 @@ class Transfer(msgspec.Struct, frozen=True, tag=True):
 class Done(msgspec.Struct, frozen=True, tag=True):
     """`result`: 12 hex digits that name what the step made, for people to see."""
 
-    step: Step
+    step: BuildStep
     at: datetime
     result: str = ""
 
@@ -183,14 +183,14 @@ class Done(msgspec.Struct, frozen=True, tag=True):
 class Kept(msgspec.Struct, frozen=True, tag=True):
     """The stage that ended with this step, which is not the target's, is the image `id` now; "" where it failed, and nothing needs it."""
 
-    step: Step
+    step: BuildStep
     id: str
 
 
 class Failed(msgspec.Struct, frozen=True, tag=True):
     """The step that failed the build; `Builder.build` raises the same. `code`: a command's exit code, elsewise 0."""
 
-    step: Step
+    step: BuildStep
     at: datetime
     message: str
     code: int = 0
@@ -203,39 +203,39 @@ class Warned(msgspec.Struct, frozen=True, tag=True):
     line: int = 0
 
 
-Event = Planned | Started | Cached | Log | Transfer | Done | Kept | Failed | Warned
+BuildEvent = Planned | Started | Cached | Log | Transfer | Done | Kept | Failed | Warned
 
 
-class Progress(Protocol):
+class ProgressCallback(Protocol):
     """Who watches a build. Events of steps that run side by side are mixed; those of one step come in order.
 
     It must not wait: what a slow reader cannot take is queued by the one who reads (and bounded there).
     """
 
-    def __call__(self, event: Event) -> None: ...
+    def __call__(self, event: BuildEvent) -> None: ...
 
 
 class Builder(Protocol):
-    def files(self, image: str) -> AbstractAsyncContextManager[Path]:
+    def mount_image(self, image: str) -> AbstractAsyncContextManager[Path]:
         """The root file system of an image, to be read while the block lasts. Raises NotFound."""
 
     def workspace(self) -> AbstractAsyncContextManager[Path]:
         """A new, empty folder of this build alone, for a context; gone with all in it when the block ends, also after a crash."""
 
-    def kept_folder(self, name: str) -> AbstractAsyncContextManager[Path]:
+    def persistent_workspace(self, name: str) -> AbstractAsyncContextManager[Path]:
         """The same, but with what an earlier build has left in it by this name; others may use it when the block ends."""
 
-    def helpers(self) -> Helpers:
+    def helper_pool(self) -> HelperPool:
         """Processes for a build's file work, to be entered: one is warm where a build was here a moment ago."""
 
     async def build(
         self,
         request: BuildRequest,
         context: BuildContext | None,
-        progress: Progress,
+        progress: ProgressCallback,
         client: BuildClient | None = None,
-        helpers: Helpers | None = None,
-        leftovers: Leftovers | None = None,
+        helpers: HelperPool | None = None,
+        leftovers: IntermediateContainers | None = None,
     ) -> str:
         """Build and tag; return the image's id. Cancelling it leaves nothing but what the cache may use.
 

@@ -10,19 +10,19 @@ from typing import TYPE_CHECKING
 from common.errors import InvalidArgument, NotFound, ShoalError
 from common.reference import parse_reference
 from worker.build.base import BuildClient, BuildRequest
-from worker.build.reporter import Running
+from worker.build.reporter import StepReporter
 from worker.distribution import platforms
 from worker.distribution.platforms import Platform
-from worker.images.catalog import Stored
-from worker.images.pins import Hold
+from worker.images.catalog import StoredImage
+from worker.images.pins import PinSet
 from worker.images.store import LocalImages
-from worker.node.locks import Locks
+from worker.node.locks import KeyedLocks
 
 if TYPE_CHECKING:
     from worker.distribution.distribution import Distribution
 
 
-class Bases:
+class BaseImages:
     """One build's. Two stages that need the same image pull it once."""
 
     def __init__(
@@ -31,58 +31,60 @@ class Bases:
         distribution: Callable[[], Distribution],
         request: BuildRequest,
         client: BuildClient,
-        hold: Hold,
+        hold: PinSet,
     ) -> None:
         self._images = images
         self._distribution = distribution
         self._request = request
         self._client = client
-        self._hold = hold
-        self._locks = Locks()
-        self._fresh: set[tuple[str, str]] = set()
+        self._layer_pins = hold
+        self._locks = KeyedLocks()
+        self._pulled: set[tuple[str, str]] = set()
 
-    async def image(self, name: str, platform: str, running: Running) -> Stored:
+    async def resolve(self, name: str, platform: str, running: StepReporter) -> StoredImage:
         """The image `name`, pulled where it is missing, for another platform or to be looked for anew. Raises NotFound, …"""
-        wanted = platforms.parse(platform) if platform else None
+        wanted = platforms.parse_platform(platform) if platform else None
         async with self._locks[name]:
-            found = self._here(name, wanted)
-            if found is None or (self._request.pull and (name, platform) not in self._fresh and not _is_id(name)):
+            found = self._find_local(name, wanted)
+            if found is None or (
+                self._request.pull and (name, platform) not in self._pulled and not _is_image_id(name)
+            ):
                 await self._pull(name, platform, running)
-                self._fresh.add((name, platform))
-                found = self._here(name, wanted)
+                self._pulled.add((name, platform))
+                found = self._find_local(name, wanted)
             if found is None:
                 raise NotFound(f"{name}: there is no image for {platform or 'this machine'}", ("image", name))
-            self._hold.add(*found.chains)
+            self._layer_pins.add(*found.chains)
             return found
 
-    def _here(self, name: str, wanted: Platform | None) -> Stored | None:
+    def _find_local(self, name: str, wanted: Platform | None) -> StoredImage | None:
         try:
             found = self._images.find(name)
         except NotFound:
             return None
         config = found.config
         offer = Platform(os=config.os, architecture=config.architecture, variant=config.variant)
-        fits = wanted is None or not config.architecture or platforms.rank(wanted, offer) is not None
+        fits = wanted is None or not config.architecture or platforms.rank_platform(wanted, offer) is not None
         return found if fits else None
 
-    async def _pull(self, name: str, platform: str, running: Running) -> None:
+    async def _pull(self, name: str, platform: str, running: StepReporter) -> None:
         try:
-            reference = parse_reference(name).tagged()
+            reference = parse_reference(name).with_default_tag()
         except InvalidArgument as error:
             raise InvalidArgument(f"failed to parse stage name {name!r}: {error.message}") from None
-        credentials = await self._client.credentials(reference.domain)
+        credentials = await self._client.get_credentials(reference.domain)
         async with aclosing(self._distribution().pull(reference, credentials, platform=platform)) as messages:
             async for message in messages:
-                running.transfer(message)
+                running.report_transfer(message)
 
-    async def optional(self, name: str, running: Running) -> Stored | None:
+    async def try_resolve(self, name: str, running: StepReporter) -> StoredImage | None:
         """An image that would help but is not needed (--cache-from)."""
         try:
             async with asyncio.timeout(60):
-                return await self.image(name, "", running)
+                return await self.resolve(name, "", running)
         except (ShoalError, TimeoutError):
             return None
 
 
-def _is_id(name: str) -> bool:
+def _is_image_id(name: str) -> bool:
     return name.startswith("sha256:")

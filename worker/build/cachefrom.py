@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from worker.build.reporter import Running
+from worker.build.reporter import StepReporter
 from worker.build.work import Build, StageResult
-from worker.images.catalog import Stored
-from worker.images.config import History
+from worker.images.catalog import StoredImage
+from worker.images.config import HistoryEntry
 
 
 class _Candidate:
     """An image followed step by step; `chains` and `history` are what it has above the base."""
 
-    def __init__(self, chains: Sequence[str], history: Sequence[History]) -> None:
+    def __init__(self, chains: Sequence[str], history: Sequence[HistoryEntry]) -> None:
         self._chains = list(chains)
         self._history = list(history)
 
-    def step(self, text: str) -> str | None:
+    def match_step(self, text: str) -> str | None:
         """The chain id of the layer that its step made, empty where it made none; None where it is another step."""
         if not self._history or self._history[0].created_by != text:
             return None
@@ -26,25 +26,25 @@ class _Candidate:
         return self._chains.pop(0) if self._chains else None
 
 
-class CacheSources:
+class CacheFromImages:
     """Those of one stage; with every step the ones that differ from it drop out."""
 
     def __init__(self) -> None:
         self._candidates: list[_Candidate] = []
 
-    async def start(self, build: Build, base: StageResult, running: Running) -> None:
+    async def start(self, build: Build, base: StageResult, running: StepReporter) -> None:
         for name in build.request.cache_from:
-            if image := await build.bases.optional(name, running):
-                self._add(image, base)
+            if image := await build.bases.try_resolve(name, running):
+                self._add_candidate(image, base)
 
-    def _add(self, image: Stored, base: StageResult) -> None:
+    def _add_candidate(self, image: StoredImage, base: StageResult) -> None:
         below, steps = list(base.stack.base), base.image.history
         same = [step.created_by for step in image.config.history[: len(steps)]] == [step.created_by for step in steps]
         if not base.history and same and image.chains[: len(below)] == below:
             self._candidates.append(_Candidate(image.chains[len(below) :], image.config.history[len(steps) :]))
 
-    def layer(self, text: str) -> str | None:
+    def match_step(self, text: str) -> str | None:
         """The chain id that an image has for this step, empty where it made no layer; None where no image has the step."""
-        answers = [(candidate, candidate.step(text)) for candidate in self._candidates]
+        answers = [(candidate, candidate.match_step(text)) for candidate in self._candidates]
         self._candidates = [candidate for candidate, chain in answers if chain is not None]
         return next((chain for _, chain in answers if chain is not None), None)

@@ -8,11 +8,11 @@ import msgspec
 
 from common.errors import InvalidArgument
 from common.model.container import ContainerConfig
-from worker.build.dockerfile.lines import read
+from worker.build.dockerfile.lines import split_lines
 from worker.build.dockerfile.parse import parse_line
 from worker.build.stagestate import StageState
 
-_KNOWN = (
+_ALLOWED_KEYWORDS = (
     "CMD", "ENTRYPOINT", "ENV", "EXPOSE", "HEALTHCHECK", "LABEL", "ONBUILD", "STOPSIGNAL", "USER", "VOLUME", "WORKDIR",
 )  # fmt: skip
 
@@ -21,10 +21,12 @@ def apply_changes(config: ContainerConfig, changes: Iterable[str]) -> ContainerC
     """The config after the instructions ("CMD [\\"a\\"]", "ENV A=b", …). Raises InvalidArgument naming the bad one."""
     state = StageState(config, {}, {}, "\\")
     for text in changes:
-        directives, lines = read(text)
+        directives, lines = split_lines(text)
         for line in lines:
-            if line.keyword not in _KNOWN:
-                raise InvalidArgument(f"{line.keyword} is not a valid change command; known are {', '.join(_KNOWN)}")
+            if line.keyword not in _ALLOWED_KEYWORDS:
+                raise InvalidArgument(
+                    f"{line.keyword} is not a valid change command; known are {', '.join(_ALLOWED_KEYWORDS)}"
+                )
             try:
                 state.apply(parse_line(line, directives.escape))
             except InvalidArgument as error:

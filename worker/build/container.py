@@ -24,31 +24,31 @@ from common.model.container import HostConfig, Resources
 from common.settings import Settings
 from worker.engine.bundle.limits import oci_resources
 from worker.engine.bundle.mountplan import system_mounts
-from worker.engine.bundle.otherusers import applied
+from worker.engine.bundle.otherusers import apply_user_namespace
 from worker.engine.spec.devices import oci_devices
-from worker.engine.spec.namespaces import cgroup_is_private
+from worker.engine.spec.namespaces import has_private_cgroupns
 from worker.engine.spec.security import masked_paths, parse_security, read_only_paths
-from worker.engine.spec.ulimits import oci_limits
-from worker.engine.spec.validate import DEFAULT_SHM
+from worker.engine.spec.ulimits import oci_rlimits
+from worker.engine.spec.validate import DEFAULT_SHM_SIZE
 from worker.images.layout import remove_tree
-from worker.node.users import Users
+from worker.node.users import UserNamespace
 from worker.runtime import apparmor, capabilities, seccomp
-from worker.runtime.cgroups import Cgroup, hierarchies
-from worker.runtime.cleanup import send
+from worker.runtime.cgroups import Cgroup, cgroup_hierarchies
+from worker.runtime.cleanup import signal_process
 from worker.runtime.conmon import ConmonRuntime
-from worker.runtime.faults import explain
-from worker.runtime.nothing import nothing
-from worker.runtime.process import own_pipes
-from worker.runtime.users import lookup
+from worker.runtime.faults import translate_start_error
+from worker.runtime.nothing import open_private_null
+from worker.runtime.process import chown_pipes
+from worker.runtime.users import resolve_user
 
-_PREFIX = "build-"
-_CHUNK = 1 << 15
-_TRIES, _PAUSE = 500, 0.01
+_ID_PREFIX = "build-"
+_CHUNK_SIZE = 1 << 15
+_KILL_ATTEMPTS, _KILL_RETRY_DELAY = 500, 0.01
 
-Output = Callable[[int, bytes], None]
+OutputCallback = Callable[[int, bytes], None]
 
 
-class Command(msgspec.Struct, frozen=True, kw_only=True):
+class RunCommand(msgspec.Struct, frozen=True, kw_only=True):
     """What is run: `args` with `env` in `cwd` as `user` ("name[:group]"). `mounts` in OCI's words.
 
     `network`: the path of the namespace to join, None for the host's.
@@ -64,64 +64,64 @@ class Command(msgspec.Struct, frozen=True, kw_only=True):
     network: str | None
 
 
-class Containers:
+class CommandRunner:
     """Runs commands of builds."""
 
     def __init__(self, settings: Settings, runtime: ConmonRuntime) -> None:
         self._settings = settings
         self._runtime = runtime
-        self.users = Users(settings)
+        self.users = UserNamespace(settings)
         self._bundles = settings.state / "builds"  # in memory: secrets may be in a command's environment
 
     async def start_up(self) -> None:
         """End what an earlier daemon left."""
         self._bundles.mkdir(mode=0o700, exist_ok=True)
-        found = {path.name for path in self._runtime.oci.root.glob(f"{_PREFIX}*")}
-        for mount in hierarchies().mounts():
+        found = {path.name for path in self._runtime.oci.root.glob(f"{_ID_PREFIX}*")}
+        for mount in cgroup_hierarchies().mount_points():
             group = mount / self._settings.cgroup_root.lstrip("/")
-            found |= {path.name for path in group.glob(f"{_PREFIX}*")}
+            found |= {path.name for path in group.glob(f"{_ID_PREFIX}*")}
         for id in found:
             await self._remove(id)
         if left := list(self._bundles.iterdir()):
             await remove_tree(*left)
 
-    async def run(self, command: Command, root: Path, output: Output) -> int:
+    async def run(self, command: RunCommand, root: Path, output: OutputCallback) -> int:
         """Run it to its end in the root file system `root`; its exit code.
 
         Raises StartFailed where it cannot be started. Cancelled, it leaves nothing.
         """
-        id = _PREFIX + hex_id()[:24]
+        id = _ID_PREFIX + hex_id()[:24]
         bundle = self._bundles / id
         bundle.mkdir(mode=0o700)
         users = self.users if self.users.ids is not None else None
         try:
-            spec = await self._spec(command, root, id)
-            with applied(spec, bundle, self._settings, users):
+            spec = await self._oci_spec(command, root, id)
+            with apply_user_namespace(spec, bundle, self._settings, users):
                 write_file(bundle / "config.json", msgspec.json.encode(spec), durable=False)
-                async with self._runtime.oci.creator() as program:
+                async with self._runtime.oci.create_command() as program:
                     return await self._run(program, id, bundle, output)
         finally:
             await asyncio.shield(remove_tree(bundle))
 
-    async def _run(self, program: Sequence[str], id: str, bundle: Path, output: Output) -> int:
+    async def _run(self, program: Sequence[str], id: str, bundle: Path, output: OutputCallback) -> int:
         oci, log = self._runtime.oci, bundle / "log"
-        with nothing() as empty:
+        with open_private_null() as empty:
             process = await asyncio.create_subprocess_exec(
                 *program, *oci.global_args, f"--log={log}", "run", "--bundle", str(bundle), id,
                 stdin=empty, stdout=PIPE, stderr=PIPE, start_new_session=True,
             )  # fmt: skip
         if self.users.ids is not None:
-            own_pipes(process.pid, self.users.ids)
+            chown_pipes(process.pid, self.users.ids)
         try:
             async with asyncio.TaskGroup() as group:
                 for stream, reader in ((1, process.stdout), (2, process.stderr)):
-                    group.create_task(_forward(reader, stream, output))
+                    group.create_task(_forward_output(reader, stream, output))
             code = await process.wait()
         except BaseException:
             await asyncio.shield(self._abort(id, process))
             raise
-        if code and (said := _said(log)):
-            raise explain(said)
+        if code and (said := _read_runtime_error(log)):
+            raise translate_start_error(said)
         return code
 
     async def _abort(self, id: str, process: Process) -> None:
@@ -131,15 +131,15 @@ class Containers:
         await self._remove(id)
         await process.wait()
 
-    async def _spec(self, command: Command, root: Path, id: str) -> dict[str, Any]:
+    async def _oci_spec(self, command: RunCommand, root: Path, id: str) -> dict[str, Any]:
         host, security = command.host, parse_security(command.host)
-        identity = await asyncio.to_thread(lookup, root, command.user)
-        granted = capabilities.resolve((), (), privileged=False)
+        identity = await asyncio.to_thread(resolve_user, root, command.user)
+        granted = capabilities.resolve_capabilities((), (), privileged=False)
         sets = {"bounding": granted}
         if identity.uid == 0:
             sets |= {"permitted": granted, "effective": granted}
         nodes, rules = oci_devices(host)
-        filtered = await self._runtime.seccomp.resolve(_profile(tuple(granted)))
+        filtered = await self._runtime.seccomp.resolve(_seccomp_profile(tuple(granted)))
         process: dict[str, Any] = {
             "terminal": False,
             "user": {"uid": identity.uid, "gid": identity.gid, "additionalGids": identity.additional},
@@ -147,11 +147,11 @@ class Containers:
             "env": _with_home(command.env, identity.home),
             "cwd": command.cwd,
             "capabilities": sets,
-            "rlimits": oci_limits(host.ulimits),
+            "rlimits": oci_rlimits(host.ulimits),
             "noNewPrivileges": False,
         }
         if security.apparmor:
-            await apparmor.require(security.apparmor)
+            await apparmor.ensure_profile_loaded(security.apparmor)
             process["apparmorProfile"] = security.apparmor
         return {
             "ociVersion": "1.0.2",
@@ -179,13 +179,13 @@ class Containers:
         cgroup.thaw()
         with suppress(ShoalError):  # its state is torn: the rest is done by hand
             await self._runtime.oci.delete(id)
-        for _ in range(_TRIES):
+        for _ in range(_KILL_ATTEMPTS):
             for pid in cgroup.pids():
-                send(pid, SIGKILL)
+                signal_process(pid, SIGKILL)
             if cgroup.remove():
                 break
-            await asyncio.sleep(_PAUSE)
-        self._runtime.oci.forget(id)
+            await asyncio.sleep(_KILL_RETRY_DELAY)
+        self._runtime.oci.remove_state_dir(id)
 
 
 _SYSCTLS = {"net.ipv4.ip_unprivileged_port_start": "0", "net.ipv4.ping_group_range": "0 2147483647"}
@@ -199,17 +199,17 @@ def _namespaces(network: str | None, settings: Settings) -> list[dict[str, str]]
     found = [{"type": kind} for kind in ("mount", "pid", "ipc", "uts")]
     if network is not None:
         found.append({"type": "network", "path": network})
-    return found + ([{"type": "cgroup"}] if cgroup_is_private(HostConfig(), settings.default_cgroupns_mode) else [])
+    return found + ([{"type": "cgroup"}] if has_private_cgroupns(HostConfig(), settings.default_cgroupns_mode) else [])
 
 
 @lru_cache(maxsize=4)
-def _profile(granted: tuple[str, ...]) -> dict[str, Any]:
-    found = seccomp.profile(granted, None)
+def _seccomp_profile(granted: tuple[str, ...]) -> dict[str, Any]:
+    found = seccomp.resolve_profile(granted, None)
     assert found is not None
     return found
 
 
-def _said(log: Path) -> str:
+def _read_runtime_error(log: Path) -> str:
     """The runtime's own complaint, where it had one."""
     try:
         return log.read_text(errors="replace").strip()
@@ -217,13 +217,13 @@ def _said(log: Path) -> str:
         return ""
 
 
-async def _forward(reader: asyncio.StreamReader | None, stream: int, output: Output) -> None:
+async def _forward_output(reader: asyncio.StreamReader | None, stream: int, output: OutputCallback) -> None:
     assert reader is not None
-    while data := await reader.read(_CHUNK):
+    while data := await reader.read(_CHUNK_SIZE):
         output(stream, data)
 
 
-def host_config(resources: Resources, shm_size: int) -> HostConfig:
+def build_host_config(resources: Resources, shm_size: int) -> HostConfig:
     """A build's limits as a container's."""
     given = {name: getattr(resources, name) for name in Resources.__struct_fields__}
-    return HostConfig(**given, shm_size=shm_size or DEFAULT_SHM)
+    return HostConfig(**given, shm_size=shm_size or DEFAULT_SHM_SIZE)

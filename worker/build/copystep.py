@@ -9,47 +9,47 @@ from typing import TYPE_CHECKING, Any
 
 from common.errors import InvalidArgument, ShoalError
 from common.gitsource import GitSource, parse_git
-from common.meant import meant
+from common.meant import closest_match
 from worker.build.base import BuildContext
 from worker.build.dockerfile import instructions as ins
-from worker.build.dockerfile.words import expand_body
+from worker.build.dockerfile.words import expand_heredoc
 from worker.build.download import download, is_url
 from worker.build.files.modes import parse_mode
-from worker.build.gitclone import clone
-from worker.build.plan import stage_number
-from worker.build.reporter import Running
-from worker.build.snapshot import Snapshot, Stack
+from worker.build.gitclone import clone_source
+from worker.build.plan import find_stage_number
+from worker.build.reporter import StepReporter
+from worker.build.snapshot import LayerStack, Snapshot
 from worker.build.work import Build, cache_key
 
 if TYPE_CHECKING:
-    from worker.build.stage import StageRun
+    from worker.build.stage import StageRunner
 
-Adopt = Callable[[Path | None], Snapshot]
+CommitChanges = Callable[[Path | None], Snapshot]
 
 
-async def run(stage: StageRun, running: Running, one: ins.Copy) -> None:
+async def run_copy(stage: StageRunner, running: StepReporter, one: ins.Copy) -> None:
     async with AsyncExitStack() as stack:
-        await _Step(stage, running, one, stack).run()
+        await _CopyStep(stage, running, one, stack).run()
 
 
-class _Step:
+class _CopyStep:
     """One COPY or ADD; what it opens is closed with `stack`."""
 
-    def __init__(self, stage: StageRun, running: Running, one: ins.Copy, stack: AsyncExitStack) -> None:
+    def __init__(self, stage: StageRunner, running: StepReporter, one: ins.Copy, stack: AsyncExitStack) -> None:
         self._stage = stage
         self._running = running
-        self._one = one
+        self._instruction = one
         self._stack = stack
         self._job: dict[str, Any] = {}
         expand = stage.state.expand
-        self._target = stage.state.path(expand(one.destination))
+        self._target = stage.state.resolve_path(expand(one.destination))
         self._owner, self._mode = expand(one.owner), expand(one.mode)
         self._exclude = [expand(text) for text in one.exclude]
         if self._mode:
             parse_mode(self._mode)
 
     async def run(self) -> None:
-        one, found = self._one, await self._digest()
+        one, found = self._instruction, await self._digest()
         unpack = one.unpack if one.adds else False
         if one.adds and one.unpack is None and any(map(is_url, one.sources)):
             unpack = False
@@ -58,8 +58,8 @@ class _Step:
             len(one.sources),
         ]  # fmt: skip
 
-        async def work(adopt: Adopt) -> Snapshot:
-            job = await self._opened()
+        async def execute(adopt: CommitChanges) -> Snapshot:
+            job = await self._prepare_job()
             async with self._stage.build.tools.bench.open(self._stage.stack) as bench:
                 await self._stage.build.helpers.run(
                     "copy", **job, root=str(bench.root), target=self._target, owner=self._owner, mode=self._mode,
@@ -69,92 +69,94 @@ class _Step:
                 return adopt(bench.upper if any(bench.upper.iterdir()) else None)
 
         key = cache_key("copy", self._stage.identity, wish)
-        await self._stage.kept(self._running, key, self._history(found), work)
+        await self._stage.run_with_cache(self._running, key, self._history_line(found), execute)
 
     async def _digest(self) -> dict[str, Any]:
         """What the sources are worth; of files that never change it is known after the first time."""
         known, key = self._stage.build.tools.digests, ""
-        one = self._one
+        one = self._instruction
         patterns = [] if one.heredocs else [self._stage.state.expand(text) for text in one.sources]
-        fetched = any(is_url(text) or (one.adds and _repository(text, "", keep_git=False)) for text in patterns)
+        fetched = any(is_url(text) or (one.adds and _parse_git_source(text, "", keep_git=False)) for text in patterns)
         if patterns and not fetched and (identity := await origin_identity(self._stage, one.origin, self._running)):
             key = cache_key("digest", identity, patterns, self._exclude, one.parents, self._owner, bool(one.origin))
             if key in known:
                 return known[key]
-        found: dict[str, Any] = await self._stage.build.helpers.run("digest", **await self._opened())
+        found: dict[str, Any] = await self._stage.build.helpers.run("digest", **await self._prepare_job())
         if key:
             known[key] = found
         return found
 
-    async def _opened(self) -> dict[str, Any]:
+    async def _prepare_job(self) -> dict[str, Any]:
         if not self._job:
-            sources = await _sources(self._stage, self._running, self._one, self._stack)
+            sources = await _prepare_sources(self._stage, self._running, self._instruction, self._stack)
             self._job = {
                 "sources": sources,
                 "exclude": self._exclude,
-                "parents": self._one.parents,
-                "owners": bool(self._one.origin) and not self._owner,
+                "parents": self._instruction.parents,
+                "owners": bool(self._instruction.origin) and not self._owner,
             }
         return self._job
 
-    def _history(self, found: dict[str, Any]) -> str:
+    def _history_line(self, found: dict[str, Any]) -> str:
         """Docker's line, which holds the digest of what was copied."""
         given = (("chown", self._owner), ("chmod", self._mode))
         flags = "".join(f"--{name}={value} " for name, value in given if value)
-        word = "ADD" if self._one.adds else "COPY"
+        word = "ADD" if self._instruction.adds else "COPY"
         shell = " ".join(self._stage.state.shell())
         return f"{shell} #(nop) {word} {flags}{found['kind']}:{found['digest']} in {self._target} "
 
 
-async def workdir(stage: StageRun, running: Running, one: ins.Workdir) -> None:
+async def run_workdir(stage: StageRunner, running: StepReporter, one: ins.Workdir) -> None:
     text = stage.state.apply(one)
     target, user = stage.state.config.working_dir, stage.state.config.user
     key = cache_key("workdir", stage.identity, target, user)
 
-    async def work(adopt: Adopt) -> Snapshot:
+    async def execute(adopt: CommitChanges) -> Snapshot:
         async with stage.build.tools.bench.open(stage.stack) as bench:
             await stage.build.helpers.run("folder", root=str(bench.root), target=target, owner=user)
             await bench.unmount()
             return adopt(bench.upper if any(bench.upper.iterdir()) else None)
 
-    await stage.kept(running, key, text, work)
+    await stage.run_with_cache(running, key, text, execute)
 
 
-async def _sources(stage: StageRun, running: Running, one: ins.Copy, stack: AsyncExitStack) -> list[dict[str, str]]:
+async def _prepare_sources(
+    stage: StageRunner, running: StepReporter, one: ins.Copy, stack: AsyncExitStack
+) -> list[dict[str, str]]:
     """The job's sources: those of the origin, downloads, and files that stand in the Dockerfile."""
     state = stage.state
     origin: Path | None = None
     sources: list[dict[str, str]] = []
     for word in one.sources:
-        document = one.heredoc(word)
+        document = one.find_heredoc(word)
         text = word if document else state.expand(word)
         if document:
-            inside, name = await stack.enter_async_context(stage.build.tools.bench.folder()), document.name
+            inside, name = await stack.enter_async_context(stage.build.tools.bench.temp_dir()), document.name
             data = document.content
             if document.expand:
-                data = expand_body(data, state.variables(), state.escape)
+                data = expand_heredoc(data, state.variables(), state.escape)
             (inside / name).write_bytes(data.encode("utf-8", "surrogateescape"))
             (inside / name).chmod(0o644)
             sources.append({"root": str(inside), "pattern": name})
-        elif one.adds and (repository := _repository(text, state.expand(one.checksum), keep_git=one.keep_git)):
-            inside = await stack.enter_async_context(stage.build.tools.bench.folder())
-            found = await clone(repository, inside, stage.build.client)
+        elif one.adds and (repository := _parse_git_source(text, state.expand(one.checksum), keep_git=one.keep_git)):
+            inside = await stack.enter_async_context(stage.build.tools.bench.temp_dir())
+            found = await clone_source(repository, inside, stage.build.client)
             sources.append({"root": str(found), "pattern": "."})
         elif is_url(text):
             if not one.adds:
                 raise InvalidArgument(f"source can't be a URL for COPY: {text}")
-            inside = await stack.enter_async_context(stage.build.tools.bench.folder())
+            inside = await stack.enter_async_context(stage.build.tools.bench.temp_dir())
             name = await download(text, inside, state.expand(one.checksum), running)
             sources.append({"root": str(inside), "pattern": name})
         else:
             if one.checksum:
                 raise InvalidArgument("checksum can't be specified for local sources")
-            origin = origin or await stack.enter_async_context(origin_folder(stage, one.origin, running))
+            origin = origin or await stack.enter_async_context(open_origin(stage, one.origin, running))
             sources.append({"root": str(origin), "pattern": text})
     return sources
 
 
-def _repository(address: str, checksum: str, *, keep_git: bool) -> GitSource | None:
+def _parse_git_source(address: str, checksum: str, *, keep_git: bool) -> GitSource | None:
     """github.com/… without a scheme is a path of the context here."""
     source = None if address.startswith("github.com/") else parse_git(address)
     if source is None:
@@ -165,9 +167,9 @@ def _repository(address: str, checksum: str, *, keep_git: bool) -> GitSource | N
 
 
 @asynccontextmanager
-async def origin_folder(stage: StageRun, origin: str, running: Running) -> AsyncIterator[Path]:
+async def open_origin(stage: StageRunner, origin: str, running: StepReporter) -> AsyncIterator[Path]:
     """The folder that `--from` means: the context, a further one, another stage's files or an image's."""
-    build, named = stage.build, context_of(stage, origin)
+    build, named = stage.build, origin_context(stage, origin)
     if not origin and named is None:
         raise InvalidArgument("there is no build context to copy from: it was not sent")
     if isinstance(named, BuildContext):
@@ -179,30 +181,30 @@ async def origin_folder(stage: StageRun, origin: str, running: Running) -> Async
         yield bench.root
 
 
-def context_of(stage: StageRun, origin: str) -> BuildContext | str | None:
+def origin_context(stage: StageRunner, origin: str) -> BuildContext | str | None:
     """The context that `--from` means; None for a stage or an image."""
     return stage.build.request.contexts.get(origin) if origin else stage.context
 
 
-async def origin_identity(stage: StageRun, origin: str, running: Running) -> str:
+async def origin_identity(stage: StageRunner, origin: str, running: StepReporter) -> str:
     """What stands for the files of another stage, an image or a context; empty where nothing does."""
-    named = context_of(stage, origin)
+    named = origin_context(stage, origin)
     if named is not None or not origin:
         return named.identity if isinstance(named, BuildContext) else ""
     stack = await origin_stack(stage.build, stage.stage.number, origin, None, running)
     return (stack.snapshots or stack.base or ("",))[-1]
 
 
-async def origin_stack(build: Build, stage: int, origin: str, named: str | None, running: Running) -> Stack:
+async def origin_stack(build: Build, stage: int, origin: str, named: str | None, running: StepReporter) -> LayerStack:
     """The files of another stage, or of the image that `origin` or the context `named` means."""
-    number = stage_number(build.plan.every, origin, stage) if named is None else None
+    number = find_stage_number(build.plan.every, origin, stage) if named is None else None
     if number is not None:
-        return (await build.stage(number)).stack
+        return (await build.wait_for_stage(number)).stack
     name = (named or origin).removeprefix("docker-image://")
     try:
-        image = await build.bases.image(name, build.request.platform, running)
+        image = await build.bases.resolve(name, build.request.platform, running)
     except ShoalError as error:
-        if near := meant(name, [other.name for other in build.plan.every[:stage] if other.name]):
+        if near := closest_match(name, [other.name for other in build.plan.every[:stage] if other.name]):
             error.message += f" (did you mean the stage {near}?)"
         raise
-    return Stack(tuple(image.chains))
+    return LayerStack(tuple(image.chains))

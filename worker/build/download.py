@@ -12,19 +12,19 @@ from urllib.parse import unquote, urlsplit
 from aiohttp import ClientResponse
 
 from common.errors import InvalidArgument
-from worker.build.reporter import Running
-from worker.distribution.progress import figure
-from worker.images.layout import disk_errors
-from worker.node.web import fetch
+from worker.build.reporter import StepReporter
+from worker.distribution.progress import progress_message
+from worker.images.layout import translate_disk_full
+from worker.node.web import fetch_url
 
-_CHUNK = 1 << 18
+_CHUNK_SIZE = 1 << 18
 
 
 def is_url(text: str) -> bool:
     return text.startswith(("http://", "https://"))
 
 
-async def download(url: str, folder: Path, checksum: str, running: Running) -> str:
+async def download(url: str, folder: Path, checksum: str, running: StepReporter) -> str:
     """Fetch `url` into the empty `folder`; the file's name. Raises InvalidArgument where it cannot be had or is not what was asked for."""
     name = posixpath.basename(unquote(urlsplit(url).path)) or "index"
     if name in (".", "..") or "\0" in name:
@@ -32,27 +32,27 @@ async def download(url: str, folder: Path, checksum: str, running: Running) -> s
     if checksum and not checksum.startswith("sha256:"):
         raise InvalidArgument(f"the checksum {checksum!r} is not supported: give it as sha256:<hex>")
     path = folder / name
-    async with fetch(url, f"fetching {url} failed") as response:
-        found = await _save(response, path, running)
-        _date(response, path)
+    async with fetch_url(url, f"fetching {url} failed") as response:
+        found = await _write_body(response, path, running)
+        _set_mtime(response, path)
     if checksum and found != checksum:
         raise InvalidArgument(f"digest mismatch for {url}: it is {found}, not {checksum}")
     return name
 
 
-async def _save(response: ClientResponse, path: Path, running: Running) -> str:
+async def _write_body(response: ClientResponse, path: Path, running: StepReporter) -> str:
     digest, size, total = hashlib.sha256(), 0, response.content_length or 0
-    with disk_errors("the download"), path.open("xb") as file:
+    with translate_disk_full("the download"), path.open("xb") as file:
         path.chmod(0o600)
-        async for chunk in response.content.iter_chunked(_CHUNK):
+        async for chunk in response.content.iter_chunked(_CHUNK_SIZE):
             file.write(chunk)
             digest.update(chunk)
             size += len(chunk)
-            running.transfer(figure("Downloading", path.name, size, total))
+            running.report_transfer(progress_message("Downloading", path.name, size, total))
     return "sha256:" + digest.hexdigest()
 
 
-def _date(response: ClientResponse, path: Path) -> None:
+def _set_mtime(response: ClientResponse, path: Path) -> None:
     """The file is as old as the server says; without its word, from the epoch's start, so that it is the same each time."""
     try:
         moment = parsedate_to_datetime(response.headers["Last-Modified"]).timestamp()

@@ -11,33 +11,33 @@ from __future__ import annotations
 import secrets
 from pathlib import Path
 
-from worker.images.layout import Layout as ImageLayout
+from worker.images.layout import StorageLayout as ImageLayout
 
 
-class Layout:
+class BuildLayout:
     def __init__(self, images: ImageLayout) -> None:
         root = images.root / "build"
         self.snapshots = root / "snapshots"
         self.caches = root / "caches"
-        self.work = root / "work"
+        self.work_dir = root / "work"
         self.links = images.links
 
-    def make(self) -> None:
-        for folder in (self.snapshots, self.caches, self.work):
+    def create_dirs(self) -> None:
+        for folder in (self.snapshots, self.caches, self.work_dir):
             folder.mkdir(parents=True, exist_ok=True, mode=0o711)
 
-    def snapshot(self, id: str) -> Path:
+    def snapshot_dir(self, id: str) -> Path:
         return self.snapshots / id
 
-    def diff(self, id: str) -> Path:
+    def diff_dir(self, id: str) -> Path:
         return self.snapshots / id / "diff"
 
-    def new_work(self) -> Path:
+    def create_work_dir(self) -> Path:
         """A new folder of one step or build; the next start removes what is left of it."""
-        folder = self.work / secrets.token_hex(8)
+        folder = self.work_dir / secrets.token_hex(8)
         folder.mkdir(mode=0o755)
         return folder
 
-    def grave(self) -> Path:
+    def trash_path(self) -> Path:
         """A free name to rename to before removing."""
-        return self.work / secrets.token_hex(8)
+        return self.work_dir / secrets.token_hex(8)

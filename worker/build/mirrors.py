@@ -9,22 +9,22 @@ from typing import Literal
 
 from common.errors import Conflict
 from worker.build.base import BuildContext
-from worker.build.helpers import Helpers
+from worker.build.helpers import HelperPool
 
 
-class Lacking(Conflict):
+class ContentsMissing(Conflict):
     """Nothing was changed: a transfer needs the contents of these files, by their numbers in its listing."""
 
     def __init__(self, numbers: list[int]) -> None:
         super().__init__(f"{len(numbers)} files of the build context are not here yet: send their contents along")
-        self.numbers = numbers
+        self.file_indexes = numbers
 
 
-async def update(
-    helpers: Helpers, folder: Path, client: Literal["shoal", "buildkit"], transfer: AsyncIterator[bytes]
+async def update_mirror(
+    helpers: HelperPool, folder: Path, client: Literal["shoal", "buildkit"], transfer: AsyncIterator[bytes]
 ) -> BuildContext:
     """Make `folder` hold what the transfer (common/listing.py) tells of. Raises Lacking, InvalidArgument, TooLarge, NoSpace."""
     answer = await helpers.run("mirror", transfer, folder=str(folder), client=client, now=time.time_ns())
     if "wanted" in answer:
-        raise Lacking(answer["wanted"])
+        raise ContentsMissing(answer["wanted"])
     return BuildContext(folder=Path(answer["files"]), identity=answer["identity"])

@@ -12,7 +12,7 @@ import msgspec
 from common.errors import InvalidArgument, NotFound
 from worker.build.dockerfile import instructions as ins
 from worker.build.dockerfile.instructions import Instruction
-from worker.build.dockerfile.lines import mistake
+from worker.build.dockerfile.lines import parse_error
 from worker.build.dockerfile.parse import Dockerfile
 from worker.build.dockerfile.words import Expander
 
@@ -35,7 +35,7 @@ class Stage(msgspec.Struct, frozen=True, kw_only=True):
         return self.name or f"stage-{self.number}"
 
 
-class Plan(msgspec.Struct, frozen=True, kw_only=True):
+class BuildPlan(msgspec.Struct, frozen=True, kw_only=True):
     """`stages`: those to build, by the Dockerfile's order, `target` the last of them; `spare`: numbers of those that it does not need;
     `every`: all that there are.
 
@@ -59,31 +59,31 @@ def make_plan(
     known: Sequence[str] = (),
     *,
     every_stage: bool = False,
-) -> Plan:
+) -> BuildPlan:
     """`automatic`: platform ARGs; `known`: names of further contexts, which come before stages; `every_stage`: those before the target,
     too, that it does not need. Raises InvalidArgument, NotFound."""
     expander = Expander(dockerfile.directives.escape)
-    heads, groups = _split(dockerfile.instructions)
+    heads, groups = _split_stages(dockerfile.instructions)
     values = _global_args(heads, args, automatic, expander)
     names = {start.name for start, *_ in groups if isinstance(start, ins.From) and start.name}
     stages: list[Stage] = []
     for number, group in enumerate(groups):
-        stages.append(_stage(number, group, stages, values, expander, known, names))
-    chosen = _target(stages, target)
-    needed = _closure(stages, chosen.number)
+        stages.append(_make_stage(number, group, stages, values, expander, known, names))
+    chosen = _find_target(stages, target)
+    needed = _required_stages(stages, chosen.number)
     spare = frozenset(range(chosen.number)) - needed if every_stage else frozenset()
-    return Plan(
+    return BuildPlan(
         stages=tuple(stage for stage in stages if stage.number in needed | spare),
         spare=spare,
         target=chosen,
         args=values,
         escape=expander.escape,
-        unused_args=_unused(dockerfile.instructions, args),
+        unused_args=_unused_args(dockerfile.instructions, args),
         every=tuple(stages),
     )
 
 
-def stage_number(stages: Sequence[Stage], name: str, before: int) -> int | None:
+def find_stage_number(stages: Sequence[Stage], name: str, before: int) -> int | None:
     """The latest stage of that name (or number) before another one."""
     for stage in reversed(stages):
         if stage.number < before and stage.name and stage.name == name.lower():
@@ -93,7 +93,7 @@ def stage_number(stages: Sequence[Stage], name: str, before: int) -> int | None:
     return None
 
 
-def _split(instructions: Sequence[Instruction]) -> tuple[list[ins.Arg], list[list[Instruction]]]:
+def _split_stages(instructions: Sequence[Instruction]) -> tuple[list[ins.Arg], list[list[Instruction]]]:
     heads: list[ins.Arg] = []
     groups: list[list[Instruction]] = []
     for one in instructions:
@@ -104,7 +104,7 @@ def _split(instructions: Sequence[Instruction]) -> tuple[list[ins.Arg], list[lis
         elif isinstance(one, ins.Arg):
             heads.append(one)
         else:
-            raise mistake(one.line, f"no build stage in current context: {one.text.split()[0]} stands before FROM")
+            raise parse_error(one.line, f"no build stage in current context: {one.text.split()[0]} stands before FROM")
     if not groups:
         raise InvalidArgument("the Dockerfile has no FROM: its first instruction names the image to begin with")
     return heads, groups
@@ -124,7 +124,7 @@ def _global_args(
     return values
 
 
-def _stage(
+def _make_stage(
     number: int,
     group: Sequence[Instruction],
     before: Sequence[Stage],
@@ -138,22 +138,22 @@ def _stage(
     try:
         image, platform = expander.expand(start.image, values), expander.expand(start.platform, values)
     except InvalidArgument as error:
-        raise mistake(start.line, error.message) from None
+        raise parse_error(start.line, error.message) from None
     if not image:
-        raise mistake(start.line, f"base name ({start.image}) should not be blank: give the ARG in it a value")
+        raise parse_error(start.line, f"base name ({start.image}) should not be blank: give the ARG in it a value")
     if image.endswith((":", "@", "/")) and "$" in start.image:
-        raise mistake(
+        raise parse_error(
             start.line, f"base name ({start.image}) is {image!r}: an ARG before FROM has to give its variable a value"
         )
-    found = None if image in known else stage_number(before, image, number) if not image.isdigit() else None
+    found = None if image in known else find_stage_number(before, image, number) if not image.isdigit() else None
     base: int | str = image if found is None else found
     needs = {found} if found is not None else set()
-    for origin, line in origins(rest):
+    for origin, line in from_references(rest):
         if origin in known:
             continue
-        other = stage_number(before, origin, number)
+        other = find_stage_number(before, origin, number)
         if other is None and (origin.isdigit() or origin.lower() in names):
-            raise mistake(line, f"invalid from flag value {origin}: it names no stage before this one")
+            raise parse_error(line, f"invalid from flag value {origin}: it names no stage before this one")
         if other is not None:
             needs.add(other)
     return Stage(
@@ -162,7 +162,7 @@ def _stage(
     )  # fmt: skip
 
 
-def origins(instructions: Sequence[Instruction]) -> Iterator[tuple[str, int]]:
+def from_references(instructions: Sequence[Instruction]) -> Iterator[tuple[str, int]]:
     """Everything that is read from elsewhere than the stage and the context, with its line."""
     for one in instructions:
         if isinstance(one, ins.Copy) and one.origin:
@@ -173,10 +173,10 @@ def origins(instructions: Sequence[Instruction]) -> Iterator[tuple[str, int]]:
                     yield mount.origin, one.line
 
 
-def _target(stages: Sequence[Stage], target: str) -> Stage:
+def _find_target(stages: Sequence[Stage], target: str) -> Stage:
     if not target:
         return stages[-1]
-    number = stage_number(stages, target, len(stages))
+    number = find_stage_number(stages, target, len(stages))
     if number is None:
         names = ", ".join(stage.name for stage in stages if stage.name)
         raise NotFound(
@@ -185,7 +185,7 @@ def _target(stages: Sequence[Stage], target: str) -> Stage:
     return stages[number]
 
 
-def _closure(stages: Sequence[Stage], target: int) -> set[int]:
+def _required_stages(stages: Sequence[Stage], target: int) -> set[int]:
     needed, pending = set[int](), [target]
     while pending:
         number = pending.pop()
@@ -195,6 +195,6 @@ def _closure(stages: Sequence[Stage], target: int) -> set[int]:
     return needed
 
 
-def _unused(instructions: Sequence[Instruction], args: Mapping[str, str | None]) -> tuple[str, ...]:
+def _unused_args(instructions: Sequence[Instruction], args: Mapping[str, str | None]) -> tuple[str, ...]:
     declared = {name for one in instructions if isinstance(one, ins.Arg) for name, _ in one.pairs}
     return tuple(sorted(set(args) - declared))

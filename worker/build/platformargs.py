@@ -8,8 +8,8 @@ from datetime import UTC, datetime
 from common.errors import InvalidArgument
 from worker.distribution.platforms import Platform
 
-EPOCH = "SOURCE_DATE_EPOCH"
-PROXIES = frozenset(
+EPOCH_ARG = "SOURCE_DATE_EPOCH"
+PROXY_ARGS = frozenset(
     name
     for lower in ("http_proxy", "https_proxy", "ftp_proxy", "no_proxy", "all_proxy")
     for name in (lower, lower.upper())
@@ -27,12 +27,12 @@ def platform_args(build: Platform, target: Platform, stage: str) -> dict[str, st
     return found
 
 
-def latest_time(args: Mapping[str, str | None]) -> datetime | None:
+def parse_source_date_epoch(args: Mapping[str, str | None]) -> datetime | None:
     """No time in the image is later than the one that the build is given, in seconds. Raises InvalidArgument."""
-    text = args.get(EPOCH)
+    text = args.get(EPOCH_ARG)
     if not text:
         return None
     try:
         return datetime.fromtimestamp(int(text), UTC)
     except (ValueError, OverflowError, OSError):
-        raise InvalidArgument(f"invalid {EPOCH}: {text!r} is no number of seconds since 1970") from None
+        raise InvalidArgument(f"invalid {EPOCH_ARG}: {text!r} is no number of seconds since 1970") from None

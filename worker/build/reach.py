@@ -9,53 +9,53 @@ from pathlib import Path
 
 from common.errors import ShoalError
 from worker.build.dockerfile import instructions as ins
-from worker.build.dockerfile.parse import parse
+from worker.build.dockerfile.parse import parse_dockerfile
 from worker.build.download import is_url
 
 # Without variables, quotes and escapes, and without what clients' patterns mean otherwise than COPY's.
-_PLAIN = re.compile(r"[\w@+=~./*?-]+", re.ASCII)
-_WILD = re.compile(r"[*?]")
-_MOST = 100  # paths: they travel as headers, and clients try each on each file
+_SIMPLE_PATH = re.compile(r"[\w@+=~./*?-]+", re.ASCII)
+_WILDCARD = re.compile(r"[*?]")
+_MAX_PATHS = 100  # paths: they travel as headers, and clients try each on each file
 
 
-def reach(dockerfile: str) -> tuple[str, ...] | None:
+def referenced_paths(dockerfile: str) -> tuple[str, ...] | None:
     """Paths from the context's top, with wildcards in the last part at most; None where it may be anything. Triggers of base images
     (ONBUILD) may read more."""
     try:
-        paths = {_path(source) for source in _sources(parse(dockerfile).instructions)}
+        paths = {_transfer_path(source) for source in _context_sources(parse_dockerfile(dockerfile).instructions)}
     except ShoalError:
         return None  # the build says what is wrong
-    return None if "" in paths or len(paths) > _MOST else tuple(sorted(paths))
+    return None if "" in paths or len(paths) > _MAX_PATHS else tuple(sorted(paths))
 
 
-def has_links(folder: Path, paths: Sequence[str]) -> bool:
+def traverses_symlink(folder: Path, paths: Sequence[str]) -> bool:
     """Whether a symbolic link lies on the way of one: what it leads to may be missing then. Blocks."""
     for path in paths:
         parts = path.split("/")
         for depth in range(1, len(parts) + 1):
-            if any(found.is_symlink() for found in _named(folder.joinpath(*parts[:depth]))):
+            if any(found.is_symlink() for found in _expand_wildcard(folder.joinpath(*parts[:depth]))):
                 return True
     return False
 
 
-def _named(path: Path) -> Iterator[Path]:
-    return path.parent.glob(path.name) if _WILD.search(path.name) else iter([path])
+def _expand_wildcard(path: Path) -> Iterator[Path]:
+    return path.parent.glob(path.name) if _WILDCARD.search(path.name) else iter([path])
 
 
-def _sources(instructions: Sequence[ins.Instruction]) -> Iterator[str]:
+def _context_sources(instructions: Sequence[ins.Instruction]) -> Iterator[str]:
     for one in instructions:
         if isinstance(one, ins.Copy) and not one.origin:
-            yield from (word for word in one.sources if not is_url(word) and not one.heredoc(word))
+            yield from (word for word in one.sources if not is_url(word) and not one.find_heredoc(word))
         elif isinstance(one, ins.Run):
             yield from (mount.source for mount in one.mounts if mount.kind == "bind" and not mount.origin)
 
 
-def _path(source: str) -> str:
+def _transfer_path(source: str) -> str:
     """Empty for the whole context."""
-    if not _PLAIN.fullmatch(source) or any(len(part) > 63 for part in source.split("/")):
+    if not _SIMPLE_PATH.fullmatch(source) or any(len(part) > 63 for part in source.split("/")):
         return ""
     parts = posixpath.normpath(f"/{source}").strip("/").split("/")
     for number, part in enumerate(parts):
-        if _WILD.search(part) and (number < len(parts) - 1 or "**" in part):
+        if _WILDCARD.search(part) and (number < len(parts) - 1 or "**" in part):
             return "/".join(parts[:number])
     return "/".join(parts)

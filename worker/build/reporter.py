@@ -11,37 +11,37 @@ from typing import Any
 from common.errors import ShoalError
 from worker.build.base import (
     BuildFailed,
+    BuildStep,
     Cached,
     Done,
     Failed,
     Kept,
     Log,
     Planned,
-    Progress,
+    ProgressCallback,
     Started,
-    Step,
     Transfer,
     Warned,
 )
 from worker.build.dockerfile import instructions as ins
-from worker.build.plan import Plan, Stage, stage_number
+from worker.build.plan import BuildPlan, Stage, find_stage_number
 
 
-class Running:
+class StepReporter:
     """A step under way; `result` is told at its end."""
 
-    def __init__(self, step: Step, progress: Progress) -> None:
+    def __init__(self, step: BuildStep, progress: ProgressCallback) -> None:
         self.step = step
         self._progress = progress
         self.result = ""
 
-    def cached(self) -> None:
+    def report_cached(self) -> None:
         self._progress(Cached(self.step))
 
-    def output(self, stream: int, data: bytes) -> None:
+    def report_output(self, stream: int, data: bytes) -> None:
         self._progress(Log(self.step, stream, data))
 
-    def transfer(self, message: dict[str, Any]) -> None:
+    def report_transfer(self, message: dict[str, Any]) -> None:
         """One of Docker's progress messages."""
         detail = message.get("progressDetail") or {}
         self._progress(
@@ -56,29 +56,29 @@ class Running:
         )
 
 
-class Reporter:
-    def __init__(self, plan: Plan, progress: Progress) -> None:
+class BuildReporter:
+    def __init__(self, plan: BuildPlan, progress: ProgressCallback) -> None:
         self._progress = progress
-        self._steps = _steps(plan)
+        self._steps = _plan_steps(plan)
         progress(Planned(tuple(self._steps.values())))
 
     def warn(self, message: str, line: int = 0) -> None:
         self._progress(Warned(message, line))
 
-    def at(self, stage: Stage, position: int) -> Step:
+    def step_at(self, stage: Stage, position: int) -> BuildStep:
         """Position 0 is FROM itself."""
         return self._steps[stage.number, position]
 
-    def extra(self, text: str, *, after: Step | None = None, runs: bool = False) -> Step:
+    def unplanned_step(self, text: str, *, after: BuildStep | None = None, runs: bool = False) -> BuildStep:
         """A step that no plan foresaw: a trigger of a base image, the export."""
         inputs = (after.id,) if after else ()
-        return Step(id=_id(text, *inputs, "extra"), text=text, inputs=inputs, runs=runs)
+        return BuildStep(id=_step_id(text, *inputs, "extra"), text=text, inputs=inputs, runs=runs)
 
-    def add(self, stage: Stage, after: Step) -> None:
+    def add_stage(self, stage: Stage, after: BuildStep) -> None:
         """Foresee a stage that only a trigger reads from."""
         for position, one in enumerate((stage.start, *stage.instructions)):
-            after = self._steps[stage.number, position] = Step(
-                id=_id(stage.number, position, one.text, after.id),
+            after = self._steps[stage.number, position] = BuildStep(
+                id=_step_id(stage.number, position, one.text, after.id),
                 text=one.text,
                 inputs=(after.id,),
                 stage=stage.label,
@@ -88,17 +88,17 @@ class Reporter:
                 line=one.line,
             )
 
-    def kept(self, stage: Stage, image: str) -> None:
-        self._progress(Kept(self.last(stage), image))
+    def report_stage_image(self, stage: Stage, image: str) -> None:
+        self._progress(Kept(self.last_step(stage), image))
 
-    def last(self, stage: Stage) -> Step:
+    def last_step(self, stage: Stage) -> BuildStep:
         return self._steps[stage.number, len(stage.instructions)]
 
     @asynccontextmanager
-    async def running(self, step: Step) -> AsyncIterator[Running]:
+    async def track_step(self, step: BuildStep) -> AsyncIterator[StepReporter]:
         """Tell of the start, and of the end or the failure. A cancelled step says nothing more."""
         self._progress(Started(step, _now()))
-        running = Running(step, self._progress)
+        running = StepReporter(step, self._progress)
         try:
             yield running
         except ShoalError as error:
@@ -112,22 +112,22 @@ def _now() -> datetime:
     return datetime.now(UTC)
 
 
-def _id(*parts: object) -> str:
+def _step_id(*parts: object) -> str:
     return "sha256:" + hashlib.sha256("\0".join(map(str, parts)).encode("utf-8", "surrogateescape")).hexdigest()
 
 
-def _steps(plan: Plan) -> dict[tuple[int, int], Step]:
-    found: dict[tuple[int, int], Step] = {}
+def _plan_steps(plan: BuildPlan) -> dict[tuple[int, int], BuildStep]:
+    found: dict[tuple[int, int], BuildStep] = {}
     total = sum(1 + len(stage.instructions) for stage in plan.stages)
     for stage in plan.stages:
         for position, one in enumerate((stage.start, *stage.instructions)):
             above = [found[stage.number, position - 1].id] if position else []
-            others = _origins(plan.stages, stage, one)
+            others = _input_stages(plan.stages, stage, one)
             if not position and isinstance(stage.base, int):
                 others.append(stage.base)
-            inputs = (*above, *(_last(found, number) for number in others))
-            found[stage.number, position] = Step(
-                id=_id(stage.number, position, one.text, *inputs),
+            inputs = (*above, *(_last_step_id(found, number) for number in others))
+            found[stage.number, position] = BuildStep(
+                id=_step_id(stage.number, position, one.text, *inputs),
                 text=one.text,
                 inputs=inputs,
                 number=len(found) + 1,
@@ -141,12 +141,12 @@ def _steps(plan: Plan) -> dict[tuple[int, int], Step]:
     return found
 
 
-def _origins(stages: Sequence[Stage], stage: Stage, one: ins.Instruction) -> list[int]:
+def _input_stages(stages: Sequence[Stage], stage: Stage, one: ins.Instruction) -> list[int]:
     names = [one.origin] if isinstance(one, ins.Copy) else []
     names += [mount.origin for mount in one.mounts] if isinstance(one, ins.Run) else []
-    numbers = (stage_number(stages, name, stage.number) for name in names if name)
+    numbers = (find_stage_number(stages, name, stage.number) for name in names if name)
     return [number for number in numbers if number is not None and number in stage.needs]
 
 
-def _last(found: dict[tuple[int, int], Step], stage: int) -> str:
+def _last_step_id(found: dict[tuple[int, int], BuildStep], stage: int) -> str:
     return found[max(key for key in found if key[0] == stage)].id

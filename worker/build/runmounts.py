@@ -15,12 +15,12 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from common.errors import InvalidArgument, NotFound
-from worker.build.copystep import context_of, origin_folder, origin_identity
+from worker.build.copystep import open_origin, origin_context, origin_identity
 from worker.build.dockerfile.instructions import RunMount
-from worker.build.reporter import Running
-from worker.build.sshmount import agent_socket
+from worker.build.reporter import StepReporter
+from worker.build.sshmount import serve_ssh_agent
 from worker.build.work import cache_key
-from worker.engine.bundle.bundlemounts import mount_opened, unmount_subpaths
+from worker.engine.bundle.bundlemounts import bind_mount_fd, unmount_subpaths
 from worker.runtime.syscalls import (
     MNT_DETACH,
     MS_NODEV,
@@ -33,10 +33,10 @@ from worker.runtime.syscalls import (
 )
 
 if TYPE_CHECKING:
-    from worker.build.stage import StageRun
+    from worker.build.stage import StageRunner
 
 
-class Ready(msgspec.Struct):
+class PreparedMounts(msgspec.Struct):
     """`mounts` in OCI's words; `targets`: mount points with whether they are folders; `env` of secrets."""
 
     mounts: list[dict[str, Any]] = []
@@ -47,75 +47,89 @@ class Ready(msgspec.Struct):
 class RunMounts:
     """Those of one RUN, with their variables put in."""
 
-    def __init__(self, stage: StageRun, mounts: tuple[RunMount, ...]) -> None:
+    def __init__(self, stage: StageRunner, mounts: tuple[RunMount, ...]) -> None:
         self._stage = stage
-        self._mounts = [_expanded(stage, one) for one in mounts]
+        self._mounts = [_expand_mount(stage, one) for one in mounts]
 
-    async def wishes(self, running: Running) -> list[Any]:
-        return [[msgspec.to_builtins(one), await self._content(one, running)] for one in self._mounts]
+    async def cache_key_parts(self, running: StepReporter) -> list[Any]:
+        return [[msgspec.to_builtins(one), await self._content_key(one, running)] for one in self._mounts]
 
-    async def _content(self, one: RunMount, running: Running) -> str:
+    async def _content_key(self, one: RunMount, running: StepReporter) -> str:
         """What decides about a bind mount's content; for all files of a stage or an image, what stands for them."""
         if one.kind != "bind":
             return ""
         identity = await origin_identity(self._stage, one.origin, running)
         if not identity:
             return await self._digest(one, running)
-        if not one.source.strip("/") and context_of(self._stage, one.origin) is None:
+        if not one.source.strip("/") and origin_context(self._stage, one.origin) is None:
             return identity  # a context's changes with its files' times, too
         known, key = self._stage.build.tools.digests, cache_key("mounted", identity, one.source)
         if key not in known:
             known[key] = {"digest": await self._digest(one, running)}
         return str(known[key]["digest"])
 
-    async def _digest(self, one: RunMount, running: Running) -> str:
+    async def _digest(self, one: RunMount, running: StepReporter) -> str:
         build = self._stage.build
-        async with origin_folder(self._stage, one.origin, running) as folder:
+        async with open_origin(self._stage, one.origin, running) as folder:
             source = {"root": str(folder), "pattern": one.source or "/"}
             found = await build.helpers.run("digest", sources=[source], owners=True)
         return str(found["digest"])
 
-    async def ready(self, folder: Path, running: Running, stack: AsyncExitStack) -> Ready:
+    async def prepare(self, folder: Path, running: StepReporter, stack: AsyncExitStack) -> PreparedMounts:
         """Everything in its place until `stack` ends; `folder` is the step's own."""
-        ready = Ready()
+        ready = PreparedMounts()
         stack.callback(unmount_subpaths, folder)
         for number, one in enumerate(self._mounts):
             if one.kind == "bind":
-                await self._bind(one, folder, number, running, stack, ready)
+                await self._add_bind(one, folder, number, running, stack, ready)
             elif one.kind == "cache":
-                await self._cache(one, folder, number, running, stack, ready)
+                await self._add_cache(one, folder, number, running, stack, ready)
             elif one.kind == "tmpfs":
-                _tmpfs(one, ready)
-        await self._secrets(folder, stack, ready)
-        await self._agents(folder, stack, ready)
+                _add_tmpfs(one, ready)
+        await self._add_secrets(folder, stack, ready)
+        await self._add_ssh_agents(folder, stack, ready)
         return ready
 
-    async def _bind(
-        self, one: RunMount, folder: Path, number: int, running: Running, stack: AsyncExitStack, ready: Ready
+    async def _add_bind(
+        self,
+        one: RunMount,
+        folder: Path,
+        number: int,
+        running: StepReporter,
+        stack: AsyncExitStack,
+        ready: PreparedMounts,
     ) -> None:
         build = self._stage.build
-        root = await stack.enter_async_context(origin_folder(self._stage, one.origin, running))
+        root = await stack.enter_async_context(open_origin(self._stage, one.origin, running))
         if one.read_only is False:
-            root = await stack.enter_async_context(build.tools.bench.over(root))
-        self._place(one, root, folder, number, ready, read_only=one.read_only is not False)
+            root = await stack.enter_async_context(build.tools.bench.writable_view(root))
+        self._mount_subpath(one, root, folder, number, ready, read_only=one.read_only is not False)
 
-    async def _cache(
-        self, one: RunMount, folder: Path, number: int, running: Running, stack: AsyncExitStack, ready: Ready
+    async def _add_cache(
+        self,
+        one: RunMount,
+        folder: Path,
+        number: int,
+        running: StepReporter,
+        stack: AsyncExitStack,
+        ready: PreparedMounts,
     ) -> None:
         build, owner = self._stage.build, (int(one.uid or 0), int(one.gid or 0))
         caches = build.tools.caches
-        taken = caches.take(one.id or one.target, one.sharing, owner, int(one.mode or "755", 8))
+        taken = caches.acquire(one.id or one.target, one.sharing, owner, int(one.mode or "755", 8))
         root, new = await stack.enter_async_context(taken)
         if new and one.origin:
-            async with origin_folder(self._stage, one.origin, running) as start:
+            async with open_origin(self._stage, one.origin, running) as start:
                 source = {"root": str(start), "pattern": one.source or "/"}
                 await build.helpers.run(
                     "copy", sources=[source], root=str(root), target="/", owner="", mode="", owners=True, unpack=False
                 )
         inside = one if not one.origin else msgspec.structs.replace(one, source="")
-        self._place(inside, root, folder, number, ready, read_only=bool(one.read_only))
+        self._mount_subpath(inside, root, folder, number, ready, read_only=bool(one.read_only))
 
-    def _place(self, one: RunMount, root: Path, folder: Path, number: int, ready: Ready, *, read_only: bool) -> None:
+    def _mount_subpath(
+        self, one: RunMount, root: Path, folder: Path, number: int, ready: PreparedMounts, *, read_only: bool
+    ) -> None:
         """Mount a part of `root`, resolved inside of it."""
         top = os.open(root, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
@@ -125,13 +139,13 @@ class RunMounts:
         finally:
             os.close(top)
         try:
-            path, is_folder = mount_opened(folder, number, part), stat.S_ISDIR(os.fstat(part).st_mode)
+            path, is_folder = bind_mount_fd(folder, number, part), stat.S_ISDIR(os.fstat(part).st_mode)
         finally:
             os.close(part)
-        ready.mounts.append(_oci(str(path), one.target, read_only=read_only))
+        ready.mounts.append(_oci_bind_mount(str(path), one.target, read_only=read_only))
         ready.targets.append((one.target, is_folder))
 
-    async def _secrets(self, folder: Path, stack: AsyncExitStack, ready: Ready) -> None:
+    async def _add_secrets(self, folder: Path, stack: AsyncExitStack, ready: PreparedMounts) -> None:
         wanted = [one for one in self._mounts if one.kind == "secret"]
         if not wanted:
             return
@@ -141,13 +155,13 @@ class RunMounts:
         stack.callback(unmount, str(place), MNT_DETACH | UMOUNT_NOFOLLOW)
         for number, one in enumerate(wanted):
             id = one.id or os.path.basename(one.target)
-            value = await self._stage.build.client.secret(id)
+            value = await self._stage.build.client.get_secret(id)
             if value is not None:
-                self._secret(one, id, value, place / str(number), ready)
+                self._add_secret(one, id, value, place / str(number), ready)
             elif one.required:
                 raise InvalidArgument(f"secret {id}: not found: give it to the build with --secret id={id},src=FILE")
 
-    def _secret(self, one: RunMount, id: str, value: bytes, path: Path, ready: Ready) -> None:
+    def _add_secret(self, one: RunMount, id: str, value: bytes, path: Path, ready: PreparedMounts) -> None:
         if one.env is not None:
             if b"\0" in value:
                 raise InvalidArgument(f"secret {id}: it holds a NUL byte, which no environment variable can hold")
@@ -158,18 +172,18 @@ class RunMounts:
         os.chown(path, int(one.uid or 0), int(one.gid or 0))
         path.chmod(int(one.mode or "400", 8))
         target = one.target or f"/run/secrets/{os.path.basename(id)}"
-        ready.mounts.append(_oci(str(path), target, read_only=True))
+        ready.mounts.append(_oci_bind_mount(str(path), target, read_only=True))
         ready.targets.append((target, False))
 
-    async def _agents(self, folder: Path, stack: AsyncExitStack, ready: Ready) -> None:
+    async def _add_ssh_agents(self, folder: Path, stack: AsyncExitStack, ready: PreparedMounts) -> None:
         """The first one's socket is in SSH_AUTH_SOCK, unless the Dockerfile has put another there."""
         client, wanted = self._stage.build.client, [one for one in self._mounts if one.kind == "ssh"]
         for number, one in enumerate(wanted):
             id, target = one.id or "default", one.target or f"/run/buildkit/ssh_agent.{number}"
-            if await client.has_agent(id):
+            if await client.has_ssh_agent(id):
                 path, owner = folder / f"agent-{number}", (int(one.uid or 0), int(one.gid or 0))
-                await stack.enter_async_context(agent_socket(client, id, path, owner, int(one.mode or "600", 8)))
-                ready.mounts.append(_oci(str(path), target, read_only=True))
+                await stack.enter_async_context(serve_ssh_agent(client, id, path, owner, int(one.mode or "600", 8)))
+                ready.mounts.append(_oci_bind_mount(str(path), target, read_only=True))
                 ready.targets.append((target, False))
                 if not number and "SSH_AUTH_SOCK" not in self._stage.state.variables():
                     ready.env.append(f"SSH_AUTH_SOCK={target}")
@@ -177,7 +191,7 @@ class RunMounts:
                 raise InvalidArgument(f"the client offers no SSH agent {id!r}: give it to the build with --ssh {id}")
 
 
-def _tmpfs(one: RunMount, ready: Ready) -> None:
+def _add_tmpfs(one: RunMount, ready: PreparedMounts) -> None:
     if one.size and not re.fullmatch(r"\d+[kmgKMG]?[bB]?", one.size):
         raise InvalidArgument(f"invalid value for size: {one.size!r}: write it as 64m or in bytes")
     size = [f"size={one.size.rstrip('bB')}"] if one.size else []
@@ -186,11 +200,11 @@ def _tmpfs(one: RunMount, ready: Ready) -> None:
     ready.targets.append((one.target, True))
 
 
-def _expanded(stage: StageRun, one: RunMount) -> RunMount:
+def _expand_mount(stage: StageRunner, one: RunMount) -> RunMount:
     state = stage.state
     texts = {name: state.expand(getattr(one, name)) for name in ("source", "id", "mode", "uid", "gid", "size")}
     has_own = one.kind in ("secret", "ssh")  # a place, where none is given
-    target = "" if has_own and not one.target else state.path(state.expand(one.target)).rstrip("/")
+    target = "" if has_own and not one.target else state.resolve_path(state.expand(one.target)).rstrip("/")
     if not target and not has_own:
         raise InvalidArgument(f"invalid mount target {one.target or '/'!r}: it is the root itself")
     for name in ("uid", "gid"):
@@ -201,6 +215,6 @@ def _expanded(stage: StageRun, one: RunMount) -> RunMount:
     return msgspec.structs.replace(one, target=target, **texts)
 
 
-def _oci(source: str, target: str, *, read_only: bool) -> dict[str, Any]:
+def _oci_bind_mount(source: str, target: str, *, read_only: bool) -> dict[str, Any]:
     options = ["rbind", "rprivate", "ro" if read_only else "rw"]
     return {"destination": target, "type": "bind", "source": source, "options": options}

@@ -11,22 +11,22 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from worker.build.base import BuildFailed
-from worker.build.container import Command, host_config
+from worker.build.container import RunCommand, build_host_config
 from worker.build.dockerfile import instructions as ins
-from worker.build.dockerfile.lines import heredoc_of, split_words
-from worker.build.leftovers import Trace
-from worker.build.reporter import Running
-from worker.build.runmounts import Ready, RunMounts
+from worker.build.dockerfile.lines import parse_heredoc_marker, split_words
+from worker.build.leftovers import RunRecorder
+from worker.build.reporter import StepReporter
+from worker.build.runmounts import PreparedMounts, RunMounts
 from worker.build.sandboxes import HOSTNAME
 from worker.build.snapshot import Snapshot
 from worker.build.work import cache_key
-from worker.build.workbench import Bench
+from worker.build.workbench import StepOverlay
 from worker.runtime.syscalls import open_in_root
 
 if TYPE_CHECKING:
-    from worker.build.stage import StageRun
+    from worker.build.stage import StageRunner
 
-_SCRIPTS = "/dev/pipes"  # where a heredoc with a "#!" line is put for its command
+_SCRIPT_DIR = "/dev/pipes"  # where a heredoc with a "#!" line is put for its command
 
 
 class _Script(msgspec.Struct, frozen=True):
@@ -36,65 +36,71 @@ class _Script(msgspec.Struct, frozen=True):
     body: bytes = b""
 
 
-async def run(stage: StageRun, running: Running, one: ins.Run) -> None:
+async def run_command(stage: StageRunner, running: StepReporter, one: ins.Run) -> None:
     state, build = stage.state, stage.build
-    script = _script(stage, one)
+    script = _make_script(stage, one)
     mounts = RunMounts(stage, one.mounts)
     network = one.network or build.request.network
     env = [*state.config.env, *state.build_args()]
     wish = [
         script.words, script.body.decode("utf-8", "surrogateescape"), env, state.config.working_dir, state.config.user,
-        network, list(build.request.extra_hosts), await mounts.wishes(running),
+        network, list(build.request.extra_hosts), await mounts.cache_key_parts(running),
     ]  # fmt: skip
-    text = " ".join([*_declared(state.build_args()), *script.words])
+    text = " ".join([*_history_args(state.build_args()), *script.words])
 
-    with Trace(stage, running, script.words, network) as trace:
+    with RunRecorder(stage, running, script.words, network) as trace:
 
-        async def work(adopt: Callable[[Path | None], Snapshot]) -> Snapshot:
+        async def execute(adopt: Callable[[Path | None], Snapshot]) -> Snapshot:
             async with build.tools.bench.open(stage.stack, runs=True) as bench:
                 code = await _execute(stage, running, trace, script, mounts, network, bench)
                 await bench.unmount()
                 if code:
-                    await trace.leave(code, bench.upper)
+                    await trace.keep_container(code, bench.upper)
                     words = " ".join(script.words)
                     raise BuildFailed(f"The command '{words}' returned a non-zero code: {code}", code)
                 return adopt(bench.upper if any(bench.upper.iterdir()) else None)
 
-        await stage.kept(running, cache_key("run", stage.identity, wish), text, work)
-        await trace.leave(0)
+        await stage.run_with_cache(running, cache_key("run", stage.identity, wish), text, execute)
+        await trace.keep_container(0)
 
 
 async def _execute(
-    stage: StageRun, running: Running, trace: Trace, script: _Script, mounts: RunMounts, network: str, bench: Bench
+    stage: StageRunner,
+    running: StepReporter,
+    trace: RunRecorder,
+    script: _Script,
+    mounts: RunMounts,
+    network: str,
+    bench: StepOverlay,
 ) -> int:
     """The command's exit code."""
     build, config = stage.build, stage.state.config
     async with AsyncExitStack() as stack:
-        ready = await mounts.ready(bench.folder, running, stack)
-        _add_script(script, bench.folder, ready)
-        if not _has_folder(bench.root, config.working_dir):
+        ready = await mounts.prepare(bench.directory, running, stack)
+        _add_script(script, bench.directory, ready)
+        if not _exists_in_root(bench.root, config.working_dir):
             await build.helpers.run("folder", root=str(bench.root), target=config.working_dir, owner="")
-        made = await _stubs(stage, bench, ready)
-        namespace, files = await stack.enter_async_context(build.sandboxes.take(network))
-        command = Command(
+        made = await _create_mount_points(stage, bench, ready)
+        namespace, files = await stack.enter_async_context(build.sandboxes.acquire(network))
+        command = RunCommand(
             args=script.words,
             env=_environment(stage, ready),
             cwd=config.working_dir or "/",
             user=config.user,
             hostname=HOSTNAME,
-            host=host_config(build.request.resources, build.request.shm_size),
+            host=build_host_config(build.request.resources, build.request.shm_size),
             mounts=[*files, *ready.mounts],
             network=namespace,
         )
-        async with bench.translated(build.tools.containers.users):
-            trace.begin()
-            code = await build.tools.containers.run(command, bench.root, trace.output)
+        async with bench.id_mapped(build.tools.containers.users):
+            trace.start()
+            code = await build.tools.containers.run(command, bench.root, trace.write_output)
         if made:
             await build.helpers.run("unstub", root=str(bench.root), made=made)
     return code
 
 
-async def _stubs(stage: StageRun, bench: Bench, ready: Ready) -> list[str]:
+async def _create_mount_points(stage: StageRunner, bench: StepOverlay, ready: PreparedMounts) -> list[str]:
     """Mount points that the root file system lacks."""
     targets = [target for target in ready.targets if not target[0].startswith(("/dev/", "/proc/", "/sys/"))]
     if not targets:
@@ -103,7 +109,7 @@ async def _stubs(stage: StageRun, bench: Bench, ready: Ready) -> list[str]:
     return made
 
 
-def _has_folder(root: Path, path: str) -> bool:
+def _exists_in_root(root: Path, path: str) -> bool:
     """A base image's working directory may be missing: it is made as Docker makes it."""
     top = os.open(root, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
@@ -115,33 +121,33 @@ def _has_folder(root: Path, path: str) -> bool:
     return True
 
 
-def _environment(stage: StageRun, ready: Ready) -> list[str]:
+def _environment(stage: StageRunner, ready: PreparedMounts) -> list[str]:
     state = stage.state
-    found = dict(text.partition("=")[::2] for text in state.proxies())
+    found = dict(text.partition("=")[::2] for text in state.proxy_env())
     found |= state.variables() | dict(text.partition("=")[::2] for text in ready.env)
     return [f"{name}={value}" for name, value in found.items()]
 
 
-def _declared(args: list[str]) -> list[str]:
+def _history_args(args: list[str]) -> list[str]:
     """How Docker's history tells of build arguments."""
     return [f"|{len(args)}", *args] if args else []
 
 
-def _script(stage: StageRun, one: ins.Run) -> _Script:
+def _make_script(stage: StageRunner, one: ins.Run) -> _Script:
     """A heredoc alone is the script itself; beside other words the shell gets it as it stands."""
     if not one.heredocs:
-        return _Script(stage.state.words(one.command))
+        return _Script(stage.state.command_argv(one.command))
     line = one.command.words[0]
     first = one.heredocs[0]
-    if heredoc_of(line) and len(split_words(line, stage.state.escape)) == 1:
+    if parse_heredoc_marker(line) and len(split_words(line, stage.state.escape)) == 1:
         if first.data.lstrip("\t" if first.chomp else "").startswith("#!"):
-            return _Script([f"{_SCRIPTS}/{first.name}"], first.content.encode("utf-8", "surrogateescape"))
+            return _Script([f"{_SCRIPT_DIR}/{first.name}"], first.content.encode("utf-8", "surrogateescape"))
         return _Script([*stage.state.shell(), first.content])
     whole = "\n".join([line, *(document.data + document.name for document in one.heredocs)])
     return _Script([*stage.state.shell(), whole])
 
 
-def _add_script(script: _Script, folder: Path, ready: Ready) -> None:
+def _add_script(script: _Script, folder: Path, ready: PreparedMounts) -> None:
     if script.body:
         path = folder / "script"
         path.write_bytes(script.body)

@@ -33,18 +33,18 @@ class Snapshot(msgspec.Struct, frozen=True, kw_only=True):
     boot: str = ""
 
     @property
-    def empty(self) -> bool:
+    def is_empty(self) -> bool:
         return not self.link and not self.chain
 
 
-class Stack(msgspec.Struct, frozen=True):
+class LayerStack(msgspec.Struct, frozen=True):
     """A root file system: a base image's layers and the snapshots on them, lowest first."""
 
     base: tuple[str, ...] = ()
     snapshots: tuple[str, ...] = ()
 
 
-def sync(folder: Path) -> None:
+def sync_filesystem(folder: Path) -> None:
     """Bring everything of the folder's file system to the disk. Blocks: call it in a thread."""
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
     try:
@@ -53,7 +53,7 @@ def sync(folder: Path) -> None:
         os.close(descriptor)
 
 
-def like(folder: Path, model: Path | None) -> None:
+def copy_owner_and_mode(folder: Path, model: Path | None) -> None:
     """Give a new root folder the owner and mode of the one below it."""
     if model is not None:
         status = model.stat()

@@ -12,25 +12,25 @@ from worker.build.base import BuildClient
 
 
 @asynccontextmanager
-async def agent_socket(
+async def serve_ssh_agent(
     client: BuildClient, id: str, path: Path, owner: tuple[int, int], mode: int
 ) -> AsyncIterator[None]:
     """`path` is a socket while the block lasts; each connection to it talks to the client's agent `id`."""
     talks: set[asyncio.Task[None]] = set()
 
-    async def talk(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def handle_connection(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         task = asyncio.current_task()
         assert task is not None
         talks.add(task)
         try:
-            await client.talk_to_agent(id, reader, writer)
+            await client.forward_ssh_agent(id, reader, writer)
         finally:
             talks.discard(task)
             writer.close()
 
     folder = os.open(path.parent, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:  # by the descriptor: a socket's path has at most 107 bytes
-        server = await asyncio.start_unix_server(talk, f"/proc/self/fd/{folder}/{path.name}")
+        server = await asyncio.start_unix_server(handle_connection, f"/proc/self/fd/{folder}/{path.name}")
     finally:
         os.close(folder)
     try:

@@ -13,24 +13,26 @@ from typing import Any
 import msgspec
 
 from common.errors import InvalidArgument
-from common.limits import IMAGE_CONFIG
+from common.limits import MAX_IMAGE_CONFIG_SIZE
 from common.model.container import ContainerConfig
 from common.model.shared import HealthConfig
 from worker.build.dockerfile import instructions as ins
 from worker.build.dockerfile.instructions import Command, Instruction
 from worker.build.dockerfile.words import Expander, expand_words
-from worker.build.platformargs import PROXIES
+from worker.build.platformargs import PROXY_ARGS
 from worker.engine.spec.merge import DEFAULT_PATH
 from worker.engine.spec.validate import parse_signal
 from worker.images.config import ImageConfig
 
 DEFAULT_SHELL = ("/bin/sh", "-c")
-_EXPOSES_MORE = "ExposeInvalidFormat: EXPOSE names the container's ports alone: of {!r} only the last one counts"
+_EXPOSE_FORMAT_WARNING = (
+    "ExposeInvalidFormat: EXPOSE names the container's ports alone: of {!r} only the last one counts"
+)
 
-_NO_LIST = (
+_JSON_ARGS_WARNING = (
     "JSONArgsRecommended: {} is no list in JSON, and a shell will run it as it stands: write double quotes and commas"
 )
-_SPACED = "LegacyKeyValueFormat: the value of {0} begins with '=': write {0}=VALUE, without spaces"
+_KEY_VALUE_WARNING = "LegacyKeyValueFormat: the value of {0} begins with '=': write {0}=VALUE, without spaces"
 
 
 class StageState:
@@ -44,16 +46,16 @@ class StageState:
         self.args: dict[str, str] = {}  # declared with a value, and not hidden by a later ENV
         self.warnings: list[str] = []  # of the last instruction
         self._expander = Expander(escape)
-        self._given = given
-        self._outer = outer
+        self._request_args = given
+        self._global_args = outer
         self._command_set = False
         self.author = ""
 
-    def begin(self, image: ImageConfig, args: Mapping[str, str]) -> None:
+    def inherit_from(self, image: ImageConfig, args: Mapping[str, str]) -> None:
         """Go on from a base, with the ARGs of the stage that made it. RUN and $PATH always have a path."""
         self.config, self.author = image.config, image.author
         if "PATH" not in self.environment():
-            self._set(env=[*self.config.env, DEFAULT_PATH])
+            self._update_config(env=[*self.config.env, DEFAULT_PATH])
         self.args = {name: value for name, value in args.items() if name not in self.environment()}
 
     def variables(self) -> dict[str, str]:
@@ -69,23 +71,25 @@ class StageState:
     def shell(self) -> list[str]:
         return list(self.config.shell or DEFAULT_SHELL)
 
-    def words(self, command: Command) -> list[str]:
+    def command_argv(self, command: Command) -> list[str]:
         """What is run for a command of the Dockerfile."""
         if command.shell and (text := command.words[0]).startswith("[") and text.endswith("]"):
-            self.warnings = [_NO_LIST.format(text)]
+            self.warnings = [_JSON_ARGS_WARNING.format(text)]
         return [*self.shell(), *command.words] if command.shell else list(command.words)
 
     def build_args(self) -> list[str]:
         """ARGs as environment variables of RUN, sorted."""
         return [f"{name}={value}" for name, value in sorted(self.args.items())]
 
-    def proxies(self) -> list[str]:
+    def proxy_env(self) -> list[str]:
         """Proxies of the request, in small and in capital letters: every RUN has them, and no cache key."""
         taken = {name.lower() for name in self.variables()}
-        found = {name: self._given.get(name) or self._given.get(name.swapcase()) for name in sorted(PROXIES)}
+        found = {
+            name: self._request_args.get(name) or self._request_args.get(name.swapcase()) for name in sorted(PROXY_ARGS)
+        }
         return [f"{name}={value}" for name, value in found.items() if value and name.lower() not in taken]
 
-    def path(self, text: str) -> str:
+    def resolve_path(self, text: str) -> str:
         """An absolute, clean path for one relative to the working directory; an end of "/" or "/." is kept as "/"."""
         joined = posixpath.normpath(posixpath.join(self.config.working_dir or "/", text))
         joined = "/" + joined.lstrip("/")
@@ -97,86 +101,86 @@ class StageState:
         self.warnings = []
         handler = getattr(self, f"_{type(one).__name__.lower()}")
         text: str = handler(one)
-        if len(msgspec.json.encode(self.config)) > IMAGE_CONFIG:
-            raise InvalidArgument(f"the image's configuration has more than {IMAGE_CONFIG >> 20} MB")
+        if len(msgspec.json.encode(self.config)) > MAX_IMAGE_CONFIG_SIZE:
+            raise InvalidArgument(f"the image's configuration has more than {MAX_IMAGE_CONFIG_SIZE >> 20} MB")
         return text
 
-    def _set(self, **changes: Any) -> None:
+    def _update_config(self, **changes: Any) -> None:
         self.config = msgspec.structs.replace(self.config, **changes)
 
-    def _nop(self, text: str) -> str:
+    def _nop_history(self, text: str) -> str:
         return f"{' '.join(self.shell())} #(nop)  {text}"
 
     def _arg(self, one: ins.Arg) -> str:
         shown = []
         for name, default in one.pairs:
-            value = self._given.get(name)
+            value = self._request_args.get(name)
             if value is None:
-                value = self._outer.get(name) if default is None else self.expand(default)
+                value = self._global_args.get(name) if default is None else self.expand(default)
             if value is not None:
                 self.args[name] = value
             shown.append(name if default is None else f"{name}={default}")
-        return self._nop(f"ARG {' '.join(shown)}")
+        return self._nop_history(f"ARG {' '.join(shown)}")
 
     def _env(self, one: ins.Env) -> str:
         variables = self.variables()  # of before the line: its own pairs do not see each other
         expand = self._expander.expand
         pairs = [(expand(name, variables), expand(value, variables)) for name, value in one.pairs]
-        self.warnings = [_SPACED.format(name) for name, value in one.pairs if value.startswith("= ")]
-        self._set(env=[f"{name}={value}" for name, value in {**self.environment(), **dict(pairs)}.items()])
+        self.warnings = [_KEY_VALUE_WARNING.format(name) for name, value in one.pairs if value.startswith("= ")]
+        self._update_config(env=[f"{name}={value}" for name, value in {**self.environment(), **dict(pairs)}.items()])
         for name, _ in pairs:
             self.args.pop(name, None)
-        return self._nop(f"ENV {' '.join(f'{name}={value}' for name, value in pairs)}")
+        return self._nop_history(f"ENV {' '.join(f'{name}={value}' for name, value in pairs)}")
 
     def _label(self, one: ins.Label) -> str:
         pairs = [(name, value) if one.literal else (self.expand(name), self.expand(value)) for name, value in one.pairs]
-        self._set(labels={**self.config.labels, **dict(pairs)})
-        return self._nop(f"LABEL {' '.join(f'{name}={value}' for name, value in pairs)}")
+        self._update_config(labels={**self.config.labels, **dict(pairs)})
+        return self._nop_history(f"LABEL {' '.join(f'{name}={value}' for name, value in pairs)}")
 
     def _workdir(self, one: ins.Workdir) -> str:
-        self._set(working_dir=self.path(self.expand(one.path)).rstrip("/") or "/")
+        self._update_config(working_dir=self.resolve_path(self.expand(one.path)).rstrip("/") or "/")
         return f"{' '.join(self.shell())} #(nop) WORKDIR {self.config.working_dir}"
 
     def _user(self, one: ins.User) -> str:
-        self._set(user=self.expand(one.user))
-        return self._nop(f"USER {self.config.user}")
+        self._update_config(user=self.expand(one.user))
+        return self._nop_history(f"USER {self.config.user}")
 
     def _shell(self, one: ins.Shell) -> str:
-        self._set(shell=list(one.words))
-        return self._nop(f"SHELL [{' '.join(one.words)}]")
+        self._update_config(shell=list(one.words))
+        return self._nop_history(f"SHELL [{' '.join(one.words)}]")
 
     def _cmd(self, one: ins.Cmd) -> str:
-        words = self.words(one.command)
+        words = self.command_argv(one.command)
         self._command_set = True
-        self._set(cmd=words or None)
-        return self._nop(f"CMD {_quoted(words)}")
+        self._update_config(cmd=words or None)
+        return self._nop_history(f"CMD {_format_argv(words)}")
 
     def _entrypoint(self, one: ins.Entrypoint) -> str:
-        words = self.words(one.command)
-        self._set(entrypoint=words or None)
+        words = self.command_argv(one.command)
+        self._update_config(entrypoint=words or None)
         if not self._command_set:
-            self._set(cmd=None)  # the base's command was meant for the base's entrypoint
-        return self._nop(f"ENTRYPOINT {_quoted(words)}")
+            self._update_config(cmd=None)  # the base's command was meant for the base's entrypoint
+        return self._nop_history(f"ENTRYPOINT {_format_argv(words)}")
 
     def _expose(self, one: ins.Expose) -> str:
         words = expand_words(one.ports, self.variables(), self.escape)
-        self.warnings = [_EXPOSES_MORE.format(word) for word in words if ":" in word]
-        ports: dict[str, dict[str, Any]] = {port: {} for word in words for port in exposed(word)}
-        self._set(exposed_ports={**self.config.exposed_ports, **ports})
-        return self._nop(f"EXPOSE {' '.join(sorted(words))}")
+        self.warnings = [_EXPOSE_FORMAT_WARNING.format(word) for word in words if ":" in word]
+        ports: dict[str, dict[str, Any]] = {port: {} for word in words for port in parse_exposed_ports(word)}
+        self._update_config(exposed_ports={**self.config.exposed_ports, **ports})
+        return self._nop_history(f"EXPOSE {' '.join(sorted(words))}")
 
     def _volume(self, one: ins.Volume) -> str:
         paths = [path for text in one.paths if (path := self.expand(text))]
         if not paths:
             raise InvalidArgument("VOLUME specified can not be an empty string")
-        self._set(volumes={**(self.config.volumes or {}), **{path: {} for path in paths}})
-        return self._nop(f"VOLUME [{' '.join(paths)}]")
+        self._update_config(volumes={**(self.config.volumes or {}), **{path: {} for path in paths}})
+        return self._nop_history(f"VOLUME [{' '.join(paths)}]")
 
     def _stopsignal(self, one: ins.StopSignal) -> str:
         signal = self.expand(one.signal)
         parse_signal(signal)
-        self._set(stop_signal=signal)
-        return self._nop(f"STOPSIGNAL {self.config.stop_signal}")
+        self._update_config(stop_signal=signal)
+        return self._nop_history(f"STOPSIGNAL {self.config.stop_signal}")
 
     def _healthcheck(self, one: ins.Healthcheck) -> str:
         if one.command is None:
@@ -187,19 +191,19 @@ class StageState:
                 test=[kind, *one.command.words], interval=one.interval, timeout=one.timeout, retries=one.retries,
                 start_period=one.start_period, start_interval=one.start_interval,
             )  # fmt: skip
-        self._set(healthcheck=health)
-        return self._nop(f"HEALTHCHECK {_quoted(health.test)}")
+        self._update_config(healthcheck=health)
+        return self._nop_history(f"HEALTHCHECK {_format_argv(health.test)}")
 
     def _onbuild(self, one: ins.OnBuild) -> str:
-        self._set(on_build=[*(self.config.on_build or []), one.trigger])
-        return self._nop(f"ONBUILD {one.trigger}")
+        self._update_config(on_build=[*(self.config.on_build or []), one.trigger])
+        return self._nop_history(f"ONBUILD {one.trigger}")
 
     def _maintainer(self, one: ins.Maintainer) -> str:
         self.author = one.name
-        return self._nop(f"MAINTAINER {one.name}")
+        return self._nop_history(f"MAINTAINER {one.name}")
 
 
-def exposed(word: str) -> list[str]:
+def parse_exposed_ports(word: str) -> list[str]:
     """ "8000-8002/udp" as single ports; of a mapping "[address:]8080:80" the container's. Raises InvalidArgument."""
     numbers, _, protocol = word.lower().rpartition(":")[2].partition("/")
     first, _, last = numbers.partition("-")
@@ -210,5 +214,5 @@ def exposed(word: str) -> list[str]:
     return [f"{port}/{protocol or 'tcp'}" for port in range(int(first), int(last or first) + 1)]
 
 
-def _quoted(words: Sequence[str]) -> str:
+def _format_argv(words: Sequence[str]) -> str:
     return "[" + " ".join(json.dumps(word, ensure_ascii=False) for word in words) + "]"

@@ -11,31 +11,31 @@ from typing import TYPE_CHECKING, Any
 
 from common.settings import Settings
 from worker.build.base import BuildClient, BuildContext, BuildRequest
-from worker.build.bases import Bases
+from worker.build.bases import BaseImages
 from worker.build.cachemounts import CacheMounts
-from worker.build.container import Containers
-from worker.build.helpers import Helpers, Spare
-from worker.build.layout import Layout
-from worker.build.plan import Plan
-from worker.build.reporter import Reporter
-from worker.build.sandboxes import Sandboxes
-from worker.build.snapshot import Snapshot, Stack
-from worker.build.snapshots import Snapshots
-from worker.build.workbench import Workbench
+from worker.build.container import CommandRunner
+from worker.build.helpers import HelperPool, WarmHelper
+from worker.build.layout import BuildLayout
+from worker.build.plan import BuildPlan
+from worker.build.reporter import BuildReporter
+from worker.build.sandboxes import SandboxPool
+from worker.build.snapshot import LayerStack, Snapshot
+from worker.build.snapshots import SnapshotStore
+from worker.build.workbench import StepOverlays
 from worker.images.config import ImageConfig
-from worker.images.pins import Hold
+from worker.images.pins import PinSet
 from worker.images.store import LocalImages
 from worker.network.base import Networks
-from worker.node.locks import Locks
+from worker.node.locks import KeyedLocks
 
 if TYPE_CHECKING:
-    from worker.build.leftovers import Leftovers
+    from worker.build.leftovers import IntermediateContainers
     from worker.distribution.distribution import Distribution
 
 _MAX_DIGESTS = 10_000
 
 
-class Digests(dict[str, dict[str, Any]]):
+class DigestCache(dict[str, dict[str, Any]]):
     """What parts of stages and images are worth, as far as it was found out; it begins anew when there are very many."""
 
     def __setitem__(self, key: str, value: dict[str, Any]) -> None:
@@ -45,21 +45,21 @@ class Digests(dict[str, dict[str, Any]]):
 
 
 @dataclass(frozen=True)
-class Tools:
+class BuilderComponents:
     """The node's."""
 
     settings: Settings
     images: LocalImages
     networks: Networks
     distribution: Callable[[], Distribution]
-    layout: Layout
-    snapshots: Snapshots
+    layout: BuildLayout
+    snapshots: SnapshotStore
     caches: CacheMounts
-    bench: Workbench
-    containers: Containers
-    spare: Spare = field(default_factory=Spare)
-    digests: Digests = field(default_factory=Digests)
-    steps: Locks = field(default_factory=Locks)  # by cache key: the same step of two builds is done once
+    bench: StepOverlays
+    containers: CommandRunner
+    spare: WarmHelper = field(default_factory=WarmHelper)
+    digests: DigestCache = field(default_factory=DigestCache)
+    steps: KeyedLocks = field(default_factory=KeyedLocks)  # by cache key: the same step of two builds is done once
 
 
 @dataclass(frozen=True)
@@ -71,7 +71,7 @@ class StageResult:
     """
 
     image: ImageConfig
-    stack: Stack
+    stack: LayerStack
     identity: str
     args: Mapping[str, str] = field(default_factory=dict)
     history: tuple[tuple[str, Snapshot | None], ...] = ()
@@ -82,23 +82,23 @@ class StageResult:
 class Build:
     """One build's."""
 
-    tools: Tools
+    tools: BuilderComponents
     request: BuildRequest
     context: BuildContext | None
     client: BuildClient
-    plan: Plan
+    plan: BuildPlan
     platform: str
     args: Mapping[str, str | None]
-    reporter: Reporter
-    helpers: Helpers
-    sandboxes: Sandboxes
-    bases: Bases
-    hold: Hold
-    leftovers: Leftovers | None = None
+    reporter: BuildReporter
+    helpers: HelperPool
+    sandboxes: SandboxPool
+    bases: BaseImages
+    hold: PinSet
+    leftovers: IntermediateContainers | None = None
     held: list[str] = field(default_factory=list)  # ids of snapshots
     stages: dict[int, asyncio.Task[StageResult]] = field(default_factory=dict)
 
-    async def stage(self, number: int) -> StageResult:
+    async def wait_for_stage(self, number: int) -> StageResult:
         """Another stage's end. Where that fails, the build ends who waits here, unless nothing needs either of them."""
         task = self.stages[number]
         await asyncio.wait([task])
@@ -108,9 +108,9 @@ class Build:
             await asyncio.get_running_loop().create_future()
         return task.result()
 
-    def keep(self, snapshot: Snapshot) -> Snapshot:
+    def pin_snapshot(self, snapshot: Snapshot) -> Snapshot:
         """Hold a snapshot until the build has ended."""
-        self.tools.snapshots.hold([snapshot.id])
+        self.tools.snapshots.pin([snapshot.id])
         self.held.append(snapshot.id)
         return snapshot
 

@@ -12,46 +12,46 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
 from pathlib import Path
 
-from worker.build.layout import Layout
-from worker.build.snapshot import Stack, like
-from worker.build.snapshots import Snapshots
-from worker.images.layout import disk_errors, remove_tree
-from worker.images.mounted import MountedLayers
-from worker.images.overlay import Mounter, mounts_below, take_off
+from worker.build.layout import BuildLayout
+from worker.build.snapshot import LayerStack, copy_owner_and_mode
+from worker.build.snapshots import SnapshotStore
+from worker.images.layout import remove_tree, translate_disk_full
+from worker.images.mounted import ErofsMounts
+from worker.images.overlay import LayerMounter, lazy_unmount, mounts_below
 from worker.images.rootfs import INIT_LINK
-from worker.node.users import Users
+from worker.node.users import UserNamespace
 
-_FEW, _LITTLE = 40, 1 << 20  # files, and their bytes, that are removed in about a millisecond
-Layers = AbstractAsyncContextManager[list[str]]  # short names, highest first, which hold as long as the block lasts
+_MAX_INLINE_FILES, _MAX_INLINE_BYTES = 40, 1 << 20  # files, and their bytes, that are removed in about a millisecond
+LowerDirs = AbstractAsyncContextManager[list[str]]  # short names, highest first, which hold as long as the block lasts
 
 
-class Bench:
+class StepOverlay:
     """`root` is the whole root file system, `upper` what was changed in it, `folder` holds both and more of the step's."""
 
-    def __init__(self, mounter: Mounter, folder: Path, layers: Callable[[], Layers]) -> None:
+    def __init__(self, mounter: LayerMounter, folder: Path, layers: Callable[[], LowerDirs]) -> None:
         """`layers`: what it stands on, which may be called otherwise each time."""
         self._mounter = mounter
         self._mounted = False
         self._layers = layers
-        self.folder = folder
+        self.directory = folder
         self.upper = self.root = folder / "upper"
 
     async def mount(self) -> None:
         """With nothing to stand on the changes are all there is."""
         async with self._layers() as names:
             if names:
-                await self._mounter.mount(self.folder, names)
-                self._mounted, self.root = True, self.folder / "merged"
+                await self._mounter.mount(self.directory, names)
+                self._mounted, self.root = True, self.directory / "merged"
 
     @asynccontextmanager
-    async def translated(self, users: Users) -> AsyncIterator[None]:
+    async def id_mapped(self, users: UserNamespace) -> AsyncIterator[None]:
         """For a command whose users are others than the machine's, as long as the block lasts."""
         if users.ids is None:
             yield
             return
         await self.unmount()
         async with self._layers() as names:
-            await self._mounter.mount_translated(self.folder, names, users)
+            await self._mounter.mount_idmapped(self.directory, names, users)
         self._mounted = True
         yield
         await self.unmount()
@@ -61,45 +61,45 @@ class Bench:
         """Idempotent. From here on `upper` may be moved away."""
         if self._mounted:
             self._mounted = False
-            await asyncio.shield(self._mounter.unmount(self.folder))
+            await asyncio.shield(self._mounter.unmount(self.directory))
 
 
-class Workbench:
-    def __init__(self, layout: Layout, snapshots: Snapshots, mounted: MountedLayers) -> None:
+class StepOverlays:
+    def __init__(self, layout: BuildLayout, snapshots: SnapshotStore, mounted: ErofsMounts) -> None:
         self._layout = layout
-        self._mounted = mounted
+        self._mounted_layers = mounted
         self._snapshots = snapshots
-        self._mounter = Mounter(layout.links)
+        self._mounter = LayerMounter(layout.links)
 
     async def start_up(self) -> None:
-        for point in mounts_below(self._layout.work):
-            await take_off(point)
-        if left := list(self._layout.work.iterdir()):
+        for point in mounts_below(self._layout.work_dir):
+            await lazy_unmount(point)
+        if left := list(self._layout.work_dir.iterdir()):
             await remove_tree(*left)
 
     def close(self) -> None:
         self._mounter.close()
 
     @asynccontextmanager
-    async def folder(self) -> AsyncIterator[Path]:
+    async def temp_dir(self) -> AsyncIterator[Path]:
         """An empty folder for as long as the block lasts."""
-        with disk_errors("the build"):
-            folder = self._layout.new_work()
+        with translate_disk_full("the build"):
+            folder = self._layout.create_work_dir()
         try:
             yield folder
         finally:
-            await asyncio.shield(_clear(folder))
+            await asyncio.shield(_remove_work_dir(folder))
 
     @asynccontextmanager
-    async def open(self, stack: Stack, *, runs: bool = False) -> AsyncIterator[Bench]:
+    async def open(self, stack: LayerStack, *, runs: bool = False) -> AsyncIterator[StepOverlay]:
         """A bench on `stack`. `runs`: with the mount points that a container needs, which never show in `upper`."""
-        async with self._mounted.held(self._snapshots.chains_of(stack)), self.folder() as folder:
-            with disk_errors("the build"):
+        async with self._mounted_layers.keep_mounted(self._snapshots.chains_to_mount(stack)), self.temp_dir() as folder:
+            with translate_disk_full("the build"):
                 for name in ("upper", "work", "merged"):
                     (folder / name).mkdir(mode=0o755)
-                async with self._snapshots.still(stack.snapshots):
-                    like(folder / "upper", self._snapshots.top_folder(stack))
-            bench = Bench(self._mounter, folder, lambda: self._layers(stack, runs=runs))
+                async with self._snapshots.prevent_moves(stack.snapshots):
+                    copy_owner_and_mode(folder / "upper", self._snapshots.top_dir(stack))
+            bench = StepOverlay(self._mounter, folder, lambda: self._lower_dirs(stack, runs=runs))
             try:
                 await bench.mount()
                 yield bench
@@ -107,18 +107,20 @@ class Workbench:
                 await bench.unmount()
 
     @asynccontextmanager
-    async def _layers(self, stack: Stack, *, runs: bool) -> AsyncIterator[list[str]]:
-        async with self._snapshots.still(stack.snapshots):
-            yield self._snapshots.short_names(stack) + [INIT_LINK] * runs
+    async def _lower_dirs(self, stack: LayerStack, *, runs: bool) -> AsyncIterator[list[str]]:
+        async with self._snapshots.prevent_moves(stack.snapshots):
+            yield self._snapshots.lower_links(stack) + [INIT_LINK] * runs
 
     @asynccontextmanager
-    async def over(self, below: Path) -> AsyncIterator[Path]:
+    async def writable_view(self, below: Path) -> AsyncIterator[Path]:
         """A folder that shows another one and can be written, with no effect on that."""
-        async with self.folder() as folder:
+        async with self.temp_dir() as folder:
             for name in ("upper", "work", "merged"):
                 (folder / name).mkdir(mode=0o755)
-            like(folder / "upper", below)
-            bench = Bench(self._mounter, folder, lambda: nullcontext([os.path.relpath(below, self._layout.links)]))
+            copy_owner_and_mode(folder / "upper", below)
+            bench = StepOverlay(
+                self._mounter, folder, lambda: nullcontext([os.path.relpath(below, self._layout.links)])
+            )
             await bench.mount()
             try:
                 yield bench.root
@@ -126,13 +128,13 @@ class Workbench:
                 await bench.unmount()
 
 
-async def _clear(folder: Path) -> None:
+async def _remove_work_dir(folder: Path) -> None:
     """Most hold a few files at their end. Starting a process for them would take as long as the rest of a build from the cache."""
-    if not _remove_few(folder):
+    if not _try_remove_inline(folder):
         await remove_tree(folder)
 
 
-def _remove_few(top: Path) -> bool:
+def _try_remove_inline(top: Path) -> bool:
     """False where there is more than the event loop has time for, or something is mounted in it."""
     folders, files, size = [str(top)], list[str](), 0
     try:
@@ -143,7 +145,11 @@ def _remove_few(top: Path) -> bool:
                     status = entry.stat(follow_symlinks=False)
                     size += status.st_size
                     (folders if stat.S_ISDIR(status.st_mode) else files).append(entry.path)
-                    if status.st_dev != device or len(folders) + len(files) > _FEW or size > _LITTLE:
+                    if (
+                        status.st_dev != device
+                        or len(folders) + len(files) > _MAX_INLINE_FILES
+                        or size > _MAX_INLINE_BYTES
+                    ):
                         return False
         for file in files:
             os.unlink(file)

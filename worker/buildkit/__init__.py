@@ -4,4 +4,7 @@ A client opens two connections that leave HTTP/1.1 for HTTP/2: POST /grpc, on wh
 on which we call it (files, accounts, secrets). Nothing here is loaded before the first client comes.
 """
 
-SESSION, SHARED_KEY = "X-Docker-Expose-Session-Uuid", "X-Docker-Expose-Session-Sharedkey"  # headers of a session
+SESSION_HEADER, SHARED_KEY_HEADER = (
+    "X-Docker-Expose-Session-Uuid",
+    "X-Docker-Expose-Session-Sharedkey",
+)  # headers of a session

@@ -13,24 +13,28 @@ from msgspec.structs import replace
 from common.errors import InvalidArgument, Unsupported
 from common.model.shared import Ulimit
 from worker.build.base import BuildRequest
-from worker.build.dockerfile.parse import check_syntax, is_built_in
+from worker.build.dockerfile.parse import check_syntax_directive, is_builtin_frontend
 from worker.buildkit.messages import Typed
 
 FRONTENDS = ("dockerfile.v0", "gateway.v0")  # the second one names its program in the attribute "source"
-_CAPS = frozenset({"moby.buildkit.frontend.contexts", "moby.buildkit.frontend.gitquerystring"})
-_NO_CHANGE = {  # every image is a cache and has one platform; only building is checked; records and attestations are not kept here
+_SUPPORTED_CAPS = frozenset({"moby.buildkit.frontend.contexts", "moby.buildkit.frontend.gitquerystring"})
+_IGNORED_ARGS = {  # every image is a cache and has one platform; only building is checked; records and attestations are not kept here
     *("BUILDKIT_INLINE_CACHE", "BUILDKIT_DOCKERFILE_CHECK", "BUILDKIT_MULTI_PLATFORM", "BUILDKIT_BUILD_NAME"),
     *("BUILDKIT_HISTORY_PROVENANCE_V1", "BUILDKIT_SBOM_SCAN_CONTEXT", "BUILDKIT_SBOM_SCAN_STAGE"),
 }
-_KEEP_GIT = "BUILDKIT_CONTEXT_KEEP_GIT_DIR"  # a folder is taken as it is
-KEYS = (
+_KEEP_GIT_ARG = "BUILDKIT_CONTEXT_KEEP_GIT_DIR"  # a folder is taken as it is
+SENSITIVE_ATTR_PREFIXES = (
     "local-sessionid:",
     "sharedkey:localdir:",
 )  # who knows their values could use the client's session and its files
-_NOTES = (*KEYS, "vcs:", "input-metadata:")  # tell of the client's side, for records that are not kept here
+_IGNORED_PREFIXES = (
+    *SENSITIVE_ATTR_PREFIXES,
+    "vcs:",
+    "input-metadata:",
+)  # tell of the client's side, for records that are not kept here
 
 
-class Wishes(msgspec.Struct, frozen=True, kw_only=True):
+class FrontendOptions(msgspec.Struct, frozen=True, kw_only=True):
     """`request` lacks the Dockerfile's text. `context`: an address, or empty for the client's directory `context_name`.
 
     `dockerfile_from`: the client's directory that has the Dockerfile; empty where it lies in the context. `contexts`: further ones by
@@ -45,75 +49,75 @@ class Wishes(msgspec.Struct, frozen=True, kw_only=True):
     contexts: dict[str, str] = {}
 
 
-def read(attrs: Mapping[str, str], imports: Iterable[Typed] = ()) -> Wishes:
+def parse_frontend_attrs(attrs: Mapping[str, str], imports: Iterable[Typed] = ()) -> FrontendOptions:
     """The frontend's attributes and the caches to read. Raises InvalidArgument, Unsupported."""
-    wishes = Wishes(request=BuildRequest(dockerfile=""))
+    wishes = FrontendOptions(request=BuildRequest(dockerfile=""))
     for name, value in attrs.items():
-        wishes = _apply(wishes, name, value)
+        wishes = _apply_attribute(wishes, name, value)
     caches = (*wishes.request.cache_from, *_cache_refs(imports))
     context = wishes.context
     if context:
-        _check_switch(_KEEP_GIT, attrs.get(f"build-arg:{_KEEP_GIT}", ""))
+        _check_buildkit_arg(_KEEP_GIT_ARG, attrs.get(f"build-arg:{_KEEP_GIT_ARG}", ""))
     if context and "dockerfilekey" not in attrs:
         wishes = replace(wishes, dockerfile_from="")
     return replace(wishes, request=replace(wishes.request, cache_from=tuple(dict.fromkeys(caches))))
 
 
-def _apply(wishes: Wishes, name: str, value: str) -> Wishes:
-    if name in _WISHES:
-        return replace(wishes, **{_WISHES[name]: value})
-    if name in _REQUEST:
-        return replace(wishes, request=replace(wishes.request, **_REQUEST[name](value)))
+def _apply_attribute(wishes: FrontendOptions, name: str, value: str) -> FrontendOptions:
+    if name in _OPTION_FIELDS:
+        return replace(wishes, **{_OPTION_FIELDS[name]: value})
+    if name in _REQUEST_PARSERS:
+        return replace(wishes, request=replace(wishes.request, **_REQUEST_PARSERS[name](value)))
     kind, colon, key = name.partition(":")
     if kind == "build-arg" and key.startswith("BUILDKIT_"):
-        if key != _KEEP_GIT:
-            _check_switch(key, value)
+        if key != _KEEP_GIT_ARG:
+            _check_buildkit_arg(key, value)
         return wishes
-    if colon and kind in _MAPS:
-        return replace(wishes, request=_merged(wishes.request, _MAPS[kind], key, value))
+    if colon and kind in _MAP_FIELDS:
+        return replace(wishes, request=_with_map_entry(wishes.request, _MAP_FIELDS[kind], key, value))
     if colon and kind == "context":
         return replace(wishes, contexts=wishes.contexts | {key: value})
     if name == "ulimit":
-        resources = replace(wishes.request.resources, ulimits=_ulimits(value))
+        resources = replace(wishes.request.resources, ulimits=_parse_ulimits(value))
         return replace(wishes, request=replace(wishes.request, resources=resources))
     if name == "cgroup-parent":
         resources = replace(wishes.request.resources, cgroup_parent=value)
         return replace(wishes, request=replace(wishes.request, resources=resources))
-    if not (name.startswith(_NOTES) or _is_idle(name, value)):
+    if not (name.startswith(_IGNORED_PREFIXES) or _can_ignore(name, value)):
         raise Unsupported(f"the build option {name!r} ({value!r}) is not supported by this engine's builder")
     return wishes
 
 
-_WISHES = {
+_OPTION_FIELDS = {
     "filename": "filename",
     "context": "context",
     "contextkey": "context_name",
     "dockerfilekey": "dockerfile_from",
 }
-_MAPS = {"build-arg": "args", "label": "labels"}
+_MAP_FIELDS = {"build-arg": "args", "label": "labels"}
 
 
-def _check_switch(name: str, value: str) -> None:
+def _check_buildkit_arg(name: str, value: str) -> None:
     """Build arguments that are meant for the frontend itself. Raises Unsupported for one that would change the build."""
-    built_in = name == "BUILDKIT_SYNTAX" and is_built_in(value)
-    if not (built_in or name in _NO_CHANGE or value.lower() in ("", "0", "false")):
+    built_in = name == "BUILDKIT_SYNTAX" and is_builtin_frontend(value)
+    if not (built_in or name in _IGNORED_ARGS or value.lower() in ("", "0", "false")):
         raise Unsupported(f"the build argument {name}={value} is not supported by this engine's builder")
 
 
-def _merged(request: BuildRequest, field: str, key: str, value: str) -> BuildRequest:
+def _with_map_entry(request: BuildRequest, field: str, key: str, value: str) -> BuildRequest:
     return replace(request, **{field: getattr(request, field) | {key: value}})
 
 
-def _is_idle(name: str, value: str) -> bool:
+def _can_ignore(name: str, value: str) -> bool:
     """Whether leaving the attribute aside is what it asks for."""
     if name == "attest:provenance":
         return "inline-only=true" in value  # only where the exporter can have it
     if name in ("source", "cmdline"):
-        check_syntax(value)
+        check_syntax_directive(value)
         return True
     if name == "frontend.caps":
         wanted = {cap.removesuffix("+forward") for cap in value.split(",")}
-        if unknown := wanted - _CAPS:
+        if unknown := wanted - _SUPPORTED_CAPS:
             raise Unsupported(
                 f"the client needs {', '.join(sorted(unknown))}, which this engine's builder does not have"
             )
@@ -125,42 +129,42 @@ def _is_idle(name: str, value: str) -> bool:
     return name == "multi-platform" and value in ("", "false")
 
 
-def _no_cache(value: str) -> dict[str, object]:
+def _parse_no_cache(value: str) -> dict[str, object]:
     """Empty: all stages; else a list of them."""
     return {"no_cache_filter": tuple(value.split(","))} if value else {"no_cache": True}
 
 
-def _resolve_mode(value: str) -> dict[str, object]:
+def _parse_resolve_mode(value: str) -> dict[str, object]:
     if value not in ("pull", "local", "default", ""):
         raise Unsupported(f"the image resolve mode {value!r} is not supported: pull, local or default")
     return {"pull": value == "pull"}
 
 
-def _platform(value: str) -> dict[str, object]:
+def _parse_platform(value: str) -> dict[str, object]:
     if "," in value:
         raise Unsupported(f"one image holds one platform: build {value!r} one by one")
     return {"platform": value}
 
 
-def _network(value: str) -> dict[str, object]:
+def _parse_network(value: str) -> dict[str, object]:
     return {"network": {"sandbox": "default", "": "default"}.get(value, value)}
 
 
-def _hosts(value: str) -> dict[str, object]:
+def _parse_hosts(value: str) -> dict[str, object]:
     """ "name=1.2.3.4,other=::1" """
     pairs = [entry.partition("=") for entry in value.split(",") if entry]
     return {"extra_hosts": tuple(f"{name}:{address.strip('[]')}" for name, _, address in pairs)}
 
 
-def _shm_size(value: str) -> dict[str, object]:
-    return {"shm_size": _number("shm-size", value)}
+def _parse_shm_size(value: str) -> dict[str, object]:
+    return {"shm_size": _parse_int("shm-size", value)}
 
 
-def _cache_from(value: str) -> dict[str, object]:
+def _parse_cache_from(value: str) -> dict[str, object]:
     return {"cache_from": tuple(value.split(","))}
 
 
-def _cache_imports(value: str) -> dict[str, object]:
+def _parse_cache_imports(value: str) -> dict[str, object]:
     try:
         found = msgspec.json.decode(value, type=list[dict[str, object]])
         entries = [
@@ -172,16 +176,16 @@ def _cache_imports(value: str) -> dict[str, object]:
     return {"cache_from": _cache_refs(entries)}
 
 
-_REQUEST: dict[str, Callable[[str], dict[str, object]]] = {
+_REQUEST_PARSERS: dict[str, Callable[[str], dict[str, object]]] = {
     "target": lambda value: {"target": value},
-    "no-cache": _no_cache,
-    "image-resolve-mode": _resolve_mode,
-    "platform": _platform,
-    "force-network-mode": _network,
-    "add-hosts": _hosts,
-    "shm-size": _shm_size,
-    "cache-from": _cache_from,
-    "cache-imports": _cache_imports,
+    "no-cache": _parse_no_cache,
+    "image-resolve-mode": _parse_resolve_mode,
+    "platform": _parse_platform,
+    "force-network-mode": _parse_network,
+    "add-hosts": _parse_hosts,
+    "shm-size": _parse_shm_size,
+    "cache-from": _parse_cache_from,
+    "cache-imports": _parse_cache_imports,
 }
 
 
@@ -196,17 +200,17 @@ def _cache_refs(entries: Iterable[Typed]) -> tuple[str, ...]:
     return tuple(refs)
 
 
-def _ulimits(value: str) -> list[Ulimit]:
+def _parse_ulimits(value: str) -> list[Ulimit]:
     """ "nofile=1024:2048,nproc=100" """
     limits = []
     for entry in value.split(","):
         name, _, numbers = entry.partition("=")
         soft, _, hard = numbers.partition(":")
-        limits.append(Ulimit(name=name, soft=_number(entry, soft), hard=_number(entry, hard or soft)))
+        limits.append(Ulimit(name=name, soft=_parse_int(entry, soft), hard=_parse_int(entry, hard or soft)))
     return limits
 
 
-def _number(what: str, text: str) -> int:
+def _parse_int(what: str, text: str) -> int:
     try:
         return int(text)
     except ValueError:

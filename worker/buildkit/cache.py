@@ -6,48 +6,48 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 
 from common.errors import InvalidArgument
 from common.filters import Filters
-from worker.build.pruning import FILTERS, CacheStore, Row
-from worker.buildkit.grpc import Method
+from worker.build.pruning import CACHE_FILTERS, BuildCache, CacheRecord
+from worker.buildkit.grpc import GrpcMethod
 from worker.buildkit.messages import DiskUsageRequest, DiskUsageResponse, PruneRequest, UsageRecord
 
-_PATH = "/moby.buildkit.v1.Control/"
+_SERVICE_PATH = "/moby.buildkit.v1.Control/"
 _SECOND = 10**9
-_SWITCHES = ("inuse", "shared", "private")
+_BOOLEAN_FILTERS = ("inuse", "shared", "private")
 Headers = Mapping[str, str]
 
 
-class CacheControl:
-    def __init__(self, cache: CacheStore) -> None:
+class CacheService:
+    def __init__(self, cache: BuildCache) -> None:
         self._cache = cache
 
-    def methods(self) -> dict[str, Method]:
+    def methods(self) -> dict[str, GrpcMethod]:
         return {
-            f"{_PATH}DiskUsage": Method(DiskUsageRequest, self._usage),
-            f"{_PATH}Prune": Method(PruneRequest, self._prune),
+            f"{_SERVICE_PATH}DiskUsage": GrpcMethod(DiskUsageRequest, self._disk_usage),
+            f"{_SERVICE_PATH}Prune": GrpcMethod(PruneRequest, self._prune),
         }
 
-    async def _usage(self, _: Headers, request: DiskUsageRequest) -> DiskUsageResponse:
-        chosen = self._cache.matching(read_filters(request.filter))
-        return DiskUsageResponse(record=tuple(_record(row) for row in chosen))
+    async def _disk_usage(self, _: Headers, request: DiskUsageRequest) -> DiskUsageResponse:
+        chosen = self._cache.filter_records(parse_cache_filters(request.filter))
+        return DiskUsageResponse(record=tuple(_usage_record(row) for row in chosen))
 
     async def _prune(self, _: Headers, request: PruneRequest) -> AsyncIterator[UsageRecord]:
         """Tells each record that went; one whose layer an image keeps gave no space back."""
-        filters = read_filters(request.filter, unused_for=request.keep_duration)
-        rows = {row.id: row for row in self._cache.rows()}
+        filters = parse_cache_filters(request.filter, unused_for=request.keep_duration)
+        rows = {row.id: row for row in self._cache.list_records()}
         keep = max(request.reserved_space, request.max_used_space)
         done = await self._cache.prune(filters, every=request.all, keep=keep, free=request.min_free_space)
         for id in done["CachesDeleted"] or ():
-            yield _record(rows[id])
+            yield _usage_record(rows[id])
 
 
-def read_filters(texts: Sequence[str], unused_for: int = 0) -> Filters:
+def parse_cache_filters(texts: Sequence[str], unused_for: int = 0) -> Filters:
     """BuildKit's filters ("id~=abc,inuse") as the engine's; `unused_for` in nanoseconds. Raises InvalidArgument."""
     found: dict[str, list[str]] = {}
     for text in (part for whole in texts for part in whole.split(",") if part):
-        name, sign, value = _split(text)
-        if name not in FILTERS or (name in _SWITCHES) == bool(sign):
+        name, sign, value = _split_filter(text)
+        if name not in CACHE_FILTERS or (name in _BOOLEAN_FILTERS) == bool(sign):
             raise InvalidArgument(
-                f"the cache filter {text!r} is not supported: name==value, id~=prefix, or one of {', '.join(_SWITCHES)}"
+                f"the cache filter {text!r} is not supported: name==value, id~=prefix, or one of {', '.join(_BOOLEAN_FILTERS)}"
             )
         found.setdefault(name, []).append(value if sign else "true")
     if unused_for:
@@ -55,7 +55,7 @@ def read_filters(texts: Sequence[str], unused_for: int = 0) -> Filters:
     return Filters(found)
 
 
-def _split(text: str) -> tuple[str, str, str]:
+def _split_filter(text: str) -> tuple[str, str, str]:
     for sign in ("==", "~="):
         name, found, value = text.partition(sign)
         if found:
@@ -63,7 +63,7 @@ def _split(text: str) -> tuple[str, str, str]:
     return text, "", ""
 
 
-def _record(row: Row) -> UsageRecord:
+def _usage_record(row: CacheRecord) -> UsageRecord:
     return UsageRecord(
         id=row.id,
         mutable=row.kind in ("exec.cachemount", "source.local"),

@@ -9,7 +9,7 @@ import msgspec
 from common.errors import Unsupported
 from worker.buildkit.messages import Typed
 
-_KINDS = ("moby", "tar", "local")
+_EXPORTER_TYPES = ("moby", "tar", "local")
 
 
 class Export(msgspec.Struct, frozen=True, kw_only=True):
@@ -19,17 +19,17 @@ class Export(msgspec.Struct, frozen=True, kw_only=True):
     tags: tuple[str, ...] = ()
 
 
-def exports(wanted: Sequence[Typed]) -> tuple[Export, ...]:
+def parse_exporters(wanted: Sequence[Typed]) -> tuple[Export, ...]:
     """Raises Unsupported for a kind that is not known."""
-    return tuple(_export(one) for one in wanted)
+    return tuple(_parse_exporter(one) for one in wanted)
 
 
-def _export(wanted: Typed) -> Export:
+def _parse_exporter(wanted: Typed) -> Export:
     """Only the names count: clients add attributes for the exporters of other engines, which Docker's own passes over, too.
 
     With `push` the client itself pushes an image of this node.
     """
-    if wanted.type not in _KINDS:
+    if wanted.type not in _EXPORTER_TYPES:
         raise Unsupported(
             f"an output of type {wanted.type!r} is not supported: an image here, or its files (tar, local)"
         )

@@ -9,13 +9,13 @@ from collections.abc import Iterator
 from itertools import islice
 from pathlib import Path
 
-from worker.buildkit.grpc import Caller, Pipe
+from worker.buildkit.grpc import GrpcClient, MessageStream
 from worker.buildkit.session_messages import DATA, FAILURE, FINISH, REQUEST, STAT, Packet, Stat
 
-PATH = "/moby.filesync.v1.FileSend/DiffCopy"
-_PIECE = 1 << 17
-_BATCH = 500  # files that are looked at in one go
-_KINDS = {
+FILE_SEND_PATH = "/moby.filesync.v1.FileSend/DiffCopy"
+_CHUNK_SIZE = 1 << 17
+_STAT_BATCH_SIZE = 500  # files that are looked at in one go
+_GO_FILE_TYPES = {
     modes.S_IFDIR: 1 << 31,
     modes.S_IFLNK: 1 << 27,
     modes.S_IFBLK: 1 << 26,
@@ -23,30 +23,30 @@ _KINDS = {
     modes.S_IFCHR: 1 << 26 | 1 << 21,
     modes.S_IFREG: 0,
 }  # sockets are left out: they are no files that could be sent
-_SPECIAL = ((modes.S_ISUID, 1 << 23), (modes.S_ISGID, 1 << 22), (modes.S_ISVTX, 1 << 20))
+_GO_SPECIAL_BITS = ((modes.S_ISUID, 1 << 23), (modes.S_ISGID, 1 << 22), (modes.S_ISVTX, 1 << 20))
 
 
-async def send_folder(caller: Caller, folder: Path) -> None:
+async def send_directory(caller: GrpcClient, folder: Path) -> None:
     """Send all that is below `folder`. Raises CallFailed, StreamLost, OSError."""
-    async with caller.open(PATH, Packet) as pipe:
+    async with caller.open(FILE_SEND_PATH, Packet) as pipe:
         sender = _Sender(pipe, folder)
         async with asyncio.TaskGroup() as group:
-            describing = group.create_task(sender.describe())
+            describing = group.create_task(sender.send_listing())
             await sender.serve()
             describing.cancel()
         await pipe.end()
 
 
 class _Sender:
-    def __init__(self, pipe: Pipe[Packet, Packet], folder: Path) -> None:
+    def __init__(self, pipe: MessageStream[Packet, Packet], folder: Path) -> None:
         self._pipe = pipe
-        self._folder = folder
+        self._directory = folder
         self._paths: list[str] = []  # by number, as they were described
 
-    async def describe(self) -> None:
+    async def send_listing(self) -> None:
         """Tell of each file, in the order of a walk."""
-        stats = _walk(self._folder)
-        while batch := await asyncio.to_thread(lambda: list(islice(stats, _BATCH))):
+        stats = _walk(self._directory)
+        while batch := await asyncio.to_thread(lambda: list(islice(stats, _STAT_BATCH_SIZE))):
             for stat in batch:
                 self._paths.append(stat.path)
                 await self._pipe.send(Packet(type=STAT, stat=stat))
@@ -57,16 +57,16 @@ class _Sender:
         while packets := await self._pipe.receive():
             for packet in packets:
                 if packet.type == REQUEST:
-                    await self._send(packet.id)
+                    await self._send_file(packet.id)
                 elif packet.type == FAILURE:
                     raise OSError(f"the client could not write the files: {packet.data.decode(errors='replace')}")
                 elif packet.type == FINISH:
                     await self._pipe.send(Packet(type=FINISH))
                     return
 
-    async def _send(self, number: int) -> None:
-        with (self._folder / self._paths[number]).open("rb") as file:
-            while data := await asyncio.to_thread(file.read, _PIECE):
+    async def _send_file(self, number: int) -> None:
+        with (self._directory / self._paths[number]).open("rb") as file:
+            while data := await asyncio.to_thread(file.read, _CHUNK_SIZE):
                 await self._pipe.send(Packet(type=DATA, id=number, data=data))
         await self._pipe.send(Packet(type=DATA, id=number))
 
@@ -74,39 +74,39 @@ class _Sender:
 def _walk(folder: Path) -> Iterator[Stat]:
     """Folders before what is in them; a second name of a file is a hard link to the first."""
     seen: dict[tuple[int, int], str] = {}
-    pending = [iter(_entries(folder))]
+    pending = [iter(_sorted_entries(folder))]
     while pending:
         entry = next(pending[-1], None)
         if entry is None:
             pending.pop()
             continue
         found = entry.stat(follow_symlinks=False)
-        if modes.S_IFMT(found.st_mode) in _KINDS:
-            yield _stat(entry.path, str(Path(entry.path).relative_to(folder)), found, seen)
+        if modes.S_IFMT(found.st_mode) in _GO_FILE_TYPES:
+            yield _describe_file(entry.path, str(Path(entry.path).relative_to(folder)), found, seen)
         if modes.S_ISDIR(found.st_mode):
-            pending.append(iter(_entries(Path(entry.path))))
+            pending.append(iter(_sorted_entries(Path(entry.path))))
 
 
-def _entries(folder: Path) -> list[os.DirEntry[str]]:
+def _sorted_entries(folder: Path) -> list[os.DirEntry[str]]:
     with os.scandir(folder) as found:
         return sorted(found, key=lambda entry: os.fsencode(entry.name))
 
 
-def _stat(path: str, name: str, found: os.stat_result, seen: dict[tuple[int, int], str]) -> Stat:
+def _describe_file(path: str, name: str, found: os.stat_result, seen: dict[tuple[int, int], str]) -> Stat:
     if modes.S_ISLNK(found.st_mode):
-        return stat_of(found, name, os.readlink(path))
+        return to_fsutil_stat(found, name, os.readlink(path))
     first = name
     if modes.S_ISREG(found.st_mode) and found.st_nlink > 1:
         first = seen.setdefault((found.st_dev, found.st_ino), name)
-    return stat_of(found, name, first if first != name else "")
+    return to_fsutil_stat(found, name, first if first != name else "")
 
 
-def stat_of(found: os.stat_result, name: str, link: str = "") -> Stat:
+def to_fsutil_stat(found: os.stat_result, name: str, link: str = "") -> Stat:
     """As Go has it."""
-    special = sum(flag for bit, flag in _SPECIAL if found.st_mode & bit)
+    special = sum(flag for bit, flag in _GO_SPECIAL_BITS if found.st_mode & bit)
     return Stat(
         path=name,
-        mode=_KINDS.get(modes.S_IFMT(found.st_mode), 0) | special | found.st_mode & 0o777,
+        mode=_GO_FILE_TYPES.get(modes.S_IFMT(found.st_mode), 0) | special | found.st_mode & 0o777,
         uid=found.st_uid,
         gid=found.st_gid,
         size=found.st_size if modes.S_ISREG(found.st_mode) and not link else 0,

@@ -17,16 +17,16 @@ from urllib.parse import unquote
 import structlog
 
 from common.errors import ShoalError, TooLarge
-from common.masking import masked
-from worker.buildkit.http2 import Headers, Link, Stream
+from common.masking import mask_credentials
+from worker.buildkit.http2 import Headers, Http2Connection, Http2Stream
 from worker.buildkit.protobuf import Message, decode, encode
 
 Q = TypeVar("Q", bound=Message)
 A = TypeVar("A", bound=Message)
 OK, UNKNOWN, NOT_FOUND, UNIMPLEMENTED, INTERNAL = 0, 2, 5, 12, 13
-_MAX_MESSAGE = 16 << 20
-_PREFIX = struct.Struct(">?I")  # of a message: whether it is compressed, its length
-_TYPE = ("content-type", "application/grpc")
+_MAX_MESSAGE_SIZE = 16 << 20
+_MESSAGE_PREFIX = struct.Struct(">?I")  # of a message: whether it is compressed, its length
+_CONTENT_TYPE = ("content-type", "application/grpc")
 
 log = structlog.get_logger()
 
@@ -40,7 +40,7 @@ class CallFailed(Exception):
         self.message = message
 
 
-class Refused(Exception):
+class GrpcStatusError(Exception):
     """What a handler answers with instead: a gRPC status. `details` is an encoded google.rpc.Status."""
 
     def __init__(self, code: int, message: str, details: bytes = b"") -> None:
@@ -48,50 +48,50 @@ class Refused(Exception):
         self.code, self.message, self.details = code, message, details
 
 
-class Pipe(Generic[Q, A]):
+class MessageStream(Generic[Q, A]):
     """Typed messages over one stream: Q out, A in."""
 
-    def __init__(self, stream: Stream, receives: type[A]) -> None:
+    def __init__(self, stream: Http2Stream, receives: type[A]) -> None:
         self.stream = stream
-        self._receives = receives
+        self._message_type = receives
         self._buffer = bytearray()
 
     async def send(self, *messages: Q | bytes) -> None:
         """Bytes are a message that is encoded already."""
         encoded = [message if isinstance(message, bytes) else encode(message) for message in messages]
-        await self.stream.send(b"".join(_PREFIX.pack(False, len(data)) + data for data in encoded))
+        await self.stream.send(b"".join(_MESSAGE_PREFIX.pack(False, len(data)) + data for data in encoded))
 
     async def end(self) -> None:
         await self.stream.end()
 
     async def receive(self) -> list[A]:
         """All messages that have arrived, at least one; none at the end. Raises StreamLost, CallFailed."""
-        return [decode(data, self._receives) for data in await self.receive_encoded()]
+        return [decode(data, self._message_type) for data in await self.receive_encoded()]
 
     async def receive_encoded(self) -> list[bytes]:
         """The same for who need not look into each."""
-        while not (whole := self._whole()):
-            data = await self.stream.some()
+        while not (whole := self._pop_messages()):
+            data = await self.stream.read()
             if not data:
                 _check_status(self.stream.headers)
                 return []
             self._buffer += data
         return whole
 
-    async def one(self) -> A:
+    async def receive_one(self) -> A:
         """The first message; what follows it is not expected."""
         found = await self.receive()
         if not found:
             raise CallFailed(INTERNAL, "the call ended without an answer")
         return found[0]
 
-    def _whole(self) -> list[bytes]:
+    def _pop_messages(self) -> list[bytes]:
         found, at, data = [], 0, bytes(self._buffer)
-        while len(data) - at >= _PREFIX.size:
-            compressed, length = _PREFIX.unpack_from(data, at)
-            if compressed or length > _MAX_MESSAGE:
+        while len(data) - at >= _MESSAGE_PREFIX.size:
+            compressed, length = _MESSAGE_PREFIX.unpack_from(data, at)
+            if compressed or length > _MAX_MESSAGE_SIZE:
                 raise TooLarge(f"a gRPC message of {length} bytes, or a compressed one, is not taken")
-            if (end := at + _PREFIX.size + length) > len(data):
+            if (end := at + _MESSAGE_PREFIX.size + length) > len(data):
                 break
             found.append(data[end - length : end])
             at = end
@@ -106,7 +106,7 @@ def _check_status(headers: Mapping[str, str]) -> None:
 
 
 @dataclass(frozen=True)
-class Method:
+class GrpcMethod:
     """`handler(headers, request)`: a coroutine for one answer, an asynchronous generator for a stream of them. With `both_ways` it is a
     coroutine that gets the Pipe itself."""
 
@@ -115,91 +115,91 @@ class Method:
     both_ways: bool = False
 
 
-def is_call(stream: Stream) -> bool:
-    return stream.headers.get("content-type", "").startswith(_TYPE[1])
+def is_grpc_request(stream: Http2Stream) -> bool:
+    return stream.headers.get("content-type", "").startswith(_CONTENT_TYPE[1])
 
 
-class Methods:
+class GrpcServer:
     """Serves a table of methods by their paths; `explain` turns a ShoalError into a status."""
 
-    def __init__(self, table: Mapping[str, Method], explain: Callable[[ShoalError], Refused]) -> None:
-        self._table = table
-        self._explain = explain
+    def __init__(self, table: Mapping[str, GrpcMethod], explain: Callable[[ShoalError], GrpcStatusError]) -> None:
+        self._methods = table
+        self._to_status = explain
 
-    async def __call__(self, stream: Stream) -> None:
+    async def __call__(self, stream: Http2Stream) -> None:
         path = stream.headers[":path"]
         try:
-            method = self._table.get(path)
+            method = self._methods.get(path)
             if method is None:
-                raise Refused(UNIMPLEMENTED, f"{path} is not supported by this engine's builder")
-            pipe: Pipe[Any, Any] = Pipe(stream, method.request)
+                raise GrpcStatusError(UNIMPLEMENTED, f"{path} is not supported by this engine's builder")
+            pipe: MessageStream[Any, Any] = MessageStream(stream, method.request)
             if method.both_ways:
-                await stream.send_headers([(":status", "200"), _TYPE])
+                await stream.send_headers([(":status", "200"), _CONTENT_TYPE])
                 await method.handler(stream.headers, pipe)
             else:
-                await self._answer(pipe, method.handler(stream.headers, await pipe.one()))
-            await _finish(stream, OK)
-        except Refused as refused:
-            await _finish(stream, refused.code, refused.message, refused.details)
+                await self._send_response(pipe, method.handler(stream.headers, await pipe.receive_one()))
+            await _send_trailers(stream, OK)
+        except GrpcStatusError as refused:
+            await _send_trailers(stream, refused.code, refused.message, refused.details)
         except ShoalError as error:
-            told = self._explain(error)
-            await _finish(stream, told.code, told.message, told.details)
+            told = self._to_status(error)
+            await _send_trailers(stream, told.code, told.message, told.details)
         except CallFailed as failed:
-            await _finish(stream, failed.code, failed.message)
+            await _send_trailers(stream, failed.code, failed.message)
         except (OSError, ValueError) as error:
             log.exception("call failed", path=path)
-            await _finish(stream, INTERNAL, masked(f"internal error: {type(error).__name__}: {error}"))
+            await _send_trailers(stream, INTERNAL, mask_credentials(f"internal error: {type(error).__name__}: {error}"))
 
     @staticmethod
-    async def _answer(pipe: Pipe[Any, Any], result: Any) -> None:
+    async def _send_response(pipe: MessageStream[Any, Any], result: Any) -> None:
         if not inspect.isasyncgen(result):
             answer = await result
-            await pipe.stream.send_headers([(":status", "200"), _TYPE])
+            await pipe.stream.send_headers([(":status", "200"), _CONTENT_TYPE])
             await pipe.send(answer)
             return
-        await pipe.stream.send_headers([(":status", "200"), _TYPE])
+        await pipe.stream.send_headers([(":status", "200"), _CONTENT_TYPE])
         async with aclosing(result):
             async for message in result:
                 await pipe.send(message)
 
 
-async def _finish(stream: Stream, code: int, message: str = "", details: bytes = b"") -> None:
+async def _send_trailers(stream: Http2Stream, code: int, message: str = "", details: bytes = b"") -> None:
     trailers: Headers = [("grpc-status", str(code))]
     if message:
-        trailers.append(("grpc-message", _quoted(message)))
+        trailers.append(("grpc-message", _percent_encode(message)))
     if details:
         trailers.append(("grpc-status-details-bin", base64.b64encode(details).decode().rstrip("=")))
-    if not stream.answered:
-        trailers = [(":status", "200"), _TYPE, *trailers]
+    if not stream.headers_sent:
+        trailers = [(":status", "200"), _CONTENT_TYPE, *trailers]
     await stream.send_headers(trailers, end=True)
 
 
-def _quoted(text: str) -> str:
+def _percent_encode(text: str) -> str:
     """As gRPC writes a status message: printable ASCII but "%" stays, the bytes of the rest become %XX."""
     return "".join(chr(b) if 0x20 <= b <= 0x7E and b != 0x25 else f"%{b:02X}" for b in text.encode())
 
 
-class Caller:
+class GrpcClient:
     """Makes calls over a link on which we are the client."""
 
-    def __init__(self, link: Link) -> None:
-        self._link = link
+    def __init__(self, link: Http2Connection) -> None:
+        self._connection = link
 
     @asynccontextmanager
     async def open(
         self, path: str, answer: type[A], metadata: Iterable[tuple[str, str]] = ()
-    ) -> AsyncIterator[Pipe[Any, A]]:
+    ) -> AsyncIterator[MessageStream[Any, A]]:
         """A call whose messages go both ways. Leaving the block ends it."""
         head = [(":method", "POST"), (":scheme", "http"), (":path", path), (":authority", "localhost")]
-        stream = await self._link.open([*head, ("te", "trailers"), _TYPE, *metadata])
+        stream = await self._connection.open_stream([*head, ("te", "trailers"), _CONTENT_TYPE, *metadata])
         try:
-            yield Pipe(stream, answer)
+            yield MessageStream(stream, answer)
         finally:
-            await stream.give_up()
+            await stream.reset()
 
     async def call(self, path: str, request: Message, answer: type[A], metadata: Iterable[tuple[str, str]] = ()) -> A:
         """One message there, one back. Raises CallFailed, StreamLost."""
         async with self.open(path, answer, metadata) as pipe:
             await pipe.send(request)
             await pipe.end()
-            return await pipe.one()
+            return await pipe.receive_one()

@@ -28,7 +28,7 @@ from h2.events import (
 from h2.exceptions import ProtocolError
 from h2.settings import SettingCodes, Settings
 
-from worker.buildkit.frames import Frames
+from worker.buildkit.frames import FrameCoalescer
 
 Headers = list[tuple[str, str]]
 
@@ -37,63 +37,63 @@ class StreamLost(Exception):
     """The stream ended before its time: the peer gave it up, or is gone."""
 
 
-class Stream:
+class Http2Stream:
     """One request with its answer. `headers` are the request's at the server, the answer's at the client (once they are there)."""
 
-    def __init__(self, link: Link, number: int, headers: Headers) -> None:
-        self._link = link
-        self.number = number
+    def __init__(self, link: Http2Connection, number: int, headers: Headers) -> None:
+        self._connection = link
+        self.stream_id = number
         self.headers: dict[str, str] = {}
-        self._add(headers)
-        self.answered = False  # whether we have sent headers
+        self._add_headers(headers)
+        self.headers_sent = False  # whether we have sent headers
         self._data = bytearray()
-        self._news = asyncio.Event()
-        self._ended = False
-        self._lost = ""
+        self._changed = asyncio.Event()
+        self._peer_ended = False
+        self._lost_reason = ""
 
-    async def some(self) -> bytes:
+    async def read(self) -> bytes:
         """Whatever has arrived; b"" at the end. Raises StreamLost."""
         while not self._data:
-            if self._lost:
-                raise StreamLost(self._lost)
-            if self._ended:
+            if self._lost_reason:
+                raise StreamLost(self._lost_reason)
+            if self._peer_ended:
                 return b""
-            self._news.clear()
-            await self._news.wait()
+            self._changed.clear()
+            await self._changed.wait()
         data, self._data = bytes(self._data), bytearray()
-        await self._link.consumed(self.number, len(data))
+        await self._connection.mark_consumed(self.stream_id, len(data))
         return data
 
     async def send(self, data: bytes) -> None:
         """Waits while the peer takes no more. Raises StreamLost."""
-        await self._link.send_data(self, data)
+        await self._connection.send_data(self, data)
 
     async def send_headers(self, headers: Iterable[tuple[str, str]], *, end: bool = False) -> None:
-        await self._link.send_headers(self, list(headers), end=end)
+        await self._connection.send_headers(self, list(headers), end=end)
 
     async def end(self) -> None:
         """Nothing more will be sent."""
-        await self._link.end(self)
+        await self._connection.end_stream(self)
 
-    async def give_up(self) -> None:
+    async def reset(self) -> None:
         """Tell the peer that nobody reads or writes any more, unless both have ended."""
-        await self._link.give_up(self)
+        await self._connection.reset_stream(self)
 
-    def leave(self) -> None:
+    def detach(self) -> None:
         """Let the peer end it in its own time: what it still sends is dropped."""
-        self._link.forget(self)
+        self._connection.detach_stream(self)
 
     @property
-    def ended(self) -> bool:
+    def peer_ended(self) -> bool:
         """Whether the peer will send nothing more."""
-        return self._ended
+        return self._peer_ended
 
     @property
-    def lost(self) -> str:
+    def lost_reason(self) -> str:
         """Why it is lost; empty while it is not."""
-        return self._lost
+        return self._lost_reason
 
-    def _add(self, headers: Iterable[tuple[str, str]]) -> None:
+    def _add_headers(self, headers: Iterable[tuple[str, str]]) -> None:
         """Values of one name come together as HTTP has it, with commas."""
         for name, value in headers:
             self.headers[name] = f"{self.headers[name]},{value}" if name in self.headers else value
@@ -103,20 +103,20 @@ class Stream:
     ) -> None:
         """What the link heard."""
         self._data += data
-        self._add(headers)
-        self._ended |= ended
-        self._lost = self._lost or lost
-        self._news.set()
+        self._add_headers(headers)
+        self._peer_ended |= ended
+        self._lost_reason = self._lost_reason or lost
+        self._changed.set()
 
 
-_WINDOW = 1 << 20  # bytes that a stream's peer may send ahead
+_WINDOW_SIZE = 1 << 20  # bytes that a stream's peer may send ahead
 _MAX_STREAMS = 256  # of one peer at once
 # A client that walks a folder writes each file's description by itself. To take each as it comes would keep a processor busy, so after
 # so many reads without an answer, one of fewer bytes than this is followed by a pause of so many seconds.
-_TRICKLE, _LITTLE, _GATHER = 30, 16 << 10, 0.002
+_TRICKLE_READS, _SMALL_IO_SIZE, _BATCH_DELAY = 30, 16 << 10, 0.002
 
 
-class Wire(Protocol):
+class ByteTransport(Protocol):
     """The connection's bytes: worker.api.http.Hijacked."""
 
     async def read(self) -> bytes:
@@ -126,99 +126,101 @@ class Wire(Protocol):
         """Takes the bytes in at once, in the order of the calls, and waits while the peer is slow."""
 
 
-Serve = Callable[[Stream], Awaitable[None]]
+StreamHandler = Callable[[Http2Stream], Awaitable[None]]
 
 
-class Link:
+class Http2Connection:
     """`serve` answers the peer's requests; None makes us the client."""
 
-    def __init__(self, wire: Wire, serve: Serve | None = None) -> None:
-        self._wire = wire
-        self._serve = serve
-        self._frames = Frames(at_server=serve is not None)
-        self._streams: dict[int, Stream] = {}
+    def __init__(self, wire: ByteTransport, serve: StreamHandler | None = None) -> None:
+        self._transport = wire
+        self._handler = serve
+        self._coalescer = FrameCoalescer(at_server=serve is not None)
+        self._streams: dict[int, Http2Stream] = {}
         self._tasks: dict[int, asyncio.Task[None]] = {}
-        self._room = asyncio.Event()
-        self._over = ""
-        self._unanswered = 0  # reads since anything was sent
-        self._unsent = bytearray()
-        self._due = asyncio.Event()  # there is something in it
+        self._window_changed = asyncio.Event()
+        self._closed_reason = ""
+        self._reads_since_send = 0  # reads since anything was sent
+        self._send_buffer = bytearray()
+        self._has_output = asyncio.Event()  # there is something in it
 
     @cached_property
     def _h2(self) -> H2Connection:
         """Not before it is needed: buildx connects twice only to see whether it can."""
-        return _connection(client=self._serve is None)
+        return _create_h2(client=self._handler is None)
 
     async def run(self) -> None:
         """Until the peer is gone; then every stream is lost and every task of `serve` ended."""
         async with asyncio.TaskGroup() as group:
-            writing = group.create_task(self._write())
+            writing = group.create_task(self._write_loop())
             try:
-                if self._serve is None:  # a server waits for its client's first word
+                if self._handler is None:  # a server waits for its client's first word
                     await self._flush()
-                await self._read(group)
+                await self._read_loop(group)
             except (ConnectionError, ProtocolError):
                 pass  # no more to be had from this peer
             finally:
-                self._lose_all()
+                self._fail_all_streams()
                 for task in (writing, *self._tasks.values()):
                     task.cancel()
 
-    async def _read(self, group: asyncio.TaskGroup) -> None:
-        while data := await self._wire.read():
-            for event in self._h2.receive_data(self._frames.joined(data)):
-                self._take(event, group)
+    async def _read_loop(self, group: asyncio.TaskGroup) -> None:
+        while data := await self._transport.read():
+            for event in self._h2.receive_data(self._coalescer.coalesce(data)):
+                self._handle_event(event, group)
                 if isinstance(event, ConnectionTerminated):
                     return
             await self._flush()
-            self._unanswered += 1
-            if self._unanswered > _TRICKLE and len(data) < _LITTLE:
-                await asyncio.sleep(_GATHER)
+            self._reads_since_send += 1
+            if self._reads_since_send > _TRICKLE_READS and len(data) < _SMALL_IO_SIZE:
+                await asyncio.sleep(_BATCH_DELAY)
 
-    def _take(self, event: Event, group: asyncio.TaskGroup) -> None:
-        if isinstance(event, RequestReceived) and self._serve and event.stream_id and event.headers:
-            self._begin(Stream(self, event.stream_id, list(event.headers)), self._serve, group)  # type: ignore[arg-type]
+    def _handle_event(self, event: Event, group: asyncio.TaskGroup) -> None:
+        if isinstance(event, RequestReceived) and self._handler and event.stream_id and event.headers:
+            self._start_handler(Http2Stream(self, event.stream_id, list(event.headers)), self._handler, group)  # type: ignore[arg-type]
             return
-        self._room.set()  # a window may have grown, or who waits for one is lost
+        self._window_changed.set()  # a window may have grown, or who waits for one is lost
         stream = self._streams.get(getattr(event, "stream_id", None) or 0)
         if stream is None:
-            self._refund(event)
+            self._acknowledge_dropped(event)
         elif isinstance(event, DataReceived):
             stream.feed(event.data or b"")
-            self._acknowledge(stream.number, (event.flow_controlled_length or 0) - len(event.data or b""))  # padding
+            self._acknowledge(stream.stream_id, (event.flow_controlled_length or 0) - len(event.data or b""))  # padding
         elif isinstance(event, (ResponseReceived, TrailersReceived)):
             stream.feed(headers=list(event.headers or []))  # type: ignore[arg-type]
         elif isinstance(event, StreamEnded):
             stream.feed(ended=True)
         elif isinstance(event, StreamReset):
-            self._lose(stream)
+            self._on_stream_reset(stream)
 
-    def _begin(self, stream: Stream, serve: Serve, group: asyncio.TaskGroup) -> None:
-        self._streams[stream.number] = stream
-        self._tasks[stream.number] = group.create_task(self._handle(stream, serve), name=stream.headers[":path"])
+    def _start_handler(self, stream: Http2Stream, serve: StreamHandler, group: asyncio.TaskGroup) -> None:
+        self._streams[stream.stream_id] = stream
+        self._tasks[stream.stream_id] = group.create_task(
+            self._run_handler(stream, serve), name=stream.headers[":path"]
+        )
 
-    async def _handle(self, stream: Stream, serve: Serve) -> None:
+    async def _run_handler(self, stream: Http2Stream, serve: StreamHandler) -> None:
         try:
             await serve(stream)
         except* (StreamLost, ConnectionError, ProtocolError):
             pass  # nobody is there to be answered
         finally:
-            self._tasks.pop(stream.number, None)
-            await self.give_up(stream)
+            self._tasks.pop(stream.stream_id, None)
+            await self.reset_stream(stream)
 
-    def _lose(self, stream: Stream) -> None:
+    def _on_stream_reset(self, stream: Http2Stream) -> None:
         """The peer gave the stream up: its task ends where it stands."""
         stream.feed(lost="the other side gave it up")
-        if task := self._tasks.get(stream.number):
+        if task := self._tasks.get(stream.stream_id):
             task.cancel()
 
-    def _lose_all(self) -> None:
-        self._over = "the other side is gone"
+    def _fail_all_streams(self) -> None:
+        self._closed_reason = "the other side is gone"
         for stream in self._streams.values():
-            stream.feed(lost=self._over)
-        self._room.set()
+            stream.feed(lost=self._closed_reason)
+        self._window_changed.set()
 
-    def _refund(self, event: Event) -> None:
+    def _acknowledge_dropped(self, event: Event) -> None:
         """Bytes of a stream that nobody reads any more still count against the connection's window."""
         if isinstance(event, DataReceived) and event.stream_id:
             self._acknowledge(event.stream_id, event.flow_controlled_length or 0)
@@ -228,83 +230,83 @@ class Link:
             with contextlib.suppress(ProtocolError):  # the stream is over
                 self._h2.acknowledge_received_data(count, number)
 
-    async def consumed(self, number: int, count: int) -> None:
+    async def mark_consumed(self, number: int, count: int) -> None:
         self._acknowledge(number, count)
         await self._flush()
 
-    async def open(self, headers: Headers) -> Stream:
+    async def open_stream(self, headers: Headers) -> Http2Stream:
         """A new request. Raises StreamLost where the peer is gone."""
-        self._check(None)
-        stream = Stream(self, self._h2.get_next_available_stream_id(), [])
-        self._streams[stream.number] = stream
-        self._h2.send_headers(stream.number, headers)
+        self._raise_if_lost(None)
+        stream = Http2Stream(self, self._h2.get_next_available_stream_id(), [])
+        self._streams[stream.stream_id] = stream
+        self._h2.send_headers(stream.stream_id, headers)
         await self._flush()
         return stream
 
-    async def send_headers(self, stream: Stream, headers: Headers, *, end: bool) -> None:
-        self._check(stream)
-        stream.answered = True
-        self._h2.send_headers(stream.number, headers, end_stream=end)
+    async def send_headers(self, stream: Http2Stream, headers: Headers, *, end: bool) -> None:
+        self._raise_if_lost(stream)
+        stream.headers_sent = True
+        self._h2.send_headers(stream.stream_id, headers, end_stream=end)
         await self._flush()
 
-    async def send_data(self, stream: Stream, data: bytes) -> None:
+    async def send_data(self, stream: Http2Stream, data: bytes) -> None:
         view = memoryview(data)
         while view:
-            self._check(stream)
-            room = min(self._h2.local_flow_control_window(stream.number), self._h2.max_outbound_frame_size)
+            self._raise_if_lost(stream)
+            room = min(self._h2.local_flow_control_window(stream.stream_id), self._h2.max_outbound_frame_size)
             if room <= 0:
-                self._room.clear()
-                await self._room.wait()
+                self._window_changed.clear()
+                await self._window_changed.wait()
                 continue
-            self._h2.send_data(stream.number, bytes(view[:room]))
+            self._h2.send_data(stream.stream_id, bytes(view[:room]))
             view = view[room:]
             await self._flush()
 
-    async def end(self, stream: Stream) -> None:
-        self._check(stream)
-        self._h2.end_stream(stream.number)
+    async def end_stream(self, stream: Http2Stream) -> None:
+        self._raise_if_lost(stream)
+        self._h2.end_stream(stream.stream_id)
         await self._flush()
 
-    def forget(self, stream: Stream) -> bool:
+    def detach_stream(self, stream: Http2Stream) -> bool:
         """False where it was forgotten before."""
-        return self._streams.pop(stream.number, None) is not None
+        return self._streams.pop(stream.stream_id, None) is not None
 
-    async def give_up(self, stream: Stream) -> None:
-        if not self.forget(stream) or self._over or stream.lost:
+    async def reset_stream(self, stream: Http2Stream) -> None:
+        if not self.detach_stream(stream) or self._closed_reason or stream.lost_reason:
             return
         with contextlib.suppress(ProtocolError):  # both sides have ended it
-            self._h2.reset_stream(stream.number, ErrorCodes.CANCEL)
+            self._h2.reset_stream(stream.stream_id, ErrorCodes.CANCEL)
         with contextlib.suppress(ConnectionError):
             await self._flush()
 
-    def _check(self, stream: Stream | None) -> None:
-        if lost := self._over or (stream.lost if stream else ""):
+    def _raise_if_lost(self, stream: Http2Stream | None) -> None:
+        if lost := self._closed_reason or (stream.lost_reason if stream else ""):
             raise StreamLost(lost)
 
     async def _flush(self) -> None:
         """Small frames leave together, once all who are at work have said theirs: each write wakes the peer, and a call's answer alone
         is three frames. Who has much to say waits for the peer."""
         if data := self._h2.data_to_send():
-            self._unanswered = 0
-            self._unsent += data
-            if len(self._unsent) < _LITTLE:
-                self._due.set()
+            self._reads_since_send = 0
+            self._send_buffer += data
+            if len(self._send_buffer) < _SMALL_IO_SIZE:
+                self._has_output.set()
             else:
-                await self._send()
+                await self._send_buffered()
 
-    async def _write(self) -> None:
+    async def _write_loop(self) -> None:
         with contextlib.suppress(ConnectionError):  # who reads hears of it, too
-            while await self._due.wait():
-                await self._send()
+            while await self._has_output.wait():
+                await self._send_buffered()
 
-    async def _send(self) -> None:
-        data, self._unsent = bytes(self._unsent), bytearray()
-        self._due.clear()
+    async def _send_buffered(self) -> None:
+        data, self._send_buffer = bytes(self._send_buffer), bytearray()
+        self._has_output.clear()
         if data:
-            await self._wire.send(data)
+            await self._transport.send(data)
 
 
-def _connection(*, client: bool) -> H2Connection:
+def _create_h2(*, client: bool) -> H2Connection:
     """A server's headers are our own words, which h2 would take longer to look through than to send. A client's have users' text."""
     made = H2Connection(
         H2Configuration(
@@ -312,12 +314,12 @@ def _connection(*, client: bool) -> H2Connection:
         )
     )
     settings = {
-        SettingCodes.INITIAL_WINDOW_SIZE: _WINDOW,
+        SettingCodes.INITIAL_WINDOW_SIZE: _WINDOW_SIZE,
         SettingCodes.MAX_CONCURRENT_STREAMS: _MAX_STREAMS,
         SettingCodes.MAX_HEADER_LIST_SIZE: made.DEFAULT_MAX_HEADER_LIST_SIZE,
     }
     # In the first frame: a change would be another one, and its answer.
     made.local_settings = Settings(client, settings)
     made.initiate_connection()
-    made.increment_flow_control_window(4 * _WINDOW)
+    made.increment_flow_control_window(4 * _WINDOW_SIZE)
     return made

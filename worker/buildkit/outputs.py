@@ -9,25 +9,25 @@ from common.errors import InvalidArgument, NotFound
 from common.reference import parse_reference
 from worker.build.base import Builder
 from worker.buildkit.exports import Export
-from worker.buildkit.filesend import PATH, send_folder
-from worker.buildkit.grpc import Caller, CallFailed
+from worker.buildkit.filesend import FILE_SEND_PATH, send_directory
+from worker.buildkit.grpc import CallFailed, GrpcClient
 from worker.buildkit.http2 import StreamLost
-from worker.buildkit.jobs import Job
-from worker.buildkit.progress import Board
-from worker.buildkit.session import BuildSession, Sessions
+from worker.buildkit.jobs import BuildJob
+from worker.buildkit.progress import StatusBuffer
+from worker.buildkit.session import BuildSession, BuildSessions
 from worker.buildkit.session_messages import Bytes
-from worker.buildkit.steps import step_of, told
+from worker.buildkit.steps import make_step, report_step
 from worker.images.jobs import stream_job
 
-_PIECE = 1 << 20
+_CHUNK_SIZE = 1 << 20
 
 
-class Outputs:
-    def __init__(self, builder: Builder, sessions: Sessions) -> None:
+class ResultExporter:
+    def __init__(self, builder: Builder, sessions: BuildSessions) -> None:
         self._builder = builder
         self._sessions = sessions
 
-    async def hand_out(self, job: Job, image: str) -> dict[str, str]:
+    async def export_result(self, job: BuildJob, image: str) -> dict[str, str]:
         """What the client is told of the result, once it has all it asked for. Raises ShoalError."""
         if not image:
             if job.exports:
@@ -36,32 +36,32 @@ class Outputs:
         for export in job.exports:
             if export.kind != "moby":
                 session = await self._sessions.get(job.request.session)
-                await send_files(session, job.board, self._builder, export, image)
+                await send_files(session, job.progress, self._builder, export, image)
         answer = {"containerimage.digest": image, "containerimage.config.digest": image}
         if job.tags:
-            answer["image.name"] = ",".join(str(parse_reference(tag).tagged()) for tag in job.tags)
+            answer["image.name"] = ",".join(str(parse_reference(tag).with_default_tag()) for tag in job.tags)
         return answer
 
 
-async def send_files(session: BuildSession, board: Board, builder: Builder, export: Export, image: str) -> None:
+async def send_files(session: BuildSession, board: StatusBuffer, builder: Builder, export: Export, image: str) -> None:
     """Raises InvalidArgument where the client does not take them."""
-    step = step_of("exporting to client tarball" if export.kind == "tar" else "exporting to client directory")
-    async with told(board, step), builder.files(image) as folder:
+    step = make_step("exporting to client tarball" if export.kind == "tar" else "exporting to client directory")
+    async with report_step(board, step), builder.mount_image(image) as folder:
         try:
             if export.kind == "tar":
-                await _send_archive(session.caller, folder)
+                await _send_archive(session.grpc_client, folder)
             else:
-                await send_folder(session.caller, folder)
+                await send_directory(session.grpc_client, folder)
         except (CallFailed, StreamLost, OSError) as error:
             raise InvalidArgument(f"the client did not take the build's output: {error}") from None
 
 
-async def _send_archive(caller: Caller, folder: Path) -> None:
-    async with caller.open(PATH, Bytes) as pipe, stream_job("export", root=str(folder)) as (_, chunks):
+async def _send_archive(caller: GrpcClient, folder: Path) -> None:
+    async with caller.open(FILE_SEND_PATH, Bytes) as pipe, stream_job("export", root=str(folder)) as (_, chunks):
         async with aclosing(chunks):
             async for chunk in chunks:
-                for start in range(0, len(chunk), _PIECE):
-                    await pipe.send(Bytes(data=chunk[start : start + _PIECE]))
+                for start in range(0, len(chunk), _CHUNK_SIZE):
+                    await pipe.send(Bytes(data=chunk[start : start + _CHUNK_SIZE]))
         await pipe.end()
         while await pipe.receive():
             pass

@@ -8,8 +8,8 @@ from contextlib import suppress
 
 from common.errors import InvalidArgument, Unavailable
 from common.rendezvous import Rendezvous
-from worker.buildkit.grpc import NOT_FOUND, UNIMPLEMENTED, Caller, CallFailed, Pipe
-from worker.buildkit.http2 import Link, StreamLost, Wire
+from worker.buildkit.grpc import NOT_FOUND, UNIMPLEMENTED, CallFailed, GrpcClient, MessageStream
+from worker.buildkit.http2 import ByteTransport, Http2Connection, StreamLost
 from worker.buildkit.session_messages import (
     Bytes,
     CheckAgentRequest,
@@ -19,25 +19,25 @@ from worker.buildkit.session_messages import (
     SecretRequest,
     SecretResponse,
 )
-from worker.distribution.credentials import NOBODY, Credentials
+from worker.distribution.credentials import ANONYMOUS, Credentials
 
-_PIECE = 32 << 10  # bytes of a message to an SSH agent
-_SSH = "/moby.sshforward.v1.SSH/"
+_CHUNK_SIZE = 32 << 10  # bytes of a message to an SSH agent
+_SSH_SERVICE_PATH = "/moby.sshforward.v1.SSH/"
 _HUB_HOST = "registry-1.docker.io"  # by which clients know the account of docker.io
 
 
 class BuildSession:
     """One client's. Implements worker.build.base.BuildClient. Methods raise InvalidArgument where the client fails or is gone."""
 
-    def __init__(self, caller: Caller, shared_key: str = "") -> None:
+    def __init__(self, caller: GrpcClient, shared_key: str = "") -> None:
         """`shared_key` names the client's directories: another session of the same key has the same ones."""
-        self.caller = caller
+        self.grpc_client = caller
         self.shared_key = shared_key
 
-    async def secret(self, id: str) -> bytes | None:
+    async def get_secret(self, id: str) -> bytes | None:
         try:
             path = "/moby.buildkit.secrets.v1.Secrets/GetSecret"
-            return (await self.caller.call(path, SecretRequest(id=id), SecretResponse)).data
+            return (await self.grpc_client.call(path, SecretRequest(id=id), SecretResponse)).data
         except CallFailed as failed:
             if failed.code in (NOT_FOUND, UNIMPLEMENTED):
                 return None
@@ -45,31 +45,33 @@ class BuildSession:
         except StreamLost as lost:
             raise InvalidArgument(f"the client could not give the secret {id!r}: {lost}") from None
 
-    async def credentials(self, registry: str) -> Credentials:
+    async def get_credentials(self, registry: str) -> Credentials:
         """An identity token comes as a secret without a name."""
         host = _HUB_HOST if registry == "docker.io" else registry
         try:
             path = "/moby.filesync.v1.Auth/Credentials"
-            found = await self.caller.call(path, CredentialsRequest(host=host), CredentialsResponse)
+            found = await self.grpc_client.call(path, CredentialsRequest(host=host), CredentialsResponse)
         except (CallFailed, StreamLost):
-            return NOBODY
+            return ANONYMOUS
         if not found.username:
-            return Credentials(identity_token=found.secret) if found.secret else NOBODY
+            return Credentials(identity_token=found.secret) if found.secret else ANONYMOUS
         return Credentials(username=found.username, password=found.secret, server_address=registry)
 
-    async def has_agent(self, id: str) -> bool:
+    async def has_ssh_agent(self, id: str) -> bool:
         try:
-            await self.caller.call(f"{_SSH}CheckAgent", CheckAgentRequest(id=id), CheckAgentResponse)
+            await self.grpc_client.call(f"{_SSH_SERVICE_PATH}CheckAgent", CheckAgentRequest(id=id), CheckAgentResponse)
         except CallFailed:
             return False
         except StreamLost as lost:
             raise InvalidArgument(f"the client could not say whether it has the SSH agent {id!r}: {lost}") from None
         return True
 
-    async def talk_to_agent(self, id: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def forward_ssh_agent(self, id: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with suppress(CallFailed, StreamLost, ConnectionError):
-            async with self.caller.open(f"{_SSH}ForwardAgent", Bytes, [("buildkit.ssh.id", id)]) as pipe:
-                asking = asyncio.create_task(_ask(reader, pipe))
+            async with self.grpc_client.open(
+                f"{_SSH_SERVICE_PATH}ForwardAgent", Bytes, [("buildkit.ssh.id", id)]
+            ) as pipe:
+                asking = asyncio.create_task(_forward_requests(reader, pipe))
                 try:
                     while answers := await pipe.receive():
                         writer.writelines(answer.data for answer in answers)
@@ -78,10 +80,10 @@ class BuildSession:
                     asking.cancel()
                     await asyncio.wait([asking])
 
-    async def upload(self, path: str) -> AsyncGenerator[bytes, None]:
+    async def read_upload(self, path: str) -> AsyncGenerator[bytes, None]:
         """What the client offers under this path: an archive that it read from its standard input."""
         try:
-            async with self.caller.open("/moby.upload.v1.Upload/Pull", Bytes, [("urlpath", path)]) as pipe:
+            async with self.grpc_client.open("/moby.upload.v1.Upload/Pull", Bytes, [("urlpath", path)]) as pipe:
                 await pipe.end()
                 while pieces := await pipe.receive():
                     for piece in pieces:
@@ -90,50 +92,50 @@ class BuildSession:
             raise InvalidArgument(f"the client's upload broke off: {error}") from None
 
 
-async def _ask(reader: asyncio.StreamReader, pipe: Pipe[Bytes, Bytes]) -> None:
+async def _forward_requests(reader: asyncio.StreamReader, pipe: MessageStream[Bytes, Bytes]) -> None:
     with suppress(StreamLost, ConnectionError):
-        while data := await reader.read(_PIECE):
+        while data := await reader.read(_CHUNK_SIZE):
             await pipe.send(Bytes(data=data))
         await pipe.end()
 
 
-class Tunnel:
+class GrpcTunnel:
     """A session inside of a call: the connection's bytes as messages. Implements Wire."""
 
-    def __init__(self, pipe: Pipe[Bytes, Bytes]) -> None:
-        self._pipe = pipe
-        self._order = asyncio.Lock()
+    def __init__(self, pipe: MessageStream[Bytes, Bytes]) -> None:
+        self._stream = pipe
+        self._send_lock = asyncio.Lock()
 
     async def read(self) -> bytes:
         with suppress(CallFailed, StreamLost):
-            while pieces := await self._pipe.receive():
+            while pieces := await self._stream.receive():
                 if data := b"".join(piece.data for piece in pieces):
                     return data
         return b""
 
     async def send(self, data: bytes) -> None:
-        async with self._order:
+        async with self._send_lock:
             try:
-                await self._pipe.send(Bytes(data=data))
+                await self._stream.send(Bytes(data=data))
             except StreamLost as lost:
                 raise ConnectionResetError(str(lost)) from None
 
 
-class Sessions:
+class BuildSessions:
     """Those that are connected now, by the ids that clients choose."""
 
     def __init__(self) -> None:
-        self._present: Rendezvous[BuildSession] = Rendezvous()
+        self._connected: Rendezvous[BuildSession] = Rendezvous()
 
-    async def serve(self, id: str, wire: Wire, shared_key: str = "") -> None:
+    async def serve(self, id: str, wire: ByteTransport, shared_key: str = "") -> None:
         """Until the client closes it."""
-        link = Link(wire)
-        with self._present.offer(id, BuildSession(Caller(link), shared_key)):
+        link = Http2Connection(wire)
+        with self._connected.offer(id, BuildSession(GrpcClient(link), shared_key)):
             await link.run()
 
     async def get(self, id: str) -> BuildSession:
         """It may come a moment after who asks for it. Raises Unavailable."""
         try:
-            return await self._present.get(id)
+            return await self._connected.get(id)
         except TimeoutError:
             raise Unavailable(f"the client's session {id!r} did not come: its files cannot be had") from None

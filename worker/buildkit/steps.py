@@ -8,17 +8,17 @@ from contextlib import asynccontextmanager
 from datetime import UTC, datetime
 
 from common.errors import ShoalError
-from common.masking import masked
-from worker.build.base import Done, Failed, Progress, Started, Step
+from common.masking import mask_credentials
+from worker.build.base import BuildStep, Done, Failed, ProgressCallback, Started
 
 
-def step_of(text: str) -> Step:
-    text = masked(text)
-    return Step(id=f"sha256:{hashlib.sha256(text.encode('utf-8', 'surrogateescape')).hexdigest()}", text=text)
+def make_step(text: str) -> BuildStep:
+    text = mask_credentials(text)
+    return BuildStep(id=f"sha256:{hashlib.sha256(text.encode('utf-8', 'surrogateescape')).hexdigest()}", text=text)
 
 
 @asynccontextmanager
-async def told(progress: Progress, step: Step) -> AsyncIterator[None]:
+async def report_step(progress: ProgressCallback, step: BuildStep) -> AsyncIterator[None]:
     """Tell of the step's start, and of its end or failure. A cancelled one says nothing more."""
     progress(Started(step=step, at=datetime.now(UTC)))
     try:

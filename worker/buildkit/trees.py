@@ -6,18 +6,18 @@ import os
 from pathlib import Path
 
 from common.errors import NotFound, TooLarge
-from worker.buildkit.filesend import stat_of
+from worker.buildkit.filesend import to_fsutil_stat
 from worker.buildkit.session_messages import Stat
 from worker.runtime.syscalls import open_in_root
 
-_MOST = 8 << 20  # bytes in one answer
+_MAX_READ_SIZE = 8 << 20  # bytes in one answer
 
 
 def stat_file(folder: Path, path: str) -> Stat:
     """Raises NotFound."""
     file = _open(folder, path, os.O_PATH)
     try:
-        return stat_of(os.fstat(file), os.path.basename(path))
+        return to_fsutil_stat(os.fstat(file), os.path.basename(path))
     finally:
         os.close(file)
 
@@ -26,9 +26,9 @@ def read_file(folder: Path, path: str, offset: int, length: int) -> bytes:
     """`length` 0: to the end. Raises NotFound, TooLarge."""
     with open(_open(folder, path, os.O_RDONLY | os.O_NONBLOCK), "rb") as file:
         file.seek(offset)
-        data = file.read(length if 0 < length <= _MOST else _MOST + 1)
-    if len(data) > _MOST:
-        raise TooLarge(f"{path} is larger than {_MOST} bytes")
+        data = file.read(length if 0 < length <= _MAX_READ_SIZE else _MAX_READ_SIZE + 1)
+    if len(data) > _MAX_READ_SIZE:
+        raise TooLarge(f"{path} is larger than {_MAX_READ_SIZE} bytes")
     return data
 
 

@@ -15,23 +15,23 @@ from pathlib import Path
 from typing import NamedTuple
 
 from common import inotify, kernel_limits, needs
-from common.checkup import ERROR, MEMBERSHIP, REPAIRED, WARNING, Finding, ending
+from common.checkup import ERROR, MEMBERSHIP, REPAIRED, WARNING, Finding, expiry_findings
 from common.identity import Identity
 from common.identity.certificate import Certificate
 from common.settings import Settings
 from worker.checkup import reaching
-from worker.membership.own_certificates import own_certificates
+from worker.membership.own_certificates import collect_node_certificates
 from worker.network.kernel import links
 from worker.node import host
-from worker.runtime.cgroups import hierarchies
+from worker.runtime.cgroups import cgroup_hierarchies
 
 _TIME_ERROR = 5  # adjtimex(2): the clock is not synchronised
-_SPARE = 0.1  # of a disk, as packaging/monitoring has it
-_FEW = 5  # inotify instances that should be free
+_MIN_FREE_DISK_RATIO = 0.1  # of a disk, as packaging/monitoring has it
+_MIN_FREE_INOTIFY_INSTANCES = 5  # inotify instances that should be free
 _PROC = Path("/proc")
 
 
-class Ward(NamedTuple):
+class CheckContext(NamedTuple):
     """The node that is looked at. `trouble`: what keeps it from its place in the cluster; `served`: certificates by the setting that
     names their file. `repair`: put right what can safely be."""
 
@@ -42,79 +42,79 @@ class Ward(NamedTuple):
     repair: bool = False
 
 
-Check = Callable[[Ward], Iterable[Finding]]
+Check = Callable[[CheckContext], Iterable[Finding]]
 
 
-def membership(ward: Ward) -> Iterator[Finding]:
+def membership(ward: CheckContext) -> Iterator[Finding]:
     if ward.trouble:
         yield Finding(level=ERROR, topic=MEMBERSHIP, text=ward.trouble)  # these sentences say what to do
 
 
-def disk(ward: Ward) -> Iterator[Finding]:
+def disk(ward: CheckContext) -> Iterator[Finding]:
     devices = {folder.stat().st_dev: folder for folder in (ward.settings.state, ward.settings.root)}
     for folder in devices.values():
-        yield from space(folder, os.statvfs(folder))
+        yield from check_free_space(folder, os.statvfs(folder))
 
 
-def space(folder: Path, found: os.statvfs_result) -> Iterator[Finding]:
+def check_free_space(folder: Path, found: os.statvfs_result) -> Iterator[Finding]:
     step = "`shoal system df` shows what takes the space, `shoal system prune` removes what nothing uses"
     kinds = (("space", found.f_bavail, found.f_blocks), ("inodes", found.f_favail, found.f_files))
     for what, free, whole in kinds:  # some file systems count no inodes
-        if free < whole * _SPARE:
-            level = ERROR if free < whole * _SPARE / 10 else WARNING
+        if free < whole * _MIN_FREE_DISK_RATIO:
+            level = ERROR if free < whole * _MIN_FREE_DISK_RATIO / 10 else WARNING
             text = f"only {free / whole:.1%} of the {what} on the disk of {folder} is free: pulls and containers' writes will fail"
             yield Finding(level=level, topic="disk", text=text, next=step)
 
 
-def clock(_: Ward) -> Iterator[Finding]:
+def clock(_: CheckContext) -> Iterator[Finding]:
     libc = ctypes.CDLL(None, use_errno=True)
     state = libc.adjtimex(ctypes.create_string_buffer(512))  # struct timex, all zero: only read
     if state < 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
-    yield from synchronised(state)
+    yield from check_clock_state(state)
 
 
-def synchronised(state: int) -> Iterator[Finding]:
+def check_clock_state(state: int) -> Iterator[Finding]:
     if state == _TIME_ERROR:
         text = "no time server sets the clock of this machine: certificates and logs need the right time"
         yield Finding(level=WARNING, topic="clock", text=text, next="`timedatectl set-ntp true`, or install chrony")
 
 
-def certificates(ward: Ward) -> Iterator[Finding]:
+def certificates(ward: CheckContext) -> Iterator[Finding]:
     now = time.time()
-    if own := own_certificates(ward.identity, None).get("node"):
+    if own := collect_node_certificates(ward.identity, None).get("node"):
         step = "it should have been renewed by itself: `journalctl -u shoald` on this node says why it was not"
-        yield from ending("this node", own, now, step)
+        yield from expiry_findings("this node", own, now, step)
     for flag, certificate in ward.served.items():
-        yield from ending(f"--{flag}", certificate, now, "replace that file and restart shoald")
+        yield from expiry_findings(f"--{flag}", certificate, now, "replace that file and restart shoald")
 
 
-def programs(ward: Ward) -> Iterator[Finding]:
-    for need in needs.missing(ward.settings):
+def programs(ward: CheckContext) -> Iterator[Finding]:
+    for need in needs.missing_requirements(ward.settings):
         text = f"this machine lacks {need.name}: {need.purpose}"
         level = ERROR if need.vital else WARNING
         yield Finding(level=level, topic="programs", text=text, next="`shoald setup --yes` installs it")
 
 
-def cgroups(_: Ward) -> Iterator[Finding]:
-    yield from limits(host.limits_of(hierarchies()))
+def cgroups(_: CheckContext) -> Iterator[Finding]:
+    yield from check_cgroup_limits(host.supported_limits(cgroup_hierarchies()))
 
 
-def limits(kept: Mapping[str, bool]) -> Iterator[Finding]:
-    if lacking := [what for fact, what in host.LIMITS.items() if not kept[fact]]:
+def check_cgroup_limits(kept: Mapping[str, bool]) -> Iterator[Finding]:
+    if lacking := [what for fact, what in host.LIMIT_DESCRIPTIONS.items() if not kept[fact]]:
         text = f"the kernel's control groups lack {', '.join(lacking)}: containers may take more than they are allowed"
         step = "start the kernel with `cgroup_enable=memory swapaccount=1`"
         yield Finding(level=WARNING, topic="cgroups", text=text, next=step)
 
 
-def kernel(_: Ward) -> Iterator[Finding]:
+def kernel(_: CheckContext) -> Iterator[Finding]:
     folder = Path("/lib/modules")
     loaded = _PROC / "modules"
     if loaded.exists() and loaded.read_text() and folder.is_dir():  # some kernels come with all that they need
-        yield from modules(platform.release(), os.listdir(folder))
+        yield from check_kernel_modules(platform.release(), os.listdir(folder))
 
 
-def modules(release: str, installed: Iterable[str]) -> Iterator[Finding]:
+def check_kernel_modules(release: str, installed: Iterable[str]) -> Iterator[Finding]:
     """An upgrade takes the modules of the kernel that still runs away."""
     if (others := [*installed]) and release not in others:
         text = (
@@ -123,88 +123,88 @@ def modules(release: str, installed: Iterable[str]) -> Iterator[Finding]:
         yield Finding(level=WARNING, topic="kernel", text=text, next="restart the machine: it has another kernel")
 
 
-def processes(_: Ward) -> Iterator[Finding]:
+def processes(_: CheckContext) -> Iterator[Finding]:
     running = int((_PROC / "loadavg").read_text().split()[3].partition("/")[2])
     allowed = (int((_PROC / "sys/kernel" / name).read_text()) for name in ("pid_max", "threads-max"))
-    yield from threads(running, min(allowed))
+    yield from check_thread_count(running, min(allowed))
 
 
-def threads(running: int, allowed: int) -> Iterator[Finding]:
+def check_thread_count(running: int, allowed: int) -> Iterator[Finding]:
     if running > 0.9 * allowed:
         text = f"{running} of at most {allowed} threads run on this machine: new processes will fail"
         step = "`shoal stats` shows the containers' processes (PIDS); `--pids-limit` bounds them"
         yield Finding(level=ERROR, topic="processes", text=text, next=step)
 
 
-def forwarding(ward: Ward) -> Iterator[Finding]:
+def forwarding(ward: CheckContext) -> Iterator[Finding]:
     """The daemon sets this at its start; other programs that load all settings anew may undo it."""
-    wrong = [name for name, wanted in links.FORWARDING.items() if _differs(_PROC / "sys" / name, wanted)]
+    wrong = [name for name, wanted in links.FORWARDING_SYSCTLS.items() if _sysctl_differs(_PROC / "sys" / name, wanted)]
     if wrong and ward.repair:
-        links.prepare_host(ipv6=False)
-    yield from settings_changed(wrong, repaired=ward.repair)
+        links.enable_forwarding(ipv6=False)
+    yield from changed_sysctl_findings(wrong, repaired=ward.repair)
 
 
-def _differs(path: Path, wanted: str) -> bool:
+def _sysctl_differs(path: Path, wanted: str) -> bool:
     return path.exists() and path.read_text().strip() != wanted
 
 
-def settings_changed(names: Iterable[str], *, repaired: bool) -> Iterator[Finding]:
+def changed_sysctl_findings(names: Iterable[str], *, repaired: bool) -> Iterator[Finding]:
     for name in names:
-        setting, wanted = name.replace("/", "."), links.FORWARDING[name]
+        setting, wanted = name.replace("/", "."), links.FORWARDING_SYSCTLS[name]
         text = f"the kernel's setting {setting} is not {wanted} any more, as containers' networks need it"
         step = "" if repaired else f"`shoal doctor --repair`; to keep it, {setting}={wanted} in a file in /etc/sysctl.d"
         yield Finding(level=REPAIRED if repaired else ERROR, topic="forwarding", text=text, next=step)
 
 
-def managers(ward: Ward) -> Iterator[Finding]:
+def managers(ward: CheckContext) -> Iterator[Finding]:
     own = ward.identity
-    yield from reaching.managers(address for address in own.managers if address != own.advertise)
+    yield from reaching.check_managers(address for address in own.managers if address != own.advertise)
 
 
-def registry(ward: Ward) -> Iterator[Finding]:
-    yield from reaching.registries(ward.settings)
+def registry(ward: CheckContext) -> Iterator[Finding]:
+    yield from reaching.check_registries(ward.settings)
 
 
-def connections(_: Ward) -> Iterator[Finding]:
+def connections(_: CheckContext) -> Iterator[Finding]:
     folder = _PROC / "sys/net/netfilter"
     if (folder / "nf_conntrack_count").exists():
         open_, most = (int((folder / f"nf_conntrack_{name}").read_text()) for name in ("count", "max"))
-        yield from tracked(open_, most)
+        yield from check_conntrack_usage(open_, most)
 
 
-def tracked(open_: int, most: int) -> Iterator[Finding]:
+def check_conntrack_usage(open_: int, most: int) -> Iterator[Finding]:
     if most and open_ > 0.9 * most:
         text = f"the kernel follows {open_} connections, and {most} is its limit: new ones will fail"
         step = f"`sysctl net.netfilter.nf_conntrack_max={2 * most}`"
         yield Finding(level=ERROR, topic="connections", text=text, next=step)
 
 
-def watchers(_: Ward) -> Iterator[Finding]:
+def watchers(_: CheckContext) -> Iterator[Finding]:
     """Tried with a few: whose they are, the kernel tells nobody."""
     with ExitStack() as stack:
         try:
-            for _number in range(_FEW):
+            for _number in range(_MIN_FREE_INOTIFY_INSTANCES):
                 stack.callback(os.close, inotify.open_instance())
         except OSError:
             text = (
-                f"root's programs, those in containers included, watch files by nearly all of the {kernel_limits.WATCHERS.present} "
+                f"root's programs, those in containers included, watch files by nearly all of the {kernel_limits.INOTIFY_INSTANCES.current_value} "
                 "inotify instances that the kernel gives them: the next ones will fail, and so will shoald when it starts again"
             )
-            yield Finding(level=ERROR, topic="watchers", text=text, next=kernel_limits.WATCHERS.remedy())
+            yield Finding(level=ERROR, topic="watchers", text=text, next=kernel_limits.INOTIFY_INSTANCES.remedy())
 
 
-def neighbours(_: Ward) -> Iterator[Finding]:
-    for (version, limit), name in zip(kernel_limits.NEIGHBOURS.items(), ("arp_cache", "ndisc_cache"), strict=True):
+def neighbours(_: CheckContext) -> Iterator[Finding]:
+    for (version, limit), name in zip(kernel_limits.NEIGHBOR_LIMITS.items(), ("arp_cache", "ndisc_cache"), strict=True):
         statistics = _PROC / "net/stat" / name
         if statistics.exists() and limit.path.exists():  # other namespaces than the machine's own do not have them
-            yield from overflown(version, limit, statistics.read_text())
+            yield from check_neighbor_overflow(version, limit, statistics.read_text())
 
 
-def overflown(version: str, limit: kernel_limits.Limit, statistics: str) -> Iterator[Finding]:
+def check_neighbor_overflow(version: str, limit: kernel_limits.KernelLimit, statistics: str) -> Iterator[Finding]:
     """One line for each processor, in hexadecimal. Some entries do not count: only an overflow says that the table is full."""
     names, *lines = (line.split() for line in statistics.splitlines())
     entries, overflows = ([int(line[names.index(name)], 16) for line in lines] for name in ("entries", "table_fulls"))
-    if sum(overflows) and entries[0] > 0.9 * limit.present:
+    if sum(overflows) and entries[0] > 0.9 * limit.current_value:
         text = (
             f"the kernel's table of {version} neighbours, one for all containers, is full with {entries[0]} entries: "
             "containers do not always reach one another"
@@ -212,13 +212,13 @@ def overflown(version: str, limit: kernel_limits.Limit, statistics: str) -> Iter
         yield Finding(level=ERROR, topic="neighbours", text=text, next=limit.remedy())
 
 
-def memory(_: Ward) -> Iterator[Finding]:
+def memory(_: CheckContext) -> Iterator[Finding]:
     lines = (line.split() for line in (_PROC / "meminfo").read_text().splitlines())
     found = {name.rstrip(":"): int(kilobytes) for name, kilobytes, *_ in lines}
-    yield from available(found["MemAvailable"], found["MemTotal"])
+    yield from check_available_memory(found["MemAvailable"], found["MemTotal"])
 
 
-def available(free: int, whole: int) -> Iterator[Finding]:
+def check_available_memory(free: int, whole: int) -> Iterator[Finding]:
     if free < whole * 0.05:
         text = f"only {free / whole:.1%} of this machine's memory is available: the kernel may soon kill processes"
         step = "`shoal stats` shows what containers take; `--memory` bounds them"

@@ -10,17 +10,17 @@ from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import Future
 from functools import partial
 
-from common.aside import aside
-from common.checkup import Finding, findings, undone
+from common.aside import run_in_daemon_thread
+from common.checkup import Finding, check_failed_finding, run_check
 from common.settings import Settings
-from worker.checkup.checks import CHECKS, Check, Ward
+from worker.checkup.checks import CHECKS, Check, CheckContext
 from worker.membership.membership import Membership
-from worker.membership.own_certificates import served
+from worker.membership.own_certificates import load_server_certificate
 
-LIMIT = 5.0  # seconds for each
+CHECK_TIMEOUT = 5.0  # seconds for each
 
 
-class Checkup:
+class NodeChecker:
     def __init__(
         self,
         settings: Settings,
@@ -32,34 +32,40 @@ class Checkup:
         self._settings = settings
         self._membership = membership
         self._checks = checks
-        self._more = more
+        self._extra_findings = more
         files = {
             "tls-cert": settings.tls_cert,
             "registry-cert": settings.registry_cert,
             "store-cert": settings.store_cert,
         }
-        self._served = {flag: found for flag, path in files.items() if (found := served(path))}
-        self._open: dict[tuple[Check, bool], Future[list[Finding]]] = {}
+        self._server_certificates = {
+            flag: found for flag, path in files.items() if (found := load_server_certificate(path))
+        }
+        self._running_checks: dict[tuple[Check, bool], Future[list[Finding]]] = {}
 
     @property
     def node_id(self) -> str:
         return self._membership.node_id
 
     @property
-    def is_out(self) -> bool:
+    def is_refused(self) -> bool:
         """Whether the managers do not take this node in: what its own one knows is of the time before."""
         return self._membership.is_refused
 
-    async def examine(self, repair: bool) -> list[Finding]:
+    async def run_checks(self, repair: bool) -> list[Finding]:
         member = self._membership
-        ward = Ward(self._settings, member.identity, member.trouble, self._served, repair)
-        found = await asyncio.gather(*(self._look(check, ward) for check in self._checks))
-        return [*(finding for told in found for finding in told), *self._more()]
+        ward = CheckContext(self._settings, member.identity, member.error, self._server_certificates, repair)
+        found = await asyncio.gather(*(self._run_check(check, ward) for check in self._checks))
+        return [*(finding for told in found for finding in told), *self._extra_findings()]
 
-    async def _look(self, check: Check, ward: Ward) -> list[Finding]:
+    async def _run_check(self, check: Check, ward: CheckContext) -> list[Finding]:
         """Who asks while the check is under way gets the same answer."""
         asked = (check, ward.repair)
-        if asked not in self._open or self._open[asked].done():
-            self._open[asked] = aside(partial(findings, check, ward), "checkup")
-        done, _ = await asyncio.wait({asyncio.wrap_future(self._open[asked])}, timeout=LIMIT)
-        return done.pop().result() if done else [undone(check.__name__, f"it took longer than {LIMIT:.0f} seconds")]
+        if asked not in self._running_checks or self._running_checks[asked].done():
+            self._running_checks[asked] = run_in_daemon_thread(partial(run_check, check, ward), "checkup")
+        done, _ = await asyncio.wait({asyncio.wrap_future(self._running_checks[asked])}, timeout=CHECK_TIMEOUT)
+        return (
+            done.pop().result()
+            if done
+            else [check_failed_finding(check.__name__, f"it took longer than {CHECK_TIMEOUT:.0f} seconds")]
+        )

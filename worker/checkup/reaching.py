@@ -9,53 +9,53 @@ from concurrent.futures import ThreadPoolExecutor
 from yarl import URL
 
 from common.checkup import WARNING, Finding
-from common.registry_address import mirrors
+from common.registry_address import parse_mirrors
 from common.settings import Settings
-from worker.membership.addresses import split
-from worker.node.proxies import proxy
+from worker.membership.addresses import split_host_port
+from worker.node.proxies import proxy_for_url
 
-CONNECT = 2.0  # seconds
-_AT_ONCE = 10
+CONNECT_TIMEOUT = 2.0  # seconds
+_MAX_CONCURRENT_PROBES = 10
 Address = tuple[str, int]
 
 
-def unreached(addresses: Iterable[Address]) -> dict[Address, str]:
+def find_unreachable(addresses: Iterable[Address]) -> dict[Address, str]:
     """Those that take no connection, and why."""
     wanted = list(dict.fromkeys(addresses))
-    with ThreadPoolExecutor(_AT_ONCE) as pool:
-        reasons = [*pool.map(_refusal, wanted)]
+    with ThreadPoolExecutor(_MAX_CONCURRENT_PROBES) as pool:
+        reasons = [*pool.map(_connect_error, wanted)]
     return {address: reason for address, reason in zip(wanted, reasons, strict=True) if reason}
 
 
-def _refusal(address: Address) -> str:
+def _connect_error(address: Address) -> str:
     try:
-        socket.create_connection(address, CONNECT).close()
+        socket.create_connection(address, CONNECT_TIMEOUT).close()
     except (OSError, UnicodeError) as error:
         return getattr(error, "strerror", "") or str(error)
     return ""
 
 
-def managers(addresses: Iterable[str]) -> Iterator[Finding]:
-    for (host, port), reason in unreached(map(split, addresses)).items():
+def check_managers(addresses: Iterable[str]) -> Iterator[Finding]:
+    for (host, port), reason in find_unreachable(map(split_host_port, addresses)).items():
         text = f"no connection to the manager at {host}, port {port}: {reason}"
         step = f"if that manager runs, a firewall is in between: open port {port}/TCP of managers for all nodes"
         yield Finding(level=WARNING, topic="ports", text=text, next=step)
 
 
-def registries(settings: Settings) -> Iterator[Finding]:
+def check_registries(settings: Settings) -> Iterator[Finding]:
     """Mirrors and caches. Behind a proxy nothing can be said of them."""
-    urls = [url for url in _registries(settings) if url.host and proxy(url) is None]
-    for (host, port), reason in unreached((url.host or "", url.port or 443) for url in urls).items():
+    urls = [url for url in _registry_urls(settings) if url.host and proxy_for_url(url) is None]
+    for (host, port), reason in find_unreachable((url.host or "", url.port or 443) for url in urls).items():
         text = f"no connection to the registry {host}, port {port}, which the settings name: {reason}"
         step = "`--registry-mirrors` and `--registry-caches` name them; a proxy is set by HTTPS_PROXY"
         yield Finding(level=WARNING, topic="registry", text=text, next=step)
 
 
-def _registries(settings: Settings) -> Iterator[URL]:
-    from worker.distribution.endpoints import host_of  # a node that pulls nothing does without it
+def _registry_urls(settings: Settings) -> Iterator[URL]:
+    from worker.distribution.endpoints import registry_host  # a node that pulls nothing does without it
 
-    for _, mirror in mirrors(settings.registry_mirrors):
+    for _, mirror in parse_mirrors(settings.registry_mirrors):
         yield URL(mirror)
     for text in settings.registry_caches:
         name, _, url = text.partition("=")
-        yield URL(url or f"https://{host_of(name)}")
+        yield URL(url or f"https://{registry_host(name)}")

@@ -17,78 +17,81 @@ from typing import Any
 
 from common.durable import write_file
 from common.errors import ShoalError
-from worker.copies.applying import Applier
-from worker.copies.clones import Clones, can_clone
-from worker.copies.steps import Spool
-from worker.copies.survey import Survey
-from worker.copies.walk import Live, Source
-from worker.images.child import failure
+from worker.copies.applying import StepApplier
+from worker.copies.clones import ReflinkSnapshot, supports_reflink
+from worker.copies.steps import SegmentWriter
+from worker.copies.survey import VolumeScanner
+from worker.copies.walk import LiveTree, ScanSource
+from worker.images.child import error_response
 from worker.runtime.syscalls import die_with_parent, syncfs
 
 Job = dict[str, Any]
-APPLIED = "applied"  # the file beside a run's parts that says how many are in the folder for sure
-_BEHIND, _AHEAD = 10, -10  # the niceness of work for which nobody stands still, and of that for which somebody does
+PROGRESS_FILE = "applied"  # the file beside a run's parts that says how many are in the folder for sure
+_BACKGROUND_NICENESS, _URGENT_NICENESS = (
+    10,
+    -10,
+)  # the niceness of work for which nobody stands still, and of that for which somebody does
 
 
-def _survey(job: Job) -> None:
+def _scan_volume(job: Job) -> None:
     """`folder`, `known` and `others` (lists), `room` (an empty folder), `key`, `timeless`, `awaited`: services stand still until all of it
     is over. Orders: `new` (a list), and whether it is `urgent`: then nobody writes to the folder until it is free, and no step waits for
     others to be sent."""
-    top, parts, place = _folder(job["folder"]), Path(job["room"], "parts"), Path(job["room"], "clones")
+    top, parts, place = _open_directory(job["folder"]), Path(job["room"], "parts"), Path(job["room"], "clones")
     parts.mkdir()
     place.mkdir()
-    spool = Spool(parts, lambda number: _say({"part": number}))
+    spool = SegmentWriter(parts, lambda number: _respond({"part": number}))
     known, others = job["known"] and Path(job["known"]), [Path(other) for other in job["others"]]
-    clones = can_clone(place)
+    clones = supports_reflink(place)
     for line in sys.stdin:
         order = json.loads(line)
         new, urgent = Path(order["new"]), order["urgent"]
-        os.setpriority(os.PRIO_PROCESS, 0, _AHEAD if urgent or job["awaited"] else _BEHIND)
-        source: Source = Clones(top, known, place) if urgent and clones else Live(top)
+        os.setpriority(os.PRIO_PROCESS, 0, _URGENT_NICENESS if urgent or job["awaited"] else _BACKGROUND_NICENESS)
+        source: ScanSource = ReflinkSnapshot(top, known, place) if urgent and clones else LiveTree(top)
         if urgent and clones:
-            _say({"free": None})
-        spool.patient = not urgent
-        survey = Survey(source, known, others, spool)
+            _respond({"free": None})
+        spool.backpressure = not urgent
+        survey = VolumeScanner(source, known, others, spool)
         sync = None if urgent or job["awaited"] else top  # it only saves work for the next pass
         seen = survey.run(new, bytes.fromhex(job["key"]), sync=sync, timeless=job["timeless"])
         if not (urgent and clones):
-            _say({"free": None})
-        _say({"seen": seen._asdict() | {"parts": spool.number}})
+            _respond({"free": None})
+        _respond({"seen": seen._asdict() | {"parts": spool.segment_count}})
         survey.close()
-        _say({"ok": None})
+        _respond({"ok": None})
         known, others = new, [new]
 
 
-def _apply(job: Job) -> None:
+def _apply_passes(job: Job) -> None:
     """`folder`, `parts`: the folder with them, `passes`: the number of each one's last part. One that a crash interrupted is done again."""
-    top, parts = _folder(job["folder"]), Path(job["parts"])
-    applied = parts / APPLIED
+    top, parts = _open_directory(job["folder"]), Path(job["parts"])
+    applied = parts / PROGRESS_FILE
     done = int(applied.read_text()) if applied.exists() else 0
     for last in job["passes"]:
-        with Applier(top) as applier:
+        with StepApplier(top) as applier:
             applier.apply(parts / str(number) for number in range(done + 1, last + 1))
         if last > done:
             syncfs(top)
             write_file(applied, str(last).encode())
         done = max(done, last)
-    _say({"ok": None})
+    _respond({"ok": None})
 
 
-def _take(job: Job) -> None:
+def _apply_segment(job: Job) -> None:
     """`folder`, `part`: one file of steps, for a folder that is of no use yet."""
-    with Applier(_folder(job["folder"])) as applier:
+    with StepApplier(_open_directory(job["folder"])) as applier:
         applier.apply([Path(job["part"])])
-    _say({"ok": None})
+    _respond({"ok": None})
 
 
-_JOBS: dict[str, Callable[[Job], None]] = {"survey": _survey, "apply": _apply, "take": _take}
+_JOBS: dict[str, Callable[[Job], None]] = {"survey": _scan_volume, "apply": _apply_passes, "take": _apply_segment}
 
 
-def _folder(path: str) -> int:
+def _open_directory(path: str) -> int:
     return os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
 
 
-def _say(answer: Job) -> None:
+def _respond(answer: Job) -> None:
     sys.stdout.write(json.dumps(answer) + "\n")
     sys.stdout.flush()
 
@@ -104,7 +107,7 @@ def main() -> int:
     except BrokenPipeError:
         return 1
     except (ShoalError, OSError) as error:
-        _say(failure(error))
+        _respond(error_response(error))
         return 1
     return 0
 

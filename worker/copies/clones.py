@@ -10,52 +10,52 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from common.errors import ShoalError
-from worker.copies.entries import Entry, Listing
-from worker.copies.walk import FILE, Found, entry_of, walk
+from worker.copies.entries import ManifestEntry, ManifestReader
+from worker.copies.walk import READ_FLAGS, WalkEntry, build_manifest_entry, walk_tree
 
 _FICLONE = 0x40049409
 
 
-class Clones:
+class ReflinkSnapshot:
     """`top`: a descriptor of the folder, to which nobody writes until this is made. `known`: a list of what it had before. The clones are
     files in `place`, each until it is read."""
 
     def __init__(self, top: int, known: Path, place: Path) -> None:
-        self._place = place
-        self._found: list[Found | bytes] = []  # the path alone of what is as it was known
-        self._entries: dict[bytes, tuple[Entry, int]] = {}  # and the number of the clone
-        listing, cloned = Listing(known), set[int]()
-        for found in walk(top, lambda: None):
-            _, before = listing.take(found.path)
+        self._clone_directory = place
+        self._walk_entries: list[WalkEntry | bytes] = []  # the path alone of what is as it was known
+        self._entries: dict[bytes, tuple[ManifestEntry, int]] = {}  # and the number of the clone
+        listing, cloned = ManifestReader(known), set[int]()
+        for found in walk_tree(top, lambda: None):
+            _, before = listing.advance_to(found.path)
             status = found.status
             assert status is not None
             same = before is not None and (before.inode, before.changed) == (status.st_ino, status.st_ctime_ns)
             if same and status.st_ctime_ns < listing.since:
-                self._found.append(found.path)
+                self._walk_entries.append(found.path)
                 continue
-            self._found.append(found)
-            self._entries[found.path] = entry_of(found, status), len(self._entries)
+            self._walk_entries.append(found)
+            self._entries[found.path] = build_manifest_entry(found, status), len(self._entries)
             if stat.S_ISREG(status.st_mode) and status.st_ino not in cloned:
                 cloned.add(status.st_ino)
                 self._clone(found, len(self._entries) - 1)
 
-    def _clone(self, found: Found, number: int) -> None:
-        file = os.open(found.name, FILE, dir_fd=found.folder)
+    def _clone(self, found: WalkEntry, number: int) -> None:
+        file = os.open(found.name, READ_FLAGS, dir_fd=found.folder)
         try:
-            clone(file, self._place / str(number))
+            reflink_file(file, self._clone_directory / str(number))
         finally:
             os.close(file)
 
-    def walk(self, moved: Callable[[], None]) -> Iterator[Found]:
-        for one in self._found:
-            yield Found(one, b"", -1, None) if isinstance(one, bytes) else one
+    def walk(self, moved: Callable[[], None]) -> Iterator[WalkEntry]:
+        for one in self._walk_entries:
+            yield WalkEntry(one, b"", -1, None) if isinstance(one, bytes) else one
 
-    def entry(self, found: Found) -> Entry:
+    def read_entry(self, found: WalkEntry) -> ManifestEntry:
         return self._entries[found.path][0]
 
-    def open(self, found: Found) -> tuple[int, Entry]:
+    def open(self, found: WalkEntry) -> tuple[int, ManifestEntry]:
         entry, number = self._entries[found.path]
-        path = self._place / str(number)
+        path = self._clone_directory / str(number)
         try:
             file = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         except FileNotFoundError:
@@ -66,7 +66,7 @@ class Clones:
         return file, entry
 
 
-def clone(file: int, path: Path) -> None:
+def reflink_file(file: int, path: Path) -> None:
     """Raises OSError where the file system cannot."""
     other = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
     try:
@@ -75,13 +75,13 @@ def clone(file: int, path: Path) -> None:
         os.close(other)
 
 
-def can_clone(place: Path) -> bool:
+def supports_reflink(place: Path) -> bool:
     """Whether files there can share their blocks."""
     one, other = place / "one", place / "other"
     one.write_bytes(bytes(4096))
     file = os.open(one, os.O_RDONLY | os.O_CLOEXEC)
     try:
-        clone(file, other)
+        reflink_file(file, other)
     except OSError as error:
         if error.errno not in (errno.EOPNOTSUPP, errno.EINVAL, errno.ENOTTY, errno.EXDEV):
             raise

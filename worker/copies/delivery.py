@@ -10,110 +10,120 @@ from pathlib import Path
 import aiohttp
 import msgspec
 
-from common.errors import ShoalError, Unavailable, leaves
-from worker.copies.receiving import PATH, State
-from worker.copies.shelf import Commit
-from worker.sharing.part import to_its_end
-from worker.sharing.peers import Peers
+from common.errors import ShoalError, Unavailable, leaf_exceptions
+from worker.copies.receiving import REPLICATION_PATH, ReplicaStateResponse
+from worker.copies.shelf import SyncCommit
+from worker.sharing.part import run_in_thread_shielded
+from worker.sharing.peers import PeerClient
 
-FAILURES = (aiohttp.ClientError, TimeoutError, OSError, ShoalError)
-_ANSWER = 30.0  # seconds in which a node must answer, or take another piece of what it gets
-_PART = 300.0  # seconds in which it must have a whole file of steps on its disk
-_ALL = 3600.0  # seconds for what concerns the whole copy: to read it, or to apply a run
-_READ = 1 << 20
+TRANSFER_ERRORS = (aiohttp.ClientError, TimeoutError, OSError, ShoalError)
+_RESPONSE_TIMEOUT = 30.0  # seconds in which a node must answer, or take another piece of what it gets
+_SEGMENT_TIMEOUT = 300.0  # seconds in which it must have a whole file of steps on its disk
+_FULL_VOLUME_TIMEOUT = 3600.0  # seconds for what concerns the whole copy: to read it, or to apply a run
+_READ_SIZE = 1 << 20
 
 
-class Node:
+class ReplicaClient:
     """One with a copy of the volume, at the address of its peer port. All methods raise one of FAILURES; use them inside `peers.use()`."""
 
-    def __init__(self, peers: Peers, node_id: str, address: str, volume: str) -> None:
+    def __init__(self, peers: PeerClient, node_id: str, address: str, volume: str) -> None:
         self.id = node_id
         self._peers = peers
         self._address = address
-        self._path = f"{PATH}{volume}"
+        self._path = f"{REPLICATION_PATH}{volume}"
 
-    async def state(self) -> str:
+    async def get_snapshot_id(self) -> str:
         """The id of the state that its copy is in; "" where that is none of ours, or it has none."""
-        async with asyncio.timeout(_ANSWER), self._ask("GET", self._path) as answer:
+        async with asyncio.timeout(_RESPONSE_TIMEOUT), self._request("GET", self._path) as answer:
             try:
-                return msgspec.json.decode(await answer.read(), type=State).id
+                return msgspec.json.decode(await answer.read(), type=ReplicaStateResponse).id
             except msgspec.MsgspecError as error:
                 raise Unavailable(f"its answer cannot be read: {error}") from None
 
-    async def list(self, key: bytes, place: Path) -> None:
+    async def fetch_manifest(self, key: bytes, place: Path) -> None:
         """What is there, as a file."""
-        async with asyncio.timeout(_ALL), self._ask("POST", f"{self._path}/list", data=key) as answer:
+        async with (
+            asyncio.timeout(_FULL_VOLUME_TIMEOUT),
+            self._request("POST", f"{self._path}/list", data=key) as answer,
+        ):
             with place.open("wb") as file:
                 async for chunk in answer.content.iter_any():
-                    await to_its_end(file.write, chunk)
+                    await run_in_thread_shielded(file.write, chunk)
 
-    async def send(self, run: str, number: int, part: Path) -> None:
+    async def send_segment(self, run: str, number: int, part: Path) -> None:
         headers = {"Content-Length": str(part.stat().st_size)}
-        async with asyncio.timeout(_ANSWER) as limit:
-            async with self._ask("PUT", f"{self._path}/{run}/{number}", data=_chunks(part, limit), headers=headers):
+        async with asyncio.timeout(_RESPONSE_TIMEOUT) as limit:
+            async with self._request(
+                "PUT", f"{self._path}/{run}/{number}", data=_stream_segment(part, limit), headers=headers
+            ):
                 pass
 
-    async def commit(self, run: str, commit: Commit) -> None:
-        async with asyncio.timeout(_ALL), self._ask("POST", f"{self._path}/{run}", data=msgspec.json.encode(commit)):
+    async def commit(self, run: str, commit: SyncCommit) -> None:
+        async with (
+            asyncio.timeout(_FULL_VOLUME_TIMEOUT),
+            self._request("POST", f"{self._path}/{run}", data=msgspec.json.encode(commit)),
+        ):
             pass
 
-    def _ask(self, method: str, path: str, **options: object) -> AbstractAsyncContextManager[aiohttp.ClientResponse]:
-        return self._peers.answered(method, self._address, path, **options)
+    def _request(
+        self, method: str, path: str, **options: object
+    ) -> AbstractAsyncContextManager[aiohttp.ClientResponse]:
+        return self._peers.checked_request(method, self._address, path, **options)
 
 
-async def _chunks(part: Path, limit: asyncio.Timeout) -> AsyncIterator[bytes]:
+async def _stream_segment(part: Path, limit: asyncio.Timeout) -> AsyncIterator[bytes]:
     """Each piece that is taken gives the node more time."""
     clock = asyncio.get_running_loop().time
     with part.open("rb") as file:
-        while chunk := await asyncio.to_thread(file.read, _READ):
-            limit.reschedule(clock() + _ANSWER)
+        while chunk := await asyncio.to_thread(file.read, _READ_SIZE):
+            limit.reschedule(clock() + _RESPONSE_TIMEOUT)
             yield chunk
-    limit.reschedule(clock() + _PART)
+    limit.reschedule(clock() + _SEGMENT_TIMEOUT)
 
 
-class Delivery:
+class SegmentUploader:
     """`failed`: why a node got no more, by its id. Files go as soon as nobody is to get them any more."""
 
-    def __init__(self, run: str, spool: Path, nodes: Sequence[Node]) -> None:
+    def __init__(self, run: str, spool: Path, nodes: Sequence[ReplicaClient]) -> None:
         self.failed: dict[str, Exception] = {}
-        self._run = run
+        self._sync_id = run
         self._spool = spool
-        self._queues: Mapping[Node, asyncio.Queue[int | None]] = {node: asyncio.Queue() for node in nodes}
-        self._waiting: dict[int, int] = {}  # how many are still to get each file
+        self._queues: Mapping[ReplicaClient, asyncio.Queue[int | None]] = {node: asyncio.Queue() for node in nodes}
+        self._pending_counts: dict[int, int] = {}  # how many are still to get each file
 
     def add(self, number: int) -> None:
-        self._waiting[number] = len(self._queues)
+        self._pending_counts[number] = len(self._queues)
         for queue in self._queues.values():
             queue.put_nowait(number)
 
     @asynccontextmanager
-    async def going_on(self) -> AsyncIterator[None]:
+    async def uploading(self) -> AsyncIterator[None]:
         """While the block runs; at its end return once all has arrived."""
         async with asyncio.TaskGroup() as group:
             for node in self._queues:
-                group.create_task(self._send(node))
+                group.create_task(self._upload_to(node))
             yield
             for queue in self._queues.values():
                 queue.put_nowait(None)
 
-    async def _send(self, node: Node) -> None:
+    async def _upload_to(self, node: ReplicaClient) -> None:
         while (number := await self._queues[node].get()) is not None:
             part = self._spool / str(number)
             try:
                 if node.id not in self.failed:
-                    await node.send(self._run, number, part)
-            except FAILURES as error:
+                    await node.send_segment(self._sync_id, number, part)
+            except TRANSFER_ERRORS as error:
                 self.failed[node.id] = error
                 if len(self.failed) == len(self._queues):
-                    raise all_failed(self.failed) from None
-            self._waiting[number] -= 1
-            if not self._waiting[number]:
+                    raise all_replicas_failed_error(self.failed) from None
+            self._pending_counts[number] -= 1
+            if not self._pending_counts[number]:
                 part.unlink()
 
 
-def words(error: BaseException) -> str:
-    return "; ".join(str(one) or type(one).__name__ for one in leaves(error))
+def describe_errors(error: BaseException) -> str:
+    return "; ".join(str(one) or type(one).__name__ for one in leaf_exceptions(error))
 
 
-def all_failed(failed: Mapping[str, Exception]) -> ShoalError:
-    return Unavailable("; ".join(f"node {id}: {words(error)}" for id, error in failed.items()))
+def all_replicas_failed_error(failed: Mapping[str, Exception]) -> ShoalError:
+    return Unavailable("; ".join(f"node {id}: {describe_errors(error)}" for id, error in failed.items()))

@@ -6,17 +6,17 @@ import os
 from pathlib import Path
 from typing import NamedTuple
 
-MOST = 5000  # files and folders that are looked at
+MAX_ENTRIES = 5000  # files and folders that are looked at
 
 
-class Glance(NamedTuple):
+class TreeSignature(NamedTuple):
     """`all`: of names, inodes and times of change. `newest`: the last such time, in ns."""
 
     all: int
     newest: int
 
 
-def glance(folder: Path) -> Glance | None:
+def compute_tree_signature(folder: Path) -> TreeSignature | None:
     """None where there is too much. Blocks shortly: call it in a thread."""
     status = folder.stat()
     found, newest, pending = [(status.st_ino, status.st_ctime_ns)], status.st_ctime_ns, [folder.as_posix()]
@@ -28,8 +28,8 @@ def glance(folder: Path) -> Glance | None:
                 newest = max(newest, status.st_ctime_ns)
                 if entry.is_dir(follow_symlinks=False):
                     pending.append(entry.path)
-            if len(found) + len(pending) > MOST:
+            if len(found) + len(pending) > MAX_ENTRIES:
                 return None
     except OSError:
         return None  # it changes just now
-    return Glance(hash(tuple(sorted(found))), newest)
+    return TreeSignature(hash(tuple(sorted(found))), newest)

@@ -9,54 +9,54 @@ from datetime import datetime
 
 from common.errors import NotFound, Unavailable
 from common.model import Task, VolumeHomeSpec
-from common.volumelabels import PREFIX, SLOT
-from worker.engine.bundle.execspec import ExecWish
+from common.volumelabels import LABEL_PREFIX, SLOT_TEMPLATE
+from worker.engine.bundle.execspec import ExecRequest
 from worker.engine.container.container import TASK_LABEL, Container
-from worker.engine.lifecycle.commands import outcome
-from worker.engine.lifecycle.holding import LONGEST, held
+from worker.engine.lifecycle.commands import run_container_command
+from worker.engine.lifecycle.holding import MAX_FREEZE_SECONDS, freeze_containers
 from worker.node.node import Engine
 
 
 @asynccontextmanager
-async def still(engine: Engine, name: str) -> AsyncIterator[list[Container]]:
+async def quiesced(engine: Engine, name: str) -> AsyncIterator[list[Container]]:
     """Nobody writes to the volume while the block runs: who does is held still, and who would begin waits. Raises Unavailable."""
     async with AsyncExitStack() as stack:
         users = sorted(
-            users_of(engine, name), key=lambda container: container.id
+            find_writers(engine, name), key=lambda container: container.id
         )  # one order, so that two copies never wait in a circle
         for container in users:
             await stack.enter_async_context(container.lock)
-        await stack.enter_async_context(engine.volumes.undisturbed(name))
-        writers = [container for container in users_of(engine, name) if container.running and not container.paused]
+        await stack.enter_async_context(engine.volumes.lock_volume(name))
+        writers = [container for container in find_writers(engine, name) if container.running and not container.paused]
         if any(container not in users for container in writers):
             raise Unavailable(f"a container began to use volume {name} just now: try again")
         try:
-            async with held(writers):
+            async with freeze_containers(writers):
                 yield writers
         except TimeoutError:
             raise Unavailable(
                 f"volume {name} was not copied: it changes so much that its containers would have to stand still for more than "
-                f"{LONGEST} seconds. Try again when less is written, or stop them meanwhile"
+                f"{MAX_FREEZE_SECONDS} seconds. Try again when less is written, or stop them meanwhile"
             ) from None
 
 
 @asynccontextmanager
-async def prepared(engine: Engine, spec: VolumeHomeSpec, tasks: Mapping[str, Task]) -> AsyncIterator[None]:
+async def copy_hooks(engine: Engine, spec: VolumeHomeSpec, tasks: Mapping[str, Task]) -> AsyncIterator[None]:
     """Run the volume's `before` commands, then the block, then the `behind` commands even after a failure.
 
     `tasks` holds this node's tasks by ID. Raises Unavailable.
     """
-    writers = [container for container in users_of(engine, spec.name) if container.running]
-    before = _find_commands(writers, tasks, spec.name, "before") if spec.before else []
-    behind = _find_commands(writers, tasks, spec.name, "behind") if spec.behind else []
+    writers = [container for container in find_writers(engine, spec.name) if container.running]
+    before = _find_hook_commands(writers, tasks, spec.name, "before") if spec.before else []
+    behind = _find_hook_commands(writers, tasks, spec.name, "behind") if spec.behind else []
     try:
-        await _run(engine, before, "before")
+        await _run_hooks(engine, before, "before")
         yield
     finally:
-        await _run(engine, behind, "behind")
+        await _run_hooks(engine, behind, "behind")
 
 
-def _find_commands(
+def _find_hook_commands(
     writers: Sequence[Container], tasks: Mapping[str, Task], volume: str, hook: str
 ) -> list[tuple[Container, list[str]]]:
     """Pair each writer with the command that its own task spec declares for the volume.
@@ -64,35 +64,35 @@ def _find_commands(
     A command from another service must never run here: its author might not be allowed to enter this container.
     """
     declared = (
-        (writer, _read_command(tasks.get(writer.labels.get(TASK_LABEL, "")), volume, hook)) for writer in writers
+        (writer, _read_hook_command(tasks.get(writer.labels.get(TASK_LABEL, "")), volume, hook)) for writer in writers
     )
     commands = [(writer, command) for writer, command in declared if command]
     if writers and not commands:
         raise Unavailable(
-            f"no container that writes to volume {volume} declares its {hook} command: set {PREFIX}{hook} on the mount of the "
+            f"no container that writes to volume {volume} declares its {hook} command: set {LABEL_PREFIX}{hook} on the mount of the "
             "service that writes to it, or replace that service's tasks with `shoal service update --force`"
         )
     return commands
 
 
-def _read_command(task: Task | None, volume: str, hook: str) -> list[str]:
+def _read_hook_command(task: Task | None, volume: str, hook: str) -> list[str]:
     if task is None or task.spec is None or task.spec.container_spec is None:
         return []
     for mount in task.spec.container_spec.mounts:
-        if mount.volume_options and SLOT.sub(str(task.slot), mount.source) == volume:
+        if mount.volume_options and SLOT_TEMPLATE.sub(str(task.slot), mount.source) == volume:
             with suppress(ValueError):  # a label from before the release that introduced these commands
-                if command := shlex.split(mount.volume_options.labels.get(f"{PREFIX}{hook}", "")):
+                if command := shlex.split(mount.volume_options.labels.get(f"{LABEL_PREFIX}{hook}", "")):
                     return command
     return []
 
 
-async def _run(engine: Engine, commands: Sequence[tuple[Container, list[str]]], what: str) -> None:
+async def _run_hooks(engine: Engine, commands: Sequence[tuple[Container, list[str]]], what: str) -> None:
     for container, command in commands:
-        if problem := await outcome(engine.execs, container, ExecWish(cmd=command)):
+        if problem := await run_container_command(engine.execs, container, ExecRequest(cmd=command)):
             raise Unavailable(f"command {shlex.join(command)!r} ({what}) in container {container.name} {problem}")
 
 
-async def let_go(engine: Engine, name: str) -> None:
+async def release_volume(engine: Engine, name: str) -> None:
     """Before the volume gets another name or place. A container needs it from its creation to the end of its run: one that never ran, as
     that of a task that was ended while it waited, would keep it for good."""
     for id in engine.volumes.users(name):
@@ -103,16 +103,16 @@ async def let_go(engine: Engine, name: str) -> None:
         if container.state.status == "created":
             async with container.lock:
                 if not container.active:
-                    await engine.volumes.rest(name, container.id)
+                    await engine.volumes.deactivate(name, container.id)
 
 
-def is_used(engine: Engine, name: str, since: datetime) -> bool:
+def has_writer_since(engine: Engine, name: str, since: datetime) -> bool:
     """Whether a container that may write to the volume runs, or has started since then."""
-    users = users_of(engine, name)
+    users = find_writers(engine, name)
     return any(user.running or (user.state.started_at is not None and user.state.started_at >= since) for user in users)
 
 
-def users_of(engine: Engine, name: str) -> list[Container]:
+def find_writers(engine: Engine, name: str) -> list[Container]:
     """Containers that may write to the volume, whether they run or not; also those that have its folder by a bind."""
     folder = engine.volumes.get(name).mountpoint
     return [

@@ -13,94 +13,102 @@ from common import http
 from common.errors import Conflict, Forbidden, InvalidArgument
 from common.identity.tls import Peer
 from common.model import VolumeHome
-from common.watched import watch
-from worker.copies.entries import KEY
-from worker.copies.shelf import Commit, Shelf
-from worker.engine.container.signals import Signal
+from common.watched import enable_keepalive
+from worker.copies.entries import FINGERPRINT_KEY_SIZE
+from worker.copies.shelf import ReplicaStore, SyncCommit
+from worker.engine.container.signals import RecurringEvent
 from worker.sharing.server import PeerRoute
 
-PATH = "/shoal/v1/copies/"
-_VOLUME = PATH + "{name}"
-_RUN = _VOLUME + "/{run:[0-9a-f]{16}}"
-_COMMIT = 1 << 20  # bytes
-_TOLD = 2.0  # seconds in which the managers tell this node what the home knows already
+REPLICATION_PATH = "/shoal/v1/copies/"
+_VOLUME_PATH = REPLICATION_PATH + "{name}"
+_SYNC_PATH = _VOLUME_PATH + "/{run:[0-9a-f]{16}}"
+_MAX_COMMIT_SIZE = 1 << 20  # bytes
+_ASSIGNMENT_WAIT_TIMEOUT = 2.0  # seconds in which the managers tell this node what the home knows already
 
 
-class State(msgspec.Struct):
+class ReplicaStateResponse(msgspec.Struct):
     """`id`: of the state that a copy is in; "" where it is not complete."""
 
     id: str
 
 
-class Receiver:
+class ReplicaReceiver:
     """`home`: of the volume with this name whose copies are to be here; None where there is none. `told` fires when that may differ."""
 
     def __init__(
-        self, shelf: Shelf, home: Callable[[str], VolumeHome | None], told: Signal[None], changed: Callable[[], None]
+        self,
+        shelf: ReplicaStore,
+        home: Callable[[str], VolumeHome | None],
+        told: RecurringEvent[None],
+        changed: Callable[[], None],
     ) -> None:
-        self._told = told
-        self._shelf = shelf
-        self._home = home
-        self._changed = changed
+        self._placements_changed = told
+        self._replica_store = shelf
+        self._get_placement = home
+        self._on_commit = changed
 
     def routes(self) -> Sequence[PeerRoute]:
         return (
-            PeerRoute("GET", _VOLUME, self._state),
-            PeerRoute("POST", f"{_VOLUME}/list", self._list),
-            PeerRoute("PUT", _RUN + "/{number:[1-9][0-9]{0,8}}", self._part),
-            PeerRoute("POST", _RUN, self._commit),
+            PeerRoute("GET", _VOLUME_PATH, self._handle_state),
+            PeerRoute("POST", f"{_VOLUME_PATH}/list", self._handle_manifest),
+            PeerRoute("PUT", _SYNC_PATH + "/{number:[1-9][0-9]{0,8}}", self._handle_segment),
+            PeerRoute("POST", _SYNC_PATH, self._handle_commit),
         )
 
-    def _admit(self, request: web.Request, peer: Peer) -> str:
+    def _authorize(self, request: web.Request, peer: Peer) -> str:
         """The volume's name. Raises Forbidden."""
         name = request.match_info["name"]
-        check_home(name, self._home(name), peer.node_id)
+        require_primary(name, self._get_placement(name), peer.node_id)
         if request.transport is not None and (connection := request.transport.get_extra_info("socket")) is not None:
-            watch(connection)  # a home that loses its power within a request would keep the copy locked for hours
+            enable_keepalive(
+                connection
+            )  # a home that loses its power within a request would keep the copy locked for hours
         return name
 
-    async def _state(self, request: web.Request, peer: Peer) -> web.Response:
+    async def _handle_state(self, request: web.Request, peer: Peer) -> web.Response:
         """The first question of each run."""
         with suppress(TimeoutError):
-            async with asyncio.timeout(_TOLD):
-                while (home := self._home(request.match_info["name"])) is None or home.node_id != peer.node_id:
-                    await self._told.future()
-        name = self._admit(request, peer)
-        async with self._shelf.locks[name]:
-            kept = await self._shelf.opened(name)
-        return http.answer(State(kept.id if kept else ""))
+            async with asyncio.timeout(_ASSIGNMENT_WAIT_TIMEOUT):
+                while (home := self._get_placement(request.match_info["name"])) is None or home.node_id != peer.node_id:
+                    await self._placements_changed.next_occurrence()
+        name = self._authorize(request, peer)
+        async with self._replica_store.locks[name]:
+            kept = await self._replica_store.prepare_for_sync(name)
+        return http.json_response(ReplicaStateResponse(kept.id if kept else ""))
 
-    async def _list(self, request: web.Request, peer: Peer) -> web.StreamResponse:
-        name, key = self._admit(request, peer), await request.read()
-        if len(key) != KEY:
-            raise InvalidArgument(f"a key of {KEY} bytes is needed")
-        async with self._shelf.locks[name]:
-            return await http.stream(request, self._shelf.listed(name, key), "application/octet-stream", whole=True)
+    async def _handle_manifest(self, request: web.Request, peer: Peer) -> web.StreamResponse:
+        name, key = self._authorize(request, peer), await request.read()
+        if len(key) != FINGERPRINT_KEY_SIZE:
+            raise InvalidArgument(f"a key of {FINGERPRINT_KEY_SIZE} bytes is needed")
+        async with self._replica_store.locks[name]:
+            return await http.stream_response(
+                request, self._replica_store.stream_manifest(name, key), "application/octet-stream", whole=True
+            )
 
-    async def _part(self, request: web.Request, peer: Peer) -> web.Response:
-        name, run, number = self._admit(request, peer), request.match_info["run"], int(request.match_info["number"])
+    async def _handle_segment(self, request: web.Request, peer: Peer) -> web.Response:
+        name, run, number = self._authorize(request, peer), request.match_info["run"], int(request.match_info["number"])
         if request.content_length is None:
             raise InvalidArgument("the length of the body is missing")
-        async with self._shelf.locks[name]:
-            await self._shelf.add(name, run, number, request.content_length, _chunks(request))
-        return http.empty()
+        async with self._replica_store.locks[name]:
+            await self._replica_store.add_segment(name, run, number, request.content_length, _iter_body(request))
+        return http.empty_response()
 
-    async def _commit(self, request: web.Request, peer: Peer) -> web.Response:
-        name, body = self._admit(request, peer), await http.large_body(request, _COMMIT)
+    async def _handle_commit(self, request: web.Request, peer: Peer) -> web.Response:
+        name, body = self._authorize(request, peer), await http.read_large_body(request, _MAX_COMMIT_SIZE)
         try:
-            commit = msgspec.json.decode(body, type=Commit)
+            commit = msgspec.json.decode(body, type=SyncCommit)
         except msgspec.MsgspecError as error:
             raise InvalidArgument(f"the end of a copy cannot be read: {error}") from None
-        async with self._shelf.locks[name]:
-            home = self._home(name)
+        async with self._replica_store.locks[name]:
+            home = self._get_placement(name)
             if home is None or home.number != commit.kept.number:
                 raise Conflict(f"volume {name} has another home by now", ("volume", name))
-            await self._shelf.commit(name, request.match_info["run"], commit)
-        self._changed()
-        return http.empty()
+            await self._replica_store.commit(name, request.match_info["run"], commit)
+        self._on_commit()
+        return http.empty_response()
 
 
-def check_home(name: str, home: VolumeHome | None, node_id: str) -> None:
+def require_primary(name: str, home: VolumeHome | None, node_id: str) -> None:
     """Raises Forbidden."""
     if home is None or home.node_id != node_id:
         raise Forbidden(
@@ -109,6 +117,6 @@ def check_home(name: str, home: VolumeHome | None, node_id: str) -> None:
         )
 
 
-async def _chunks(request: web.Request) -> AsyncIterator[bytes]:
+async def _iter_body(request: web.Request) -> AsyncIterator[bytes]:
     async for chunk in request.content.iter_any():
         yield chunk

@@ -23,21 +23,21 @@ import structlog
 from common.durable import write_all, write_file
 from common.errors import Conflict, NoSpace, ShoalError, Unavailable
 from common.ids import hex_id
-from worker.copies.steps import check_space
-from worker.copies.work import looking, work
+from worker.copies.steps import require_free_space
+from worker.copies.work import run_child_job, start_scanner
 from worker.images.differences import disk_usage
-from worker.images.layout import disk_errors, remove_tree
-from worker.node.locks import Locks
+from worker.images.layout import remove_tree, translate_disk_full
+from worker.node.locks import KeyedLocks
 from worker.runtime.syscalls import syncfs
-from worker.sharing.part import to_its_end
-from worker.volumes.notes import ON_ITS_WAY
+from worker.sharing.part import run_in_thread_shielded
+from worker.volumes.notes import TRANSITION_DIR
 
-_DATA, _KEPT, _RUN, _COMMIT = "data", "copy.json", "run-", "commit.json"
+_DATA_DIR, _METADATA_FILE, _SYNC_DIR_PREFIX, _COMMIT_FILE = "data", "copy.json", "run-", "commit.json"
 
 log = structlog.get_logger()
 
 
-class Kept(msgspec.Struct, frozen=True, kw_only=True):
+class ReplicaMetadata(msgspec.Struct, frozen=True, kw_only=True):
     """Of which state a copy is. `id`: as the home called it. `number`: of the home. `taken`: when the volume was like that. `labels`: the
     volume's own."""
 
@@ -48,92 +48,92 @@ class Kept(msgspec.Struct, frozen=True, kw_only=True):
     labels: dict[str, str] = {}
 
 
-class Commit(msgspec.Struct, frozen=True, kw_only=True):
+class SyncCommit(msgspec.Struct, frozen=True, kw_only=True):
     """`passes`: the number of the last file of steps of each."""
 
-    kept: Kept
+    kept: ReplicaMetadata
     passes: list[int]
 
 
-class Shelf:
+class ReplicaStore:
     """`former`: a folder with older data of a volume, where there is one."""
 
     def __init__(self, folder: Path, former: Callable[[str], Path | None] = lambda name: None) -> None:
-        self._folder = folder
-        self._former = former
-        self._kept: dict[str, Kept | None] = {}
-        self._told: set[str] = set()  # copies whose state the home knows: by that it makes the next run
-        self.locks = Locks()  # of all work on each copy
+        self._directory = folder
+        self._find_seed_data = former
+        self._replicas: dict[str, ReplicaMetadata | None] = {}
+        self._open_for_sync: set[str] = set()  # copies whose state the home knows: by that it makes the next run
+        self.locks = KeyedLocks()  # of all work on each copy
 
     async def load(self) -> None:
-        for place in [*self._folder.iterdir()] if self._folder.exists() else ():
+        for place in [*self._directory.iterdir()] if self._directory.exists() else ():
             if place.name.startswith("."):
                 await remove_tree(place)
                 continue
-            if (moved := place / ON_ITS_WAY / "_data").exists():  # a crash came while one became the other
-                moved.rename(place / _DATA)
-            await remove_tree(place / ON_ITS_WAY)
-            if (place / _DATA).exists():
-                self._kept[place.name] = _read(place / _KEPT)
-                await remove_tree(*(run for run in self._runs(place.name) if not (run / _COMMIT).exists()))
+            if (moved := place / TRANSITION_DIR / "_data").exists():  # a crash came while one became the other
+                moved.rename(place / _DATA_DIR)
+            await remove_tree(place / TRANSITION_DIR)
+            if (place / _DATA_DIR).exists():
+                self._replicas[place.name] = _read_metadata(place / _METADATA_FILE)
+                await remove_tree(*(run for run in self._sync_dirs(place.name) if not (run / _COMMIT_FILE).exists()))
             else:
                 await remove_tree(place)
 
-    def all(self) -> dict[str, Kept | None]:
+    def get_all(self) -> dict[str, ReplicaMetadata | None]:
         """By volume; None for one that is not complete yet."""
-        return {**self._kept}
+        return {**self._replicas}
 
-    def get(self, name: str) -> Kept | None:
-        return self._kept.get(name)
+    def get(self, name: str) -> ReplicaMetadata | None:
+        return self._replicas.get(name)
 
-    async def settled(self, name: str) -> Kept | None:
+    async def recover(self, name: str) -> ReplicaMetadata | None:
         """What is kept, once a run that a crash interrupted is done. Call it, and all below, with the volume's lock."""
-        for run in self._runs(name):
-            if (run / _COMMIT).exists():
-                await self._apply(name, run)
+        for run in self._sync_dirs(name):
+            if (run / _COMMIT_FILE).exists():
+                await self._apply_sync(name, run)
             else:
                 await remove_tree(run)
         return self.get(name)
 
-    async def opened(self, name: str) -> Kept | None:
+    async def prepare_for_sync(self, name: str) -> ReplicaMetadata | None:
         """The same for the volume's home. A run that cannot be done leaves a copy that is not complete: the home makes it so again."""
-        self._told.add(name)
+        self._open_for_sync.add(name)
         try:
-            return await self.settled(name)
+            return await self.recover(name)
         except NoSpace:
             raise
         except ShoalError as error:
             log.warning("a copy begins anew", volume=name, error=str(error))
-            (self._place(name) / _KEPT).unlink(missing_ok=True)
-            self._kept[name] = None
-            await remove_tree(*self._runs(name))
+            (self._ensure_replica_dir(name) / _METADATA_FILE).unlink(missing_ok=True)
+            self._replicas[name] = None
+            await remove_tree(*self._sync_dirs(name))
             return None
 
-    async def listed(self, name: str, key: bytes) -> AsyncGenerator[bytes, None]:
+    async def stream_manifest(self, name: str, key: bytes) -> AsyncGenerator[bytes, None]:
         """The list (entries.py) of what is there, also of a copy that is not complete."""
-        await self.settled(name)
-        if name not in self._kept:
-            await self._begin(name)
-        place = self._place(name)
+        await self.recover(name)
+        if name not in self._replicas:
+            await self._seed_replica(name)
+        place = self._ensure_replica_dir(name)
         room, listing = place / "room", place / "list"
         await remove_tree(room)
         room.mkdir()
-        async with looking(place / _DATA, None, (), room, key, lambda part: None, timeless=True) as look:
-            await look.begin(listing)
-            await look.end()
+        async with start_scanner(place / _DATA_DIR, None, (), room, key, lambda part: None, timeless=True) as look:
+            await look.start_pass(listing)
+            await look.finish_pass()
         await remove_tree(room)
         with listing.open("rb") as file:
             while chunk := await asyncio.to_thread(file.read, 1 << 20):
                 yield chunk
         listing.unlink()
 
-    async def _begin(self, name: str) -> None:
+    async def _seed_replica(self, name: str) -> None:
         """With older data, where there is any and room for it: then only the difference has to travel."""
-        data, former = self._place(name) / _DATA, self._former(name)
+        data, former = self._ensure_replica_dir(name) / _DATA_DIR, self._find_seed_data(name)
         if former is None:
             return
         try:
-            check_space(data, await asyncio.to_thread(disk_usage, former))
+            require_free_space(data, await asyncio.to_thread(disk_usage, former))
         except NoSpace:
             return
         process = await asyncio.create_subprocess_exec(
@@ -155,110 +155,112 @@ class Shelf:
                 process.kill()
                 await process.wait()
 
-    async def add(self, name: str, run: str, number: int, size: int, chunks: AsyncIterator[bytes]) -> None:
+    async def add_segment(self, name: str, run: str, number: int, size: int, chunks: AsyncIterator[bytes]) -> None:
         """Take a file of steps. Raises NoSpace."""
-        place = self._place(name)
-        folder = place / f"{_RUN}{run}"
+        place = self._ensure_replica_dir(name)
+        folder = place / f"{_SYNC_DIR_PREFIX}{run}"
         if not folder.exists():
-            if number > 1 or name not in self._told:
-                raise _interrupted(name)
-            await self.settled(name)
+            if number > 1 or name not in self._open_for_sync:
+                raise _interrupted_sync_error(name)
+            await self.recover(name)
             folder.mkdir(mode=0o700)
         part = folder / str(number)
-        with disk_errors(f"a copy of volume {name}"):
-            check_space(place, size)
-            await _receive(part, size, chunks)
+        with translate_disk_full(f"a copy of volume {name}"):
+            require_free_space(place, size)
+            await _receive_file(part, size, chunks)
         if self.get(name) is None:
-            await work("take", folder=str(place / _DATA), part=str(part))
+            await run_child_job("take", folder=str(place / _DATA_DIR), part=str(part))
             part.unlink()
 
-    async def commit(self, name: str, run: str, commit: Commit) -> None:
+    async def commit(self, name: str, run: str, commit: SyncCommit) -> None:
         """All of it has come. Raises NoSpace before anything of the copy is changed."""
-        place = self._place(name)
-        folder = place / f"{_RUN}{run}"
-        if name not in self._told or (commit.passes and commit.passes[-1] and not folder.exists()):
-            raise _interrupted(name)
-        with disk_errors(f"a copy of volume {name}"):
+        place = self._ensure_replica_dir(name)
+        folder = place / f"{_SYNC_DIR_PREFIX}{run}"
+        if name not in self._open_for_sync or (commit.passes and commit.passes[-1] and not folder.exists()):
+            raise _interrupted_sync_error(name)
+        with translate_disk_full(f"a copy of volume {name}"):
             if self.get(name) is None:
-                await asyncio.to_thread(_sync, place / _DATA)
-                self._keep(name, commit.kept)
+                await asyncio.to_thread(_sync_filesystem, place / _DATA_DIR)
+                self._save_metadata(name, commit.kept)
                 await remove_tree(folder)
                 return
             if not commit.passes or not commit.passes[-1]:
-                self._keep(name, commit.kept, durable=commit.kept.id != self._kept_id(name))
+                self._save_metadata(name, commit.kept, durable=commit.kept.id != self._snapshot_id(name))
                 return
-            check_space(place, sum(part.stat().st_size for part in folder.iterdir()))
-            await asyncio.to_thread(_sync, folder)
-            write_file(folder / _COMMIT, msgspec.json.encode(commit))
-            await self._apply(name, folder)
+            require_free_space(place, sum(part.stat().st_size for part in folder.iterdir()))
+            await asyncio.to_thread(_sync_filesystem, folder)
+            write_file(folder / _COMMIT_FILE, msgspec.json.encode(commit))
+            await self._apply_sync(name, folder)
 
-    async def _apply(self, name: str, run: Path) -> None:
-        commit = msgspec.json.decode((run / _COMMIT).read_bytes(), type=Commit)
+    async def _apply_sync(self, name: str, run: Path) -> None:
+        commit = msgspec.json.decode((run / _COMMIT_FILE).read_bytes(), type=SyncCommit)
         if self.get(name) != commit.kept:
-            await work("apply", folder=str(self._place(name) / _DATA), parts=str(run), passes=commit.passes)
-            self._keep(name, commit.kept)
+            await run_child_job(
+                "apply", folder=str(self._ensure_replica_dir(name) / _DATA_DIR), parts=str(run), passes=commit.passes
+            )
+            self._save_metadata(name, commit.kept)
         await remove_tree(run)
 
-    def _kept_id(self, name: str) -> str:
+    def _snapshot_id(self, name: str) -> str:
         kept = self.get(name)
         return kept.id if kept else ""
 
-    def _keep(self, name: str, kept: Kept, *, durable: bool = True) -> None:
-        write_file(self._place(name) / _KEPT, msgspec.json.encode(kept), durable=durable)
-        self._kept[name] = kept
+    def _save_metadata(self, name: str, kept: ReplicaMetadata, *, durable: bool = True) -> None:
+        write_file(self._ensure_replica_dir(name) / _METADATA_FILE, msgspec.json.encode(kept), durable=durable)
+        self._replicas[name] = kept
 
-    async def adopt(self, name: str, kept: Kept, move: Callable[[Path], Awaitable[None]]) -> None:
+    async def adopt_volume(self, name: str, kept: ReplicaMetadata, move: Callable[[Path], Awaitable[None]]) -> None:
         """What was the volume is a copy now. `move` brings the volume's folder to a place. A copy that has begun to come goes on as it is,
         since the home knows what that one has."""
-        is_known = name in self._kept
-        place = self._folder / (f".{hex_id()[:16]}" if is_known else name)
+        is_known = name in self._replicas
+        place = self._directory / (f".{hex_id()[:16]}" if is_known else name)
         place.mkdir(mode=0o700, parents=True, exist_ok=True)
-        await move(place / ON_ITS_WAY)
+        await move(place / TRANSITION_DIR)
         if is_known:
             await remove_tree(place)
             return
-        write_file(place / _KEPT, msgspec.json.encode(kept))
-        os.rename(place / ON_ITS_WAY / "_data", place / _DATA)
-        self._kept[name] = kept
-        await remove_tree(place / ON_ITS_WAY)
+        write_file(place / _METADATA_FILE, msgspec.json.encode(kept))
+        os.rename(place / TRANSITION_DIR / "_data", place / _DATA_DIR)
+        self._replicas[name] = kept
+        await remove_tree(place / TRANSITION_DIR)
 
-    async def drop(self, name: str) -> None:
+    async def delete(self, name: str) -> None:
         """Nobody wants it any more. Idempotent."""
-        if name in self._kept:
-            grave = self._folder / f".{hex_id()[:16]}"
-            os.rename(self._folder / name, grave)
-            del self._kept[name]
-            self._told.discard(name)
+        if name in self._replicas:
+            grave = self._directory / f".{hex_id()[:16]}"
+            os.rename(self._directory / name, grave)
+            del self._replicas[name]
+            self._open_for_sync.discard(name)
             await remove_tree(grave)
 
-    def data(self, name: str) -> Path:
-        return self._folder / name / _DATA
+    def data_dir(self, name: str) -> Path:
+        return self._directory / name / _DATA_DIR
 
-    def _runs(self, name: str) -> list[Path]:
-        place = self._folder / name
-        return sorted(place.glob(f"{_RUN}*")) if place.exists() else []
+    def _sync_dirs(self, name: str) -> list[Path]:
+        place = self._directory / name
+        return sorted(place.glob(f"{_SYNC_DIR_PREFIX}*")) if place.exists() else []
 
-    def _place(self, name: str) -> Path:
-        place = self._folder / name
-        if not (place / _DATA).exists():
-            (place / _DATA).mkdir(parents=True, mode=0o755)
+    def _ensure_replica_dir(self, name: str) -> Path:
+        place = self._directory / name
+        if not (place / _DATA_DIR).exists():
+            (place / _DATA_DIR).mkdir(parents=True, mode=0o755)
             place.chmod(0o700)
-            self._kept[name] = None
+            self._replicas[name] = None
         return place
 
 
-def _interrupted(name: str) -> Conflict:
+def _interrupted_sync_error(name: str) -> Conflict:
     return Conflict(f"the copy of volume {name} was interrupted: it begins anew")
 
 
-def _read(path: Path) -> Kept | None:
+def _read_metadata(path: Path) -> ReplicaMetadata | None:
     try:
-        return msgspec.json.decode(path.read_bytes(), type=Kept)
+        return msgspec.json.decode(path.read_bytes(), type=ReplicaMetadata)
     except FileNotFoundError:
         return None
 
 
-def _sync(folder: Path) -> None:
+def _sync_filesystem(folder: Path) -> None:
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         syncfs(descriptor)
@@ -266,13 +268,13 @@ def _sync(folder: Path) -> None:
         os.close(descriptor)
 
 
-async def _receive(path: Path, size: int, chunks: AsyncIterator[bytes]) -> None:
+async def _receive_file(path: Path, size: int, chunks: AsyncIterator[bytes]) -> None:
     """The file has its name once all of it is there. Raises Unavailable where it is not `size` bytes."""
     aside = path.with_suffix(".new")
     file = os.open(aside, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
     try:
         async for chunk in chunks:
-            await to_its_end(write_all, file, chunk)
+            await run_in_thread_shielded(write_all, file, chunk)
             size -= len(chunk)
     finally:
         os.close(file)

@@ -12,15 +12,15 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import NamedTuple, Protocol
 
-from worker.copies.entries import Entry
+from worker.copies.entries import ManifestEntry
 
-_NO_ATTRIBUTES = (errno.ENOTSUP, errno.ENODATA, errno.ENOENT, errno.ENOTDIR)
-OWN = "security.selinux"  # each node labels its volumes itself
-FILE = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOATIME | os.O_CLOEXEC
-_FOLDER = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
+_NO_XATTR_ERRNOS = (errno.ENOTSUP, errno.ENODATA, errno.ENOENT, errno.ENOTDIR)
+SELINUX_XATTR = "security.selinux"  # each node labels its volumes itself
+READ_FLAGS = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOATIME | os.O_CLOEXEC
+_DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
-class Found(NamedTuple):
+class WalkEntry(NamedTuple):
     """`folder`: a descriptor of the one that it is in, until the walk goes on. `status` is None for what is as it was known."""
 
     path: bytes
@@ -29,47 +29,47 @@ class Found(NamedTuple):
     status: os.stat_result | None
 
 
-class Source(Protocol):
-    def walk(self, moved: Callable[[], None]) -> Iterator[Found]:
+class ScanSource(Protocol):
+    def walk(self, moved: Callable[[], None]) -> Iterator[WalkEntry]:
         """In the order of lists (entries.py). `moved` is called where something comes or goes meanwhile."""
 
-    def entry(self, found: Found) -> Entry:
+    def read_entry(self, found: WalkEntry) -> ManifestEntry:
         """All but a file's content. Raises OSError where it went meanwhile."""
 
-    def open(self, found: Found) -> tuple[int, Entry]:
+    def open(self, found: WalkEntry) -> tuple[int, ManifestEntry]:
         """A descriptor for its content, and the same as of that moment."""
 
 
-class Live:
+class LiveTree:
     """`top`: a descriptor of the folder."""
 
     def __init__(self, top: int) -> None:
-        self._top = top
+        self._root_fd = top
 
-    def walk(self, moved: Callable[[], None]) -> Iterator[Found]:
-        return walk(self._top, moved)
+    def walk(self, moved: Callable[[], None]) -> Iterator[WalkEntry]:
+        return walk_tree(self._root_fd, moved)
 
-    def entry(self, found: Found) -> Entry:
+    def read_entry(self, found: WalkEntry) -> ManifestEntry:
         assert found.status is not None
-        return entry_of(found, found.status)
+        return build_manifest_entry(found, found.status)
 
-    def open(self, found: Found) -> tuple[int, Entry]:
-        file = os.open(found.name, FILE, dir_fd=found.folder)
+    def open(self, found: WalkEntry) -> tuple[int, ManifestEntry]:
+        file = os.open(found.name, READ_FLAGS, dir_fd=found.folder)
         try:
             status = os.fstat(file)
             if not stat.S_ISREG(status.st_mode):
                 raise FileNotFoundError(errno.ENOENT, "it is no file any more", found.path)
-            return file, entry_of(found, status)
+            return file, build_manifest_entry(found, status)
         except BaseException:
             os.close(file)
             raise
 
 
-def walk(top: int, moved: Callable[[], None]) -> Iterator[Found]:
+def walk_tree(top: int, moved: Callable[[], None]) -> Iterator[WalkEntry]:
     """See Source."""
     status = os.fstat(top)
-    yield Found(b"", b".", top, status)
-    above = [(b"", top, iter(_names(top, status, moved)))]
+    yield WalkEntry(b"", b".", top, status)
+    above = [(b"", top, iter(_list_sorted(top, status, moved)))]
     try:
         while above:
             path, folder, names = above[-1]
@@ -78,38 +78,38 @@ def walk(top: int, moved: Callable[[], None]) -> Iterator[Found]:
                 if folder != top:
                     os.close(folder)
                 continue
-            there = _look(name, folder)
+            there = _try_lstat(name, folder)
             if there is None:
                 moved()
             elif not stat.S_ISSOCK(there.st_mode):
-                yield Found(path + name, name, folder, there)
+                yield WalkEntry(path + name, name, folder, there)
                 if stat.S_ISDIR(there.st_mode) and there.st_dev == status.st_dev:
                     with suppress(OSError):  # it went, or is another thing by now
-                        inner = os.open(name, _FOLDER, dir_fd=folder)
-                        above.append((path + name + b"/", inner, iter(_names(inner, there, moved))))
+                        inner = os.open(name, _DIRECTORY_FLAGS, dir_fd=folder)
+                        above.append((path + name + b"/", inner, iter(_list_sorted(inner, there, moved))))
     finally:
         for _, folder, _ in above[1:]:
             os.close(folder)
 
 
-def _names(folder: int, before: os.stat_result, moved: Callable[[], None]) -> list[bytes]:
+def _list_sorted(folder: int, before: os.stat_result, moved: Callable[[], None]) -> list[bytes]:
     names = sorted(map(os.fsencode, os.listdir(folder)))
     if os.fstat(folder).st_ctime_ns != before.st_ctime_ns:
         moved()
     return names
 
 
-def _look(name: bytes, folder: int) -> os.stat_result | None:
+def _try_lstat(name: bytes, folder: int) -> os.stat_result | None:
     try:
         return os.stat(name, dir_fd=folder, follow_symlinks=False)
     except FileNotFoundError:
         return None
 
 
-def entry_of(found: Found, status: os.stat_result) -> Entry:
+def build_manifest_entry(found: WalkEntry, status: os.stat_result) -> ManifestEntry:
     is_link = stat.S_ISLNK(status.st_mode)
     is_device = stat.S_ISCHR(status.st_mode) or stat.S_ISBLK(status.st_mode)
-    return Entry(
+    return ManifestEntry(
         path=found.path,
         mode=status.st_mode,
         uid=status.st_uid,
@@ -118,17 +118,17 @@ def entry_of(found: Found, status: os.stat_result) -> Entry:
         size=status.st_size if stat.S_ISREG(status.st_mode) else 0,
         device=status.st_rdev if is_device else 0,
         target=os.readlink(found.name, dir_fd=found.folder) if is_link else b"",
-        attributes=_attributes(b"/proc/self/fd/%d/%s" % (found.folder, found.name)),
+        attributes=_read_xattrs(b"/proc/self/fd/%d/%s" % (found.folder, found.name)),
         inode=status.st_ino,
         changed=status.st_ctime_ns,
     )
 
 
-def _attributes(place: bytes) -> tuple[tuple[str, bytes], ...]:
+def _read_xattrs(place: bytes) -> tuple[tuple[str, bytes], ...]:
     try:
         names = sorted(os.listxattr(place, follow_symlinks=False))
-        return tuple((name, os.getxattr(place, name, follow_symlinks=False)) for name in names if name != OWN)
+        return tuple((name, os.getxattr(place, name, follow_symlinks=False)) for name in names if name != SELINUX_XATTR)
     except OSError as error:
-        if error.errno in _NO_ATTRIBUTES:
+        if error.errno in _NO_XATTR_ERRNOS:
             return ()
         raise

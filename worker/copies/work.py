@@ -13,13 +13,13 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from common.errors import ShoalError
-from worker.images.jobs import child_environment, read_line, result
+from worker.images.jobs import child_environment, parse_job_result, read_line
 
-PARTS = "parts"
-_LIMIT = 1 << 18
+SEGMENTS_DIR = "parts"
+_MAX_LINE_SIZE = 1 << 18
 
 
-class Seen(NamedTuple):
+class PassResult(NamedTuple):
     """What a pass found: see survey.Seen. `parts`: how many files of steps there are by now."""
 
     steps: int
@@ -29,38 +29,38 @@ class Seen(NamedTuple):
     parts: int
 
 
-class Look:
+class ScannerProcess:
     """A process that looks through a volume, once for each `begin` and `end`. `part` is called with the number of each file of steps."""
 
     def __init__(self, process: Process, part: Callable[[int], None]) -> None:
         self._process = process
-        self._part = part
+        self._on_segment_ready = part
 
-    async def begin(self, new: Path, *, urgent: bool = False) -> None:
+    async def start_pass(self, new: Path, *, urgent: bool = False) -> None:
         """Return as soon as the volume may be written to again. `urgent`: nobody writes to it until then."""
         assert self._process.stdin is not None
         self._process.stdin.write(json.dumps({"new": str(new), "urgent": urgent}).encode() + b"\n")
-        await self._answer("free")
+        await self._wait_for_response("free")
 
-    async def end(self) -> Seen:
+    async def finish_pass(self) -> PassResult:
         """Return once `new` is the list of what is there."""
-        seen = Seen(**await self._answer("seen"))
-        await self._answer("ok")
+        seen = PassResult(**await self._wait_for_response("seen"))
+        await self._wait_for_response("ok")
         return seen
 
-    async def _answer(self, word: str) -> Any:
+    async def _wait_for_response(self, word: str) -> Any:
         while True:
-            answer = await _answer(self._process)
+            answer = await _read_response(self._process)
             if "part" in answer:
-                self._part(answer["part"])
+                self._on_segment_ready(answer["part"])
             elif word in answer:
                 return answer[word]
             else:
-                result(json.dumps(answer).encode())
+                parse_job_result(json.dumps(answer).encode())
 
 
 @asynccontextmanager
-async def looking(
+async def start_scanner(
     folder: Path,
     known: Path | None,
     others: Sequence[Path],
@@ -70,20 +70,22 @@ async def looking(
     *,
     timeless: bool,
     awaited: bool = False,
-) -> AsyncIterator[Look]:
+) -> AsyncIterator[ScannerProcess]:
     """See survey.Survey. `room`: an empty folder, which gets the files of steps in PARTS. Raises ShoalError, NoSpace."""
     job = {"folder": str(folder), "known": known and str(known), "others": [*map(str, others)], "room": str(room)}
-    async with _process({"do": "survey", **job, "key": key.hex(), "timeless": timeless, "awaited": awaited}) as process:
-        yield Look(process, part)
+    async with _spawn_child(
+        {"do": "survey", **job, "key": key.hex(), "timeless": timeless, "awaited": awaited}
+    ) as process:
+        yield ScannerProcess(process, part)
 
 
-async def work(do: str, **job: Any) -> None:
+async def run_child_job(do: str, **job: Any) -> None:
     """A job with one answer. Raises ShoalError, NoSpace."""
-    async with _process({"do": do, **job}) as process:
-        result(json.dumps(await _answer(process)).encode())
+    async with _spawn_child({"do": do, **job}) as process:
+        parse_job_result(json.dumps(await _read_response(process)).encode())
 
 
-async def _answer(process: Process) -> dict[str, Any]:
+async def _read_response(process: Process) -> dict[str, Any]:
     assert process.stdout is not None
     line = await read_line(process.stdout)
     if not line.endswith(b"\n"):
@@ -93,10 +95,10 @@ async def _answer(process: Process) -> dict[str, Any]:
 
 
 @asynccontextmanager
-async def _process(job: dict[str, Any]) -> AsyncIterator[Process]:
+async def _spawn_child(job: dict[str, Any]) -> AsyncIterator[Process]:
     process = await asyncio.create_subprocess_exec(
         sys.executable, "-m", "worker.copies.child", json.dumps({**job, "parent": os.getpid()}),
-        stdin=PIPE, stdout=PIPE, limit=_LIMIT, env=child_environment(), cwd="/",
+        stdin=PIPE, stdout=PIPE, limit=_MAX_LINE_SIZE, env=child_environment(), cwd="/",
     )  # fmt: skip
     try:
         yield process

@@ -10,14 +10,14 @@ _SCHEME = re.compile(r"[\s,]*([A-Za-z][\w-]*)(?:\s+|$)(?!=)")
 _FIELD = re.compile(r'[\s,]*(\w+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|([^\s,"]+))')
 
 
-class Challenge(NamedTuple):
+class AuthChallenge(NamedTuple):
     """`scheme` in lower case."""
 
     scheme: str
     fields: Mapping[str, str]
 
 
-def parse(headers: Sequence[str]) -> list[Challenge]:
+def parse_challenges(headers: Sequence[str]) -> list[AuthChallenge]:
     """All challenges, in order; what cannot be understood ends its header."""
     found = []
     for text in headers:
@@ -29,11 +29,11 @@ def parse(headers: Sequence[str]) -> list[Challenge]:
                 position = field.end()
                 value = field[3] if field[2] is None else re.sub(r"\\(.)", r"\1", field[2])
                 fields[field[1].lower()] = value
-            found.append(Challenge(scheme[1].lower(), fields))
+            found.append(AuthChallenge(scheme[1].lower(), fields))
     return found
 
 
-def choose(challenges: Sequence[Challenge]) -> Challenge | None:
+def choose_challenge(challenges: Sequence[AuthChallenge]) -> AuthChallenge | None:
     """Bearer before Basic; None where neither is offered."""
     for scheme in ("bearer", "basic"):
         for challenge in challenges:

@@ -11,35 +11,35 @@ from typing import Any
 
 from common import caller
 from common.caller import DEPLOY, VIEW
-from common.nearby import is_own
+from common.nearby import is_local_address
 
-_wanted: ContextVar[bool] = ContextVar("wanted", default=False)
+_task_confined: ContextVar[bool] = ContextVar("wanted", default=False)
 
 
-class OwnAddress(OSError):
+class LocalAddressError(OSError):
     """It is this node's."""
 
 
 def is_confined() -> bool:
     """Whether such a user asks, or a task of his; or who may only look."""
-    return _wanted.get() or caller.present().role in (DEPLOY, VIEW)
+    return _task_confined.get() or caller.current().role in (DEPLOY, VIEW)
 
 
 @contextmanager
-def asked_for(*, confined: bool) -> Iterator[None]:
+def task_confinement(*, confined: bool) -> Iterator[None]:
     """What is done inside is for a task; `confined`: such a user's."""
-    token = _wanted.set(confined)
+    token = _task_confined.set(confined)
     try:
         yield
     finally:
-        _wanted.reset(token)
+        _task_confined.reset(token)
 
 
-def outside(address: tuple[Any, ...]) -> socket.socket:
+def external_socket_factory(address: tuple[Any, ...]) -> socket.socket:
     """A socket for a connection, as aiohttp asks for it: by now a name means an address. Raises OwnAddress."""
     family, kind, protocol, _, place = address
-    if is_own(str(place[0])):
-        raise OwnAddress(
+    if is_local_address(str(place[0])):
+        raise LocalAddressError(
             errno.EACCES, "is this node itself, whose registries only admins name, by its setting insecure-registries"
         )
     return socket.socket(family, kind, protocol)

@@ -10,11 +10,11 @@ import msgspec
 from msgspec import field
 
 from common.model.base import EngineSpec
-from common.parse import packed_header, parse_header
-from worker.distribution.endpoints import host_of
+from common.parse import encode_header, parse_header
+from worker.distribution.endpoints import registry_host
 from worker.node.refusal import PullDenied
 
-AUTH, CONFIG = "X-Registry-Auth", "X-Registry-Config"
+AUTH_HEADER, CONFIG_HEADER = "X-Registry-Auth", "X-Registry-Config"
 T = TypeVar("T")
 
 
@@ -30,41 +30,44 @@ class Credentials(EngineSpec, frozen=True, kw_only=True):
     registry_token: str = field(default="", name="registrytoken")
 
 
-NOBODY = Credentials()
+ANONYMOUS = Credentials()
 
 
-def read_header(headers: Mapping[str, str], domain: str) -> Credentials:
+def credentials_from_headers(headers: Mapping[str, str], domain: str) -> Credentials:
     """The credentials that a request brings for a registry; NOBODY where it brings none, or none that can be read."""
-    if text := headers.get(AUTH):
-        return _account(parse_header(text, Credentials))
-    if text := headers.get(CONFIG):
+    if text := headers.get(AUTH_HEADER):
+        return _expand_auth(parse_header(text, Credentials))
+    if text := headers.get(CONFIG_HEADER):
         accounts = parse_header(text, dict[str, Credentials])
-        return next((_account(found) for name, found in accounts.items() if host_of(name) == host_of(domain)), NOBODY)
-    return NOBODY
+        return next(
+            (_expand_auth(found) for name, found in accounts.items() if registry_host(name) == registry_host(domain)),
+            ANONYMOUS,
+        )
+    return ANONYMOUS
 
 
-async def in_turn(accounts: Iterable[Credentials], attempt: Callable[[Credentials], Awaitable[T]]) -> T:
+async def try_credentials(accounts: Iterable[Credentials], attempt: Callable[[Credentials], Awaitable[T]]) -> T:
     """What comes of the attempt with the first account that the registry takes, or without any: an account that has expired is in the way
     of no public image. Raises what it raised with the last account."""
     refused: PullDenied | None = None
-    for account in dict.fromkeys(account for account in accounts if account != NOBODY):
+    for account in dict.fromkeys(account for account in accounts if account != ANONYMOUS):
         try:
             return await attempt(account)
         except PullDenied as error:
             refused = error
     try:
-        return await attempt(NOBODY)
+        return await attempt(ANONYMOUS)
     except PullDenied as error:
         raise refused or error from None
 
 
-def header_of(account: Credentials) -> str:
+def encode_auth_header(account: Credentials) -> str:
     """The value of X-Registry-Auth, as clients send it."""
     known = {name.replace("_", ""): value for name, value in msgspec.structs.asdict(account).items() if value}
-    return packed_header(known)
+    return encode_header(known)
 
 
-def _account(given: Credentials) -> Credentials:
+def _expand_auth(given: Credentials) -> Credentials:
     """With name and password also where only `auth` has them."""
     if given.username or not given.auth:
         return given

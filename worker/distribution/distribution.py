@@ -13,47 +13,53 @@ from common.errors import NotFound, Unavailable
 from common.filters import Filters
 from common.reference import Reference
 from common.settings import Settings
-from worker.distribution.credentials import NOBODY, Credentials
-from worker.distribution.media import INDEXES
-from worker.distribution.origin import OwnRegistry
+from worker.distribution.credentials import ANONYMOUS, Credentials
+from worker.distribution.media import INDEX_TYPES
+from worker.distribution.origin import ClusterRegistry
 from worker.distribution.platforms import Platform
-from worker.distribution.progress import Message, told
-from worker.distribution.pull import Puller, made_for, read_index, read_manifest
+from worker.distribution.progress import ProgressMessage, stream_progress
+from worker.distribution.pull import Puller, matches_platform, parse_image_index, parse_image_manifest
 from worker.distribution.push import Pusher
 from worker.distribution.repository import open_repository
-from worker.distribution.search import search
-from worker.distribution.transport import Transport
+from worker.distribution.search import search_registry
+from worker.distribution.transport import RegistryTransport
 from worker.images.config import parse_config
 from worker.images.store import LocalImages
-from worker.node.refusal import Refusal, pull_error
-from worker.sharing.sharing import Sharing
+from worker.node.refusal import RegistryError, pull_error
+from worker.sharing.sharing import BlobSharing
 
-_PATIENCE = 3.0  # seconds that clients wait for a registry whose image is here anyway
-_SILENCE = 3.0, 30.0  # seconds that nobody waits for one that gave no answer: at first, at most
+_DESCRIBE_TIMEOUT = 3.0  # seconds that clients wait for a registry whose image is here anyway
+_UNRESPONSIVE_BACKOFF = 3.0, 30.0  # seconds that nobody waits for one that gave no answer: at first, at most
 
 
 class Distribution:
     """Keeps no connection while nothing goes on."""
 
     def __init__(
-        self, settings: Settings, images: LocalImages, sharing: Sharing | None = None, own: OwnRegistry | None = None
+        self,
+        settings: Settings,
+        images: LocalImages,
+        sharing: BlobSharing | None = None,
+        own: ClusterRegistry | None = None,
     ) -> None:
         self._images = images
-        self._own = own
-        self._silent: dict[str, tuple[float, Backoff]] = {}  # registry → until when nobody waits for it
-        self._transport = Transport(settings)
-        self._puller = Puller(images, self._transport, sharing or Sharing(settings, images.parts), own)
+        self._cluster_registry = own
+        self._unresponsive: dict[str, tuple[float, Backoff]] = {}  # registry → until when nobody waits for it
+        self._transport = RegistryTransport(settings)
+        self._puller = Puller(images, self._transport, sharing or BlobSharing(settings, images.components), own)
         self._pusher = Pusher(images, self._transport, own)
 
     def pull(
-        self, reference: Reference, credentials: Credentials = NOBODY, *, platform: str = "", every_tag: bool = False
-    ) -> AsyncGenerator[Message, None]:
+        self, reference: Reference, credentials: Credentials = ANONYMOUS, *, platform: str = "", every_tag: bool = False
+    ) -> AsyncGenerator[ProgressMessage, None]:
         """Pull, giving Docker's messages; leaving early cancels, and what came stays for the next time."""
-        return told(
+        return stream_progress(
             lambda progress: self._puller.pull(reference, credentials, progress, platform=platform, every_tag=every_tag)
         )
 
-    async def ensure(self, reference: Reference, credentials: Credentials = NOBODY, *, platform: str = "") -> None:
+    async def pull_quietly(
+        self, reference: Reference, credentials: Credentials = ANONYMOUS, *, platform: str = ""
+    ) -> None:
         """Pull, without messages."""
         async with aclosing(self.pull(reference, credentials, platform=platform)) as messages:
             async for _ in messages:
@@ -61,12 +67,12 @@ class Distribution:
 
     def push(
         self, reference: Reference, credentials: Credentials, platform: Platform | None = None
-    ) -> AsyncGenerator[Message, None]:
+    ) -> AsyncGenerator[ProgressMessage, None]:
         """Push one tag, or all of the repository's where the reference has none. Raises NotFound at once.
 
         With a `platform` images for another one are not pushed.
         """
-        tags = self._images.parts.catalog.repository(reference.familiar_name)
+        tags = self._images.components.catalog.repository_tags(reference.familiar_name)
         if not tags:
             raise NotFound(
                 f"An image does not exist locally with the tag: {reference.familiar_name}",
@@ -75,11 +81,11 @@ class Distribution:
         if reference.tag and str(reference) not in map(str, tags):
             raise NotFound(f"tag does not exist: {reference.familiar}", ("image", reference.familiar))
         chosen = [reference] if reference.tag else tags
-        if other := [tag for tag in chosen if platform and not made_for(self._images.find(str(tag)), platform)]:
+        if other := [tag for tag in chosen if platform and not matches_platform(self._images.find(str(tag)), platform)]:
             raise NotFound(
                 f"image with reference {other[0].familiar} was found but does not provide the specified platform ({platform})"
             )
-        return told(lambda progress: self._pusher.push(chosen, credentials, progress))
+        return stream_progress(lambda progress: self._pusher.push(chosen, credentials, progress))
 
     async def describe(self, reference: Reference, credentials: Credentials) -> dict[str, Any]:
         """GET /distribution/{name}/json: what a reference means at its registry, with its platforms.
@@ -87,23 +93,25 @@ class Distribution:
         Clients ask this for each service. Where the image is here anyway they need not wait long for a registry that is away; the
         cluster's own is never away.
         """
-        reference = reference.tagged()
+        reference = reference.with_default_tag()
         domain = reference.domain
-        if (self._own is not None and self._own.serves(domain)) or not self._is_here(reference):
+        if (
+            self._cluster_registry is not None and self._cluster_registry.serves_domain(domain)
+        ) or not self._exists_locally(reference):
             return await self._describe(reference, credentials)
-        until, pause = self._silent.get(domain) or (0.0, Backoff(*_SILENCE))
+        until, pause = self._unresponsive.get(domain) or (0.0, Backoff(*_UNRESPONSIVE_BACKOFF))
         if time.monotonic() < until:
             raise Unavailable(f"registry {domain} did not answer a moment ago: try again later")
         try:
-            async with asyncio.timeout(_PATIENCE):
+            async with asyncio.timeout(_DESCRIBE_TIMEOUT):
                 found = await self._describe(reference, credentials)
         except (TimeoutError, Unavailable) as error:
-            self._silent[domain] = time.monotonic() + pause.grow(), pause
+            self._unresponsive[domain] = time.monotonic() + pause.next_delay(), pause
             raise Unavailable(str(error) or f"registry {domain} does not answer in time") from None
-        self._silent.pop(domain, None)
+        self._unresponsive.pop(domain, None)
         return found
 
-    def _is_here(self, reference: Reference) -> bool:
+    def _exists_locally(self, reference: Reference) -> bool:
         try:
             return bool(self._images.find(str(reference)))
         except NotFound:
@@ -112,22 +120,22 @@ class Distribution:
     async def _describe(self, reference: Reference, credentials: Credentials) -> dict[str, Any]:
         try:
             async with open_repository(self._transport, reference, credentials) as repository:
-                found = await repository.manifest(reference.digest or reference.tag)
-                if found.media_type in INDEXES:
-                    offered = [entry.platform for entry in read_index(found).manifests]
-                    shown = [_platform(p.os, p.architecture, p.variant) for p in offered]
+                found = await repository.fetch_manifest(reference.digest or reference.tag)
+                if found.media_type in INDEX_TYPES:
+                    offered = [entry.platform for entry in parse_image_index(found).manifests]
+                    shown = [_platform_fields(p.os, p.architecture, p.variant) for p in offered]
                 else:
-                    config = parse_config(await repository.small_blob(read_manifest(found).config.digest))
-                    shown = [_platform(config.os, config.architecture, config.variant)]
-        except Refusal as refusal:
+                    config = parse_config(await repository.fetch_small_blob(parse_image_manifest(found).config.digest))
+                    shown = [_platform_fields(config.os, config.architecture, config.variant)]
+        except RegistryError as refusal:
             raise pull_error(refusal, reference) from None
         descriptor = {"mediaType": found.media_type, "digest": found.digest, "size": len(found.data)}
         return {"Descriptor": descriptor, "Platforms": shown}
 
     async def search(self, term: str, credentials: Credentials, filters: Filters, limit: int) -> list[dict[str, Any]]:
-        return await search(self._transport, term, credentials, filters, limit)
+        return await search_registry(self._transport, term, credentials, filters, limit)
 
 
-def _platform(os: str, architecture: str, variant: str) -> dict[str, str]:
+def _platform_fields(os: str, architecture: str, variant: str) -> dict[str, str]:
     fields = {"architecture": architecture, "os": os, "variant": variant}
     return {key: value for key, value in fields.items() if value}

@@ -11,12 +11,12 @@ from typing import Literal, NamedTuple
 
 from common import trust
 from common.errors import InvalidArgument
-from common.reference import DEFAULT_DOMAIN, HUB, registry_of
-from common.registry_address import mirrors
+from common.reference import DEFAULT_DOMAIN, DOCKER_HUB_HOST, registry_domain
+from common.registry_address import parse_mirrors
 from common.settings import Settings
 
 
-class Endpoint(NamedTuple):
+class RegistryEndpoint(NamedTuple):
     """`url` without a slash at its end; `verify`: its certificate must be good."""
 
     url: str
@@ -28,58 +28,62 @@ class Endpoint(NamedTuple):
         return self.url.partition("://")[2].split("/")[0]
 
 
-def host_of(address: str) -> str:
+def registry_host(address: str) -> str:
     """Where the registry is that people write as `address`: its host, with the port."""
-    registry = registry_of(address)
-    return HUB if registry == DEFAULT_DOMAIN else registry
+    registry = registry_domain(address)
+    return DOCKER_HUB_HOST if registry == DEFAULT_DOMAIN else registry
 
 
-def endpoints(domain: str, settings: Settings, *, push: bool = False) -> list[Endpoint]:
+def registry_endpoints(domain: str, settings: Settings, *, push: bool = False) -> list[RegistryEndpoint]:
     """In the order in which they are tried; nothing is pushed to a mirror."""
-    first = () if push else _mirrors(domain, settings)
-    return [*first, *_direct(host_of(domain), settings.insecure_registries)]
+    first = () if push else _mirror_endpoints(domain, settings)
+    return [*first, *_direct_endpoints(registry_host(domain), settings.insecure_registries)]
 
 
-def _mirrors(domain: str, settings: Settings) -> Iterator[Endpoint]:
-    for of, url in mirrors(settings.registry_mirrors):
-        if host_of(of) == host_of(domain):
-            secure = not is_insecure(Endpoint(url, True).host, settings.insecure_registries)
-            yield Endpoint(url, secure, True)
+def _mirror_endpoints(domain: str, settings: Settings) -> Iterator[RegistryEndpoint]:
+    for of, url in parse_mirrors(settings.registry_mirrors):
+        if registry_host(of) == registry_host(domain):
+            secure = not is_insecure(RegistryEndpoint(url, True).host, settings.insecure_registries)
+            yield RegistryEndpoint(url, secure, True)
 
 
-def _direct(host: str, insecure: Sequence[str]) -> Iterator[Endpoint]:
+def _direct_endpoints(host: str, insecure: Sequence[str]) -> Iterator[RegistryEndpoint]:
     if is_insecure(host, insecure):
-        yield Endpoint(f"https://{host}", False)
-        yield Endpoint(f"http://{host}", False)
+        yield RegistryEndpoint(f"https://{host}", False)
+        yield RegistryEndpoint(f"http://{host}", False)
     else:
-        yield Endpoint(f"https://{host}", True)
+        yield RegistryEndpoint(f"https://{host}", True)
 
 
 def is_insecure(host: str, insecure: Sequence[str]) -> bool:
     """Loopback addresses, and what the settings name."""
-    name = _bare(host)
-    return name == "localhost" or is_listed(host, insecure) or bool((at := _address(name)) and at.is_loopback)
+    name = _strip_port(host)
+    return name == "localhost" or is_listed_insecure(host, insecure) or bool((at := _parse_ip(name)) and at.is_loopback)
 
 
-def is_listed(host: str, insecure: Sequence[str]) -> bool:
+def is_listed_insecure(host: str, insecure: Sequence[str]) -> bool:
     """By a host, an address with port, or a network."""
-    name = _bare(host)
-    address = _address(name)
-    return host in insecure or name in insecure or any(address in network for network in _networks(insecure) if address)
+    name = _strip_port(host)
+    address = _parse_ip(name)
+    return (
+        host in insecure
+        or name in insecure
+        or any(address in network for network in _insecure_networks(insecure) if address)
+    )
 
 
-def _bare(host: str) -> str:
+def _strip_port(host: str) -> str:
     return re.sub(r":\d+$", "", host).strip("[]")
 
 
-def _address(name: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
+def _parse_ip(name: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
     try:
         return ipaddress.ip_address(name)
     except ValueError:
         return None
 
 
-def _networks(insecure: Sequence[str]) -> Iterator[ipaddress.IPv4Network | ipaddress.IPv6Network]:
+def _insecure_networks(insecure: Sequence[str]) -> Iterator[ipaddress.IPv4Network | ipaddress.IPv6Network]:
     for text in insecure:
         if "/" in text:
             try:
@@ -88,12 +92,12 @@ def _networks(insecure: Sequence[str]) -> Iterator[ipaddress.IPv4Network | ipadd
                 raise InvalidArgument(f"the setting insecure-registries has {text!r}, which is no network") from None
 
 
-def tls(endpoint: Endpoint, folder: Path) -> ssl.SSLContext | Literal[False]:
+def ssl_context_for(endpoint: RegistryEndpoint, folder: Path) -> ssl.SSLContext | Literal[False]:
     """What aiohttp verifies it by. `folder`/HOST:PORT may hold *.crt (CAs) and NAME.cert with NAME.key (our own)."""
-    own = _own(endpoint, folder)
+    own = _certificate_dir(endpoint, folder)
     if not own.is_dir():
-        return trust.system() if endpoint.verify else False
-    context = trust.context()
+        return trust.system_client_context() if endpoint.verify else False
+    context = trust.create_client_context()
     try:
         for file in sorted(own.glob("*.crt")):
             context.load_verify_locations(file)
@@ -109,13 +113,13 @@ def tls(endpoint: Endpoint, folder: Path) -> ssl.SSLContext | Literal[False]:
     return context
 
 
-def _own(endpoint: Endpoint, folder: Path) -> Path:
+def _certificate_dir(endpoint: RegistryEndpoint, folder: Path) -> Path:
     """That of a registry at HTTPS's own port is called with or without the port."""
     bare = endpoint.host.removesuffix(":443")
     found = (folder / name for name in (endpoint.host, bare, f"{bare}:443"))
     return next(filter(Path.is_dir, found), folder / endpoint.host)
 
 
-def has_certificate(endpoint: Endpoint, folder: Path) -> bool:
+def has_client_certificate(endpoint: RegistryEndpoint, folder: Path) -> bool:
     """Whether the registry is shown a certificate of ours."""
-    return any(_own(endpoint, folder).glob("*.cert"))
+    return any(_certificate_dir(endpoint, folder).glob("*.cert"))

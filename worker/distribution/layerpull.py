@@ -6,90 +6,92 @@ import asyncio
 import os
 from collections.abc import AsyncIterator
 
-from common.errors import NoSpace, ShoalError, leaves
-from worker.distribution.origin import Origin
-from worker.distribution.progress import Progress
+from common.errors import NoSpace, ShoalError, leaf_exceptions
+from worker.distribution.origin import PullSource
+from worker.distribution.progress import ProgressReporter
 from worker.images.config import Descriptor
-from worker.images.layers import Layer, WrongDigest
-from worker.images.parts import Parts
-from worker.images.pins import Hold
-from worker.node.refusal import Refusal, plain_error
-from worker.sharing.part import Part
-from worker.sharing.sharing import Sharing
-from worker.sharing.supply import ClusterSupply
+from worker.images.layers import DigestMismatch, Layer
+from worker.images.parts import ImageComponents
+from worker.images.pins import PinSet
+from worker.node.refusal import RegistryError, translate_registry_error
+from worker.sharing.part import PartialBlob
+from worker.sharing.sharing import BlobSharing
+from worker.sharing.supply import ClusterBlobSource
 
-EXTRACTING = 2  # layers that may be on their way to their files beside those that are downloaded
+MAX_EXTRA_EXTRACTIONS = 2  # layers that may be on their way to their files beside those that are downloaded
 
 
-class LayerPulls:
+class LayerPuller:
     """For all pulls of a store: so many layers at a time, and none of them twice.
 
     While the last bytes of some are extracted others download already: the link is not idle meanwhile.
     """
 
-    def __init__(self, parts: Parts, sharing: Sharing) -> None:
-        self._parts = parts
+    def __init__(self, parts: ImageComponents, sharing: BlobSharing) -> None:
+        self._components = parts
         self._sharing = sharing
-        self._arrivals = sharing.arrivals
+        self._active_downloads = sharing.downloads
         count = max(3, (os.cpu_count() or 1) + 1)
-        self._downloads = asyncio.Semaphore(count)
-        self._slots = asyncio.Semaphore(count + EXTRACTING)
+        self._download_slots = asyncio.Semaphore(count)
+        self._slots = asyncio.Semaphore(count + MAX_EXTRA_EXTRACTIONS)
 
     async def pull(
         self,
-        hold: Hold,
-        origin: Origin,
+        hold: PinSet,
+        origin: PullSource,
         descriptor: Descriptor,
         *,
         parent: str,
         chain: str,
         diff_id: str,
-        progress: Progress,
+        progress: ProgressReporter,
     ) -> Layer:
         """The layer with its blob, pinned by `hold`. Raises ShoalError."""
-        name = short(descriptor.digest)
+        name = short_digest(descriptor.digest)
         hold.add(chain, descriptor.digest)
-        if chain in self._parts.layers:
-            progress.layer("Already exists", name)
-            return self._parts.layers.get(chain)
-        progress.layer("Pulling fs layer", name)
-        if self._slots.locked() or self._arrivals.get(descriptor.digest) is not None:
-            progress.layer("Waiting", name)
-        async with self._arrivals.locks[descriptor.digest], self._slots:
-            if chain not in self._parts.layers:
-                await self._make(
-                    _One(self._parts, hold, origin, descriptor, parent, diff_id, progress, self._downloads)
+        if chain in self._components.layers:
+            progress.report_layer_status("Already exists", name)
+            return self._components.layers.get(chain)
+        progress.report_layer_status("Pulling fs layer", name)
+        if self._slots.locked() or self._active_downloads.get(descriptor.digest) is not None:
+            progress.report_layer_status("Waiting", name)
+        async with self._active_downloads.locks[descriptor.digest], self._slots:
+            if chain not in self._components.layers:
+                await self._create_layer(
+                    _LayerJob(
+                        self._components, hold, origin, descriptor, parent, diff_id, progress, self._download_slots
+                    )
                 )
-                self._sharing.line.nudge()
-            progress.layer("Pull complete", name)
-            return self._parts.layers.get(chain)
+                self._sharing.locator.schedule_report()
+            progress.report_layer_status("Pull complete", name)
+            return self._components.layers.get(chain)
 
-    async def _make(self, one: _One) -> None:
+    async def _create_layer(self, one: _LayerJob) -> None:
         """What turns out to be damaged is fetched once more from its beginning, where it is from before or from other nodes."""
-        if one.digest in self._parts.blobs:
+        if one.digest in self._components.blobs:
             await one.extract_stored()
             return
-        supply = one.origin.supply(one.digest)
-        with self._arrivals.receive(one.digest, one.descriptor.size, public=one.origin.public) as part:
+        supply = one.origin.blob_source(one.digest)
+        with self._active_downloads.register(one.digest, one.descriptor.size, public=one.origin.is_public) as part:
             try:
-                while not await self._try(one, part, supply):
-                    one.progress.layer("Retrying", short(one.digest))
+                while not await self._attempt_download(one, part, supply):
+                    one.progress.report_layer_status("Retrying", short_digest(one.digest))
                     part.restart()
             except BaseException:
-                self._sharing.line.give_up(one.digest)
+                self._sharing.locator.report_abandoned(one.digest)
                 raise
 
-    async def _try(self, one: _One, part: Part, supply: ClusterSupply) -> bool:
+    async def _attempt_download(self, one: _LayerJob, part: PartialBlob, supply: ClusterBlobSource) -> bool:
         """False where the part is to be fetched anew."""
         try:
             await one.fetch_and_extract(part, supply)
         except NoSpace:
             raise
         except ShoalError as error:
-            if part.done < part.size:
+            if part.bytes_done < part.size:
                 raise
-            wrong = isinstance(error, WrongDigest) or not await part.is_right()
-            if part.resumed or (wrong and supply.blame()):
+            wrong = isinstance(error, DigestMismatch) or not await part.matches_digest()
+            if part.resumed or (wrong and supply.record_mismatch()):
                 return False
             if wrong:
                 part.path.unlink(missing_ok=True)
@@ -97,69 +99,69 @@ class LayerPulls:
         return True
 
 
-class _One:
+class _LayerJob:
     """What is needed for one layer."""
 
     def __init__(
         self,
-        parts: Parts,
-        hold: Hold,
-        origin: Origin,
+        parts: ImageComponents,
+        hold: PinSet,
+        origin: PullSource,
         descriptor: Descriptor,
         parent: str,
         diff_id: str,
-        progress: Progress,
+        progress: ProgressReporter,
         downloads: asyncio.Semaphore,
     ) -> None:
         self.digest = descriptor.digest
         self.descriptor = descriptor
         self.origin = origin
         self.progress = progress
-        self._parts = parts
-        self._hold = hold
+        self._components = parts
+        self._pins = hold
         self._parent = parent
         self._diff_id = diff_id
-        self._downloads = downloads
+        self._download_slots = downloads
 
     async def extract_stored(self) -> None:
         """Its blob is here already, for another layer below."""
-        file = self._parts.blobs.path(self.digest)
+        file = self._components.blobs.path(self.digest)
         size = file.stat().st_size
 
-        async def growth() -> AsyncIterator[bytes]:
+        async def report_size() -> AsyncIterator[bytes]:
             yield b"%d\n" % size
 
-        await self._parts.layers.pull(
-            self._hold, self._parent, file, growth(), digest=self.digest, diff_id=self._diff_id
+        await self._components.layers.extract_download(
+            self._pins, self._parent, file, report_size(), digest=self.digest, diff_id=self._diff_id
         )
 
-    async def fetch_and_extract(self, part: Part, supply: ClusterSupply) -> None:
+    async def fetch_and_extract(self, part: PartialBlob, supply: ClusterBlobSource) -> None:
         """Raises the first error of both."""
         try:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._fetch(part, supply))
-                growth = part.announcements()
-                await self._parts.layers.pull(
-                    self._hold, self._parent, part.path, growth, digest=self.digest, diff_id=self._diff_id
+                growth = part.size_updates()
+                await self._components.layers.extract_download(
+                    self._pins, self._parent, part.path, growth, digest=self.digest, diff_id=self._diff_id
                 )
         except BaseExceptionGroup as errors:
-            raise _first(errors) from None
+            raise _first_error(errors) from None
 
-    async def _fetch(self, part: Part, supply: ClusterSupply) -> None:
-        name, total = short(self.digest), part.size
+    async def _fetch(self, part: PartialBlob, supply: ClusterBlobSource) -> None:
+        name, total = short_digest(self.digest), part.size
         try:
-            async with self._downloads:
-                await part.fetch(supply, lambda done: self.progress.figure("Downloading", name, done, total))
-        except Refusal as refusal:
-            raise plain_error(refusal) from None
-        self.progress.layer("Download complete", name)
-        self.progress.figure("Extracting", name, total, total)
+            async with self._download_slots:
+                await part.fetch(supply, lambda done: self.progress.report_bytes("Downloading", name, done, total))
+        except RegistryError as refusal:
+            raise translate_registry_error(refusal) from None
+        self.progress.report_layer_status("Download complete", name)
+        self.progress.report_bytes("Extracting", name, total, total)
 
 
-def _first(errors: BaseExceptionGroup[BaseException]) -> BaseException:
+def _first_error(errors: BaseExceptionGroup[BaseException]) -> BaseException:
     """A child that refuses the bytes knows better than the download that ends with it."""
-    return next(leaves(errors))
+    return next(leaf_exceptions(errors))
 
 
-def short(digest: str) -> str:
+def short_digest(digest: str) -> str:
     return digest.removeprefix("sha256:")[:12]

@@ -5,15 +5,15 @@ from __future__ import annotations
 from common.errors import Forbidden, InvalidArgument, Unauthorized, Unavailable, Unsupported
 from common.settings import Settings
 from worker.distribution.credentials import Credentials
-from worker.distribution.endpoints import endpoints, host_of
-from worker.distribution.tokens import Authorizer
-from worker.distribution.transport import FAILURES, Transport, Wire, unreachable
-from worker.node.refusal import Refusal
+from worker.distribution.endpoints import registry_endpoints, registry_host
+from worker.distribution.tokens import RegistryAuthorizer
+from worker.distribution.transport import NETWORK_ERRORS, EndpointClient, RegistryTransport, unreachable_registry_error
+from worker.node.refusal import RegistryError
 
-_REFUSED = (401, 403)
+_DENIED_STATUSES = (401, 403)
 
 
-async def check(credentials: Credentials, settings: Settings) -> str:
+async def verify_login(credentials: Credentials, settings: Settings) -> str:
     """Return when the registry accepts the account; an identity token, where the registry gives one to keep for the password.
 
     Raises Unauthorized, Unavailable, InvalidArgument, Unsupported.
@@ -22,42 +22,42 @@ async def check(credentials: Credentials, settings: Settings) -> str:
         raise Unsupported("logging in with a registry token is not supported: use a user name and a password")
     if not (credentials.username or credentials.identity_token):
         raise InvalidArgument("a user name is needed to log in: give it with --username")
-    registry, failure = host_of(credentials.server_address), None
-    transport = Transport(settings)
+    registry, failure = registry_host(credentials.server_address), None
+    transport = RegistryTransport(settings)
     async with transport.use():
-        for endpoint in endpoints(registry, settings, push=True):
+        for endpoint in registry_endpoints(registry, settings, push=True):
             try:
-                return await _log_in(Wire(transport, endpoint), credentials)
-            except FAILURES as error:
+                return await _log_in(EndpointClient(transport, endpoint), credentials)
+            except NETWORK_ERRORS as error:
                 failure = error
-            except Refusal as refusal:
+            except RegistryError as refusal:
                 raise Unavailable(
                     f"the registry's token server answered {refusal.status} to a log-in: try again later"
                 ) from None
-    raise unreachable(registry, failure, settings)
+    raise unreachable_registry_error(registry, failure, settings)
 
 
-async def _log_in(wire: Wire, credentials: Credentials) -> str:
-    base, authorizer = f"{wire.endpoint.url}/v2/", Authorizer(wire, credentials, offline=True)
-    async with await wire.plain("GET", base) as answer:
+async def _log_in(wire: EndpointClient, credentials: Credentials) -> str:
+    base, authorizer = f"{wire.endpoint.url}/v2/", RegistryAuthorizer(wire, credentials, offline=True)
+    async with await wire.send_request("GET", base) as answer:
         if answer.status == 200:
             return ""
         challenges = answer.headers.getall("WWW-Authenticate", [])
     if not challenges:
         raise Unsupported(f"{base} answered {answer.status}, but does not say how to log in")
     try:
-        await authorizer.answer(challenges, "", "")
+        await authorizer.handle_challenge(challenges, "", "")
     except Forbidden:
-        raise _refused(wire, 401) from None
+        raise _login_denied_error(wire, 401) from None
     headers = {"Authorization": header} if (header := authorizer.header("")) else {}
-    async with await wire.plain("GET", base, headers=headers) as answer:
-        if answer.status in _REFUSED:
-            raise _refused(wire, answer.status)
+    async with await wire.send_request("GET", base, headers=headers) as answer:
+        if answer.status in _DENIED_STATUSES:
+            raise _login_denied_error(wire, answer.status)
         if answer.status >= 400:
             raise Unavailable(f"the registry answered {answer.status} to a log-in at {base}: try again later")
     return authorizer.identity_token
 
 
-def _refused(wire: Wire, status: int) -> Unauthorized:
+def _login_denied_error(wire: EndpointClient, status: int) -> Unauthorized:
     host = wire.endpoint.host.rpartition(":")[0] or wire.endpoint.host
     return Unauthorized(f"the registry refused the user name or password ({status} from {host})")

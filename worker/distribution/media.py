@@ -11,7 +11,7 @@ DOCKER_SCHEMA1 = (
     "application/vnd.docker.distribution.manifest.v1+prettyjws",
 )
 
-INDEXES = (INDEX_TYPE, DOCKER_LIST)
-MANIFESTS = (MANIFEST_TYPE, DOCKER_MANIFEST)
-ACCEPT = ", ".join((*MANIFESTS, *INDEXES))
-BYTES = "application/octet-stream"
+INDEX_TYPES = (INDEX_TYPE, DOCKER_LIST)
+MANIFEST_TYPES = (MANIFEST_TYPE, DOCKER_MANIFEST)
+MANIFEST_ACCEPT = ", ".join((*MANIFEST_TYPES, *INDEX_TYPES))
+OCTET_STREAM = "application/octet-stream"

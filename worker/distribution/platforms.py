@@ -10,18 +10,18 @@ import msgspec
 from common.errors import InvalidArgument, NotFound
 from worker.images.config import ImageConfig
 
-_ARCHITECTURES = {
+_ARCHITECTURE_ALIASES = {
     "x86_64": "amd64", "x86-64": "amd64", "aarch64": "arm64", "armhf": "arm", "armel": "arm", "armv7l": "arm",
     "armv6l": "arm", "i386": "386", "i686": "386", "loongarch64": "loong64",
 }  # fmt: skip
-_OTHERS = ("mips", "mips64", "mips64le", "mipsle", "ppc64", "ppc64le", "riscv64", "s390x", "wasm")
-_SYSTEM_ALIASES = {"macos": "darwin"}
-_SYSTEMS = ("darwin", "freebsd", "linux", "windows")
-_VARIANTS = {"amd64": "v1", "arm64": "v8.0", "arm": "v7"}  # what is meant where an image or a user names none
-_MARKS = str.maketrans("", "", "-_.")
-_LAST = 99
-_OLDEST_ARM = 5
-_LONGEST = 4  # characters of a variant that can mean a number
+_OTHER_ARCHITECTURES = ("mips", "mips64", "mips64le", "mipsle", "ppc64", "ppc64le", "riscv64", "s390x", "wasm")
+_OS_ALIASES = {"macos": "darwin"}
+_OPERATING_SYSTEMS = ("darwin", "freebsd", "linux", "windows")
+_DEFAULT_VARIANTS = {"amd64": "v1", "arm64": "v8.0", "arm": "v7"}  # what is meant where an image or a user names none
+_STRIP_SEPARATORS = str.maketrans("", "", "-_.")
+_LOWEST_RANK = 99
+_MIN_ARM_VERSION = 5
+_MAX_VARIANT_LENGTH = 4  # characters of a variant that can mean a number
 
 
 class Platform(msgspec.Struct, frozen=True, kw_only=True):
@@ -36,35 +36,39 @@ class Platform(msgspec.Struct, frozen=True, kw_only=True):
         return "/".join(part for part in (self.os, self.architecture, self.variant) if part)
 
 
-def parse(text: str) -> Platform:
+def parse_platform(text: str) -> Platform:
     """What a user asks for: os, architecture or os/architecture[/variant]. Raises InvalidArgument."""
     parts = text.lower().split("/")
     if len(parts) > 3:
         raise InvalidArgument(f"invalid platform {text!r}: it looks like linux/amd64 or linux/arm/v7")
     for number, part in enumerate(parts):
-        if not part.translate(_MARKS).isalnum():
+        if not part.translate(_STRIP_SEPARATORS).isalnum():
             component = "component" if number else "OS component"
             raise InvalidArgument(
                 f"invalid platform {text!r}: {part!r} is an invalid {component}: write it as linux/amd64"
             )
-    parts[0] = _SYSTEM_ALIASES.get(parts[0], parts[0])
+    parts[0] = _OS_ALIASES.get(parts[0], parts[0])
     if len(parts) == 1:
-        parts = [parts[0], _machine()] if parts[0] in _SYSTEMS else ["linux", parts[0]]
-        if parts[1] not in _ARCHITECTURES and parts[1] not in _ARCHITECTURES.values() and parts[1] not in _OTHERS:
+        parts = [parts[0], _host_architecture()] if parts[0] in _OPERATING_SYSTEMS else ["linux", parts[0]]
+        if (
+            parts[1] not in _ARCHITECTURE_ALIASES
+            and parts[1] not in _ARCHITECTURE_ALIASES.values()
+            and parts[1] not in _OTHER_ARCHITECTURES
+        ):
             raise InvalidArgument(
                 f"invalid platform {text!r}: unknown operating system or architecture: invalid argument"
             )
-    architecture = _ARCHITECTURES.get(parts[1], parts[1])
+    architecture = _ARCHITECTURE_ALIASES.get(parts[1], parts[1])
     return Platform(os=parts[0], architecture=architecture, variant=parts[2] if len(parts) == 3 else "")
 
 
-def own() -> Platform:
-    return Platform(os="linux", architecture=_machine())
+def host_platform() -> Platform:
+    return Platform(os="linux", architecture=_host_architecture())
 
 
-def choose(wanted: Platform, offered: Sequence[Platform]) -> int:
+def best_platform_index(wanted: Platform, offered: Sequence[Platform]) -> int:
     """The number of the best offer. Raises NotFound with Docker's sentence."""
-    ranks = [rank(wanted, offer) for offer in offered]
+    ranks = [rank_platform(wanted, offer) for offer in offered]
     best = min((found for found in ranks if found is not None), default=None)
     if best is None:
         there = ", ".join(sorted({str(offer) for offer in offered if offer.architecture not in ("", "unknown")}))
@@ -75,52 +79,52 @@ def choose(wanted: Platform, offered: Sequence[Platform]) -> int:
     return ranks.index(best)
 
 
-def rank(wanted: Platform, offer: Platform) -> int | None:
+def rank_platform(wanted: Platform, offer: Platform) -> int | None:
     """0 the best; None where it does not fit. An image that says nothing of its platform is taken where no other one fits."""
     if not (offer.os or offer.architecture):
-        return _LAST
+        return _LOWEST_RANK
     if (offer.os or "linux") != wanted.os:
         return None
-    runs = _runs(wanted.architecture, _variant(wanted))
-    found = (offer.architecture, _variant(offer))
+    runs = _compatible_variants(wanted.architecture, _normalize_variant(wanted))
+    found = (offer.architecture, _normalize_variant(offer))
     return runs.index(found) if found in runs else None
 
 
-def _variant(platform: Platform) -> str:
+def _normalize_variant(platform: Platform) -> str:
     """ "v3", "v8.2"; a variant without a letter counts as one with it."""
-    text = platform.variant.lower() or _VARIANTS.get(platform.architecture, "")
+    text = platform.variant.lower() or _DEFAULT_VARIANTS.get(platform.architecture, "")
     text = f"v{text}" if text[:1].isdecimal() else text
     return f"{text}.0" if platform.architecture == "arm64" and "." not in text else text
 
 
-def _runs(architecture: str, variant: str) -> list[tuple[str, str]]:
+def _compatible_variants(architecture: str, variant: str) -> list[tuple[str, str]]:
     """Whose programs a machine runs, best first: a processor those of older ones too, but not of newer ones."""
     major, _, minor = variant.removeprefix("v").partition(".")
     same = [(architecture, variant)]
-    if not (major.isdecimal() and f"0{minor}".isdecimal()) or len(variant) > _LONGEST:
+    if not (major.isdecimal() and f"0{minor}".isdecimal()) or len(variant) > _MAX_VARIANT_LENGTH:
         return same
     older = range(int(major) - 1, 0, -1)
     if architecture == "amd64":
         return [*same, *(("amd64", f"v{one}") for one in older), ("386", "")]
     if architecture == "arm":
-        return [*same, *(("arm", f"v{one}") for one in older if one >= _OLDEST_ARM)]
+        return [*same, *(("arm", f"v{one}") for one in older if one >= _MIN_ARM_VERSION)]
     if architecture == "arm64":
         minors = [f"v{major}.{one}" for one in range(int(minor), -1, -1)]
         if major == "9":  # it has what 8.5 has, and so on
             minors += [f"v8.{one}" for one in range(int(minor) + 5, -1, -1)]
-        return [*(("arm64", one) for one in minors), *_runs("arm", "v8")]
+        return [*(("arm64", one) for one in minors), *_compatible_variants("arm", "v8")]
     return same
 
 
-def of(image: ImageConfig) -> Platform:
+def platform_of(image: ImageConfig) -> Platform:
     return Platform(os=image.os or "linux", architecture=image.architecture, variant=image.variant)
 
 
-def fits(image: ImageConfig, wanted: Iterable[Platform]) -> bool:
+def matches_any_platform(image: ImageConfig, wanted: Iterable[Platform]) -> bool:
     """Whether the image runs on one of these platforms."""
-    return not image.architecture or any(rank(one, of(image)) is not None for one in wanted)
+    return not image.architecture or any(rank_platform(one, platform_of(image)) is not None for one in wanted)
 
 
-def _machine() -> str:
+def _host_architecture() -> str:
     machine = os.uname().machine
-    return _ARCHITECTURES.get(machine, machine)
+    return _ARCHITECTURE_ALIASES.get(machine, machine)

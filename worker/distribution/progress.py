@@ -8,75 +8,75 @@ from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import suppress
 from typing import Any
 
-Message = dict[str, Any]
-_INTERVAL = 0.1  # seconds between two figures of one layer
+ProgressMessage = dict[str, Any]
+_UPDATE_INTERVAL = 0.1  # seconds between two figures of one layer
 
 
-class Progress:
+class ProgressReporter:
     """Statuses are all kept; figures (`progressDetail`) only as far as somebody reads them."""
 
     def __init__(self) -> None:
-        self._waiting: dict[object, Message] = {}
+        self._pending: dict[object, ProgressMessage] = {}
         self._ready = asyncio.Event()
-        self._last: dict[str, float] = {}
-        self._ended = False
+        self._last_update_time: dict[str, float] = {}
+        self._closed = False
 
-    def say(self, status: str, id: str = "", **more: Any) -> None:
-        message: Message = {"status": status, **({"id": id} if id else {}), **more}
+    def report_status(self, status: str, id: str = "", **more: Any) -> None:
+        message: ProgressMessage = {"status": status, **({"id": id} if id else {}), **more}
         self._put(object(), message)
 
-    def layer(self, status: str, id: str) -> None:
+    def report_layer_status(self, status: str, id: str) -> None:
         """A layer's new status; figures of its last one that nobody read are out of date."""
-        self._waiting.pop(id, None)
-        self._last.pop(id, None)
-        self.say(status, id, progressDetail={})
+        self._pending.pop(id, None)
+        self._last_update_time.pop(id, None)
+        self.report_status(status, id, progressDetail={})
 
-    def figure(self, status: str, id: str, current: int, total: int) -> None:
+    def report_bytes(self, status: str, id: str, current: int, total: int) -> None:
         now = time.monotonic()
-        if now - self._last.get(id, 0.0) >= _INTERVAL:
-            self._last[id] = now
-            self._put(id, figure(status, id, current, total))
+        if now - self._last_update_time.get(id, 0.0) >= _UPDATE_INTERVAL:
+            self._last_update_time[id] = now
+            self._put(id, progress_message(status, id, current, total))
 
-    def aux(self, value: Message) -> None:
+    def report_aux(self, value: ProgressMessage) -> None:
         self._put(object(), {"progressDetail": {}, "aux": value})
 
-    def put(self, message: Message) -> None:
+    def put(self, message: ProgressMessage) -> None:
         """A message of somebody else's."""
         self._put(object(), message)
 
     @property
-    def waiting(self) -> int:
+    def pending_count(self) -> int:
         """How many messages nobody has read yet."""
-        return len(self._waiting)
+        return len(self._pending)
 
-    def _put(self, key: object, message: Message) -> None:
-        self._waiting[key] = message
+    def _put(self, key: object, message: ProgressMessage) -> None:
+        self._pending[key] = message
         self._ready.set()
 
-    def end(self) -> None:
-        self._ended = True
+    def close(self) -> None:
+        self._closed = True
         self._ready.set()
 
-    async def messages(self) -> AsyncGenerator[Message, None]:
+    async def messages(self) -> AsyncGenerator[ProgressMessage, None]:
         while True:
             self._ready.clear()
-            while self._waiting:
-                key = next(iter(self._waiting))
-                yield self._waiting.pop(key)
-            if self._ended:
+            while self._pending:
+                key = next(iter(self._pending))
+                yield self._pending.pop(key)
+            if self._closed:
                 return
             await self._ready.wait()
 
 
-async def told(work: Callable[[Progress], Awaitable[None]]) -> AsyncGenerator[Message, None]:
+async def stream_progress(work: Callable[[ProgressReporter], Awaitable[None]]) -> AsyncGenerator[ProgressMessage, None]:
     """Do the work and give its messages; leaving early cancels it. Raises what the work raises."""
-    progress = Progress()
+    progress = ProgressReporter()
 
     async def run() -> None:
         try:
             await work(progress)
         finally:
-            progress.end()
+            progress.close()
 
     task = asyncio.ensure_future(run())
     try:
@@ -89,22 +89,22 @@ async def told(work: Callable[[Progress], Awaitable[None]]) -> AsyncGenerator[Me
             await asyncio.wait([task])
 
 
-def figure(status: str, id: str, current: int, total: int) -> Message:
+def progress_message(status: str, id: str, current: int, total: int) -> ProgressMessage:
     """How far a transfer is: in bytes, and as the text that many clients print."""
     detail = {"current": current, "total": total}
-    return {"status": status, "progressDetail": detail, "progress": _bar(current, total), "id": id}
+    return {"status": status, "progressDetail": detail, "progress": _format_bar(current, total), "id": id}
 
 
-def _bar(current: int, total: int) -> str:
+def _format_bar(current: int, total: int) -> str:
     """The bar that clients print as it is: "[=====>     ]  1.2MB/5MB"."""
     if total <= 0:
-        return _size(current)
+        return _format_size(current)
     filled = min(50, 50 * current // total)
     arrow = "=" * filled + (">" if filled < 50 else "")
-    return f"[{arrow:<50}]  {_size(current)}/{_size(total)}"
+    return f"[{arrow:<50}]  {_format_size(current)}/{_format_size(total)}"
 
 
-def _size(count: float) -> str:
+def _format_size(count: float) -> str:
     for unit in ("B", "kB", "MB", "GB", "TB"):
         if count < 1000 or unit == "TB":
             break

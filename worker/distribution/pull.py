@@ -12,53 +12,57 @@ from common.reference import Reference
 from worker.distribution import platforms, retry
 from worker.distribution.confined import is_confined
 from worker.distribution.credentials import Credentials
-from worker.distribution.layerpull import LayerPulls
-from worker.distribution.media import DOCKER_SCHEMA1, INDEXES, MANIFESTS
-from worker.distribution.origin import Origin, OwnRegistry
+from worker.distribution.layerpull import LayerPuller
+from worker.distribution.media import DOCKER_SCHEMA1, INDEX_TYPES, MANIFEST_TYPES
+from worker.distribution.origin import ClusterRegistry, PullSource
 from worker.distribution.platforms import Platform
-from worker.distribution.progress import Progress
-from worker.distribution.repository import Found
-from worker.distribution.transport import Transport
-from worker.images.catalog import Stored
+from worker.distribution.progress import ProgressReporter
+from worker.distribution.repository import FetchedManifest
+from worker.distribution.transport import RegistryTransport
+from worker.images.catalog import StoredImage
 from worker.images.config import CONFIG_TYPES, Descriptor, Manifest, parse_config, parse_manifest, without_nulls
 from worker.images.layers import Layer, chain_ids
-from worker.images.pins import Hold
+from worker.images.pins import PinSet
 from worker.images.store import LocalImages
-from worker.node.refusal import Refusal, pull_error
-from worker.sharing.sharing import Sharing
+from worker.node.refusal import RegistryError, pull_error
+from worker.sharing.sharing import BlobSharing
 
 
 class IndexEntry(Descriptor, frozen=True, kw_only=True):
     platform: Platform = Platform()
 
 
-class Index(msgspec.Struct, frozen=True):
+class ImageIndex(msgspec.Struct, frozen=True):
     manifests: list[IndexEntry]
 
 
 @dataclass(frozen=True)
-class Resolved:
+class ResolvedManifest:
     """What a reference means: `digest` of what it names (an index, or the image's manifest), and the image's own manifest."""
 
     digest: str
-    manifest: Found
+    manifest: FetchedManifest
 
 
 class Puller:
     def __init__(
-        self, images: LocalImages, transport: Transport, sharing: Sharing, own: OwnRegistry | None = None
+        self,
+        images: LocalImages,
+        transport: RegistryTransport,
+        sharing: BlobSharing,
+        own: ClusterRegistry | None = None,
     ) -> None:
         self._images = images
         self._transport = transport
         self._sharing = sharing
-        self._own = own
-        self._layers = LayerPulls(images.parts, sharing)
+        self._cluster_registry = own
+        self._layer_puller = LayerPuller(images.components, sharing)
 
     async def pull(
         self,
         reference: Reference,
         credentials: Credentials,
-        progress: Progress,
+        progress: ProgressReporter,
         *,
         platform: str = "",
         every_tag: bool = False,
@@ -66,94 +70,100 @@ class Puller:
         """Pull one image, or every tag of a repository. Raises NotFound, Forbidden, Unavailable, InvalidArgument."""
         if reference.digest and not reference.digest.startswith("sha256:"):
             raise Unsupported(f"{reference.familiar}: only sha256 digests are supported")
-        wanted = platforms.parse(platform) if platform else None
+        wanted = platforms.parse_platform(platform) if platform else None
         if not every_tag:
-            await self._one(reference.tagged(), credentials, progress, wanted)
+            await self._pull_one(reference.with_default_tag(), credentials, progress, wanted)
             return
-        origin = Origin(self._sharing, self._transport, reference, credentials, self._images.parts, self._own)
+        origin = PullSource(
+            self._sharing, self._transport, reference, credentials, self._images.components, self._cluster_registry
+        )
         try:
             async with origin.open():
-                tags = await (await origin.repository()).tags()
-        except Refusal as refusal:
+                tags = await (await origin.repository()).list_tags()
+        except RegistryError as refusal:
             raise pull_error(refusal, reference) from None
         for tag in tags:
-            await self._one(reference._replace(tag=tag), credentials, progress, wanted)
+            await self._pull_one(reference._replace(tag=tag), credentials, progress, wanted)
 
-    async def _one(
-        self, reference: Reference, credentials: Credentials, progress: Progress, wanted: Platform | None
+    async def _pull_one(
+        self, reference: Reference, credentials: Credentials, progress: ProgressReporter, wanted: Platform | None
     ) -> None:
-        origin = Origin(self._sharing, self._transport, reference, credentials, self._images.parts, self._own)
+        origin = PullSource(
+            self._sharing, self._transport, reference, credentials, self._images.components, self._cluster_registry
+        )
         try:
             async with origin.open():
-                await _Pull(self._images, self._layers, origin, progress).run(wanted)
-        except Refusal as refusal:
+                await _ImagePull(self._images, self._layer_puller, origin, progress).run(wanted)
+        except RegistryError as refusal:
             raise pull_error(refusal, reference) from None
 
 
-class _Pull:
+class _ImagePull:
     """One image on its way."""
 
-    def __init__(self, images: LocalImages, layers: LayerPulls, origin: Origin, progress: Progress) -> None:
+    def __init__(
+        self, images: LocalImages, layers: LayerPuller, origin: PullSource, progress: ProgressReporter
+    ) -> None:
         self._images = images
-        self._parts = images.parts
-        self._layers = layers
+        self._components = images.components
+        self._layer_puller = layers
         self._origin = origin
         self._reference = origin.reference
         self._progress = progress
 
     async def run(self, wanted: Platform | None) -> None:
         reference = self._reference
-        before = self._present(str(reference))
-        if digest := await self._unchanged(before, wanted):
-            self._progress.say(f"Pulling from {reference.path}", reference.tag or reference.digest)
-            self._finish(digest, newer=False)
+        before = self._find_local(str(reference))
+        if digest := await self._digest_if_up_to_date(before, wanted):
+            self._progress.report_status(f"Pulling from {reference.path}", reference.tag or reference.digest)
+            self._report_result(digest, newer=False)
             return
         if before is None:
-            await self._check_digest()
-        with self._parts.pins.hold() as hold:
-            found = await resolve(self._origin, hold, wanted)
-            self._progress.say(f"Pulling from {reference.path}", reference.tag or reference.digest)
-            stored = await self._fetch(hold, found.manifest, wanted)
-            self._name(stored, found.digest)
-            if self._origin.public:
+            await self._check_digest_access()
+        with self._components.pins.pin_scope() as hold:
+            found = await resolve_manifest(self._origin, hold, wanted)
+            self._progress.report_status(f"Pulling from {reference.path}", reference.tag or reference.digest)
+            stored = await self._fetch_image(hold, found.manifest, wanted)
+            self._add_references(stored, found.digest)
+            if self._origin.is_public:
                 layers = (layer.digest for layer in stored.manifest.layers)
-                self._parts.blobs.publish([found.digest, found.manifest.digest, stored.id, *layers])
-        self._images.event("pull", stored.id, reference.familiar)
-        self._finish(found.digest, newer=before is None or before.id != stored.id)
+                self._components.blobs.mark_public([found.digest, found.manifest.digest, stored.id, *layers])
+        self._images.publish_event("pull", stored.id, reference.familiar)
+        self._report_result(found.digest, newer=before is None or before.id != stored.id)
 
-    def _present(self, text: str) -> Stored | None:
+    def _find_local(self, text: str) -> StoredImage | None:
         try:
             return self._images.find(text)
         except ShoalError:
             return None
 
-    async def _check_digest(self) -> None:
+    async def _check_digest_access(self) -> None:
         """A manifest that is here may be another repository's: the registry knows, if it can be asked. For users of stacks it has to be,
         unless the cluster's registry has no such manifest. Raises Refusal, Unavailable."""
         digest, confined = self._reference.digest, is_confined()
-        if not digest or not (confined or digest in self._parts.blobs):
+        if not digest or not (confined or digest in self._components.blobs):
             return
         try:
-            await (await self._origin.repository()).manifest_digest(digest)
-        except (Refusal, Unavailable) as error:
-            away = isinstance(error, Unavailable) or retry.passes(error.status)
-            if not away or (confined and await self._origin.is_kept(digest)):
+            await (await self._origin.repository()).resolve_digest(digest)
+        except (RegistryError, Unavailable) as error:
+            away = isinstance(error, Unavailable) or retry.is_transient(error.status)
+            if not away or (confined and await self._origin.is_in_cluster_registry(digest)):
                 raise
 
-    async def _unchanged(self, before: Stored | None, wanted: Platform | None) -> str:
+    async def _digest_if_up_to_date(self, before: StoredImage | None, wanted: Platform | None) -> str:
         """The digest, where the image is here as the registry has it: asked by HEAD, which costs no pull from a quota."""
-        if before is None or not made_for(before, wanted or platforms.own()):
+        if before is None or not matches_platform(before, wanted or platforms.host_platform()):
             return ""
         name = self._reference.digest or self._reference.tag
-        digest = self._reference.digest or await (await self._origin.repository()).manifest_digest(name)
-        known = self._present(str(_by_digest(self._reference, digest))) if digest else None
+        digest = self._reference.digest or await (await self._origin.repository()).resolve_digest(name)
+        known = self._find_local(str(_digest_reference(self._reference, digest))) if digest else None
         return digest if known is not None and known.id == before.id else ""
 
-    async def _fetch(self, hold: Hold, found: Found, wanted: Platform | None) -> Stored:
-        manifest = read_manifest(found)
+    async def _fetch_image(self, hold: PinSet, found: FetchedManifest, wanted: Platform | None) -> StoredImage:
+        manifest = parse_image_manifest(found)
         image = manifest.config.digest
         hold.add(image)
-        config = await self._origin.blob(hold, manifest.config)
+        config = await self._origin.fetch_blob(hold, manifest.config)
         parsed = parse_config(config)
         diff_ids = parsed.rootfs.diff_ids
         if len(diff_ids) != len(manifest.layers):
@@ -161,20 +171,20 @@ class _Pull:
                 f"the image's config has {len(diff_ids)} layers, but its manifest {len(manifest.layers)}"
             )
         chains = chain_ids(diff_ids)
-        if image not in self._parts.catalog:
+        if image not in self._components.catalog:
             blobs = [layer.digest for layer in manifest.layers]
-            self._parts.garbage.leases.take(image, [*chains, *blobs])
-        layers = await self._all_layers(hold, manifest, diff_ids, chains, image)
-        stored = await self._parts.add(hold, config, layers, manifest=found.data)
-        self._parts.garbage.leases.drop(image)
-        if wanted and not made_for(stored, wanted):
-            self._progress.say(
-                f"image platform ({platforms.of(stored.config)}) does not match the one asked for ({wanted})"
+            self._components.garbage.leases.acquire(image, [*chains, *blobs])
+        layers = await self._pull_layers(hold, manifest, diff_ids, chains, image)
+        stored = await self._components.add_image(hold, config, layers, manifest=found.data)
+        self._components.garbage.leases.release(image)
+        if wanted and not matches_platform(stored, wanted):
+            self._progress.report_status(
+                f"image platform ({platforms.platform_of(stored.config)}) does not match the one asked for ({wanted})"
             )
         return stored
 
-    async def _all_layers(
-        self, hold: Hold, manifest: Manifest, diff_ids: list[str], chains: list[str], image: str
+    async def _pull_layers(
+        self, hold: PinSet, manifest: Manifest, diff_ids: list[str], chains: list[str], image: str
     ) -> list[Layer]:
         """All at once; what is wrong with one ends the others. What cannot become right another time leaves nothing."""
         parents = ["", *chains][:-1]
@@ -182,7 +192,7 @@ class _Pull:
             async with asyncio.TaskGroup() as group:
                 tasks = [
                     group.create_task(
-                        self._layers.pull(
+                        self._layer_puller.pull(
                             hold,
                             self._origin,
                             descriptor,
@@ -199,47 +209,51 @@ class _Pull:
         except BaseExceptionGroup as errors:
             error = errors.exceptions[0]
             if not isinstance(error, Unavailable):
-                self._parts.garbage.leases.drop(image)
+                self._components.garbage.leases.release(image)
             raise error from None
         return [task.result() for task in tasks]
 
-    def _name(self, stored: Stored, digest: str) -> None:
+    def _add_references(self, stored: StoredImage, digest: str) -> None:
         if self._reference.tag:
-            self._parts.catalog.tag(self._reference._replace(digest=""), stored.id)
-        self._parts.catalog.tag(_by_digest(self._reference, digest), stored.id)
+            self._components.catalog.tag(self._reference._replace(digest=""), stored.id)
+        self._components.catalog.tag(_digest_reference(self._reference, digest), stored.id)
 
-    def _finish(self, digest: str, *, newer: bool) -> None:
-        self._progress.say(f"Digest: {digest}")
+    def _report_result(self, digest: str, *, newer: bool) -> None:
+        self._progress.report_status(f"Digest: {digest}")
         words = "Downloaded newer image for" if newer else "Image is up to date for"
-        self._progress.say(f"Status: {words} {self._reference.familiar}")
+        self._progress.report_status(f"Status: {words} {self._reference.familiar}")
 
 
-async def resolve(origin: Origin, hold: Hold, wanted: Platform | None) -> Resolved:
+async def resolve_manifest(origin: PullSource, hold: PinSet, wanted: Platform | None) -> ResolvedManifest:
     """The image's manifest behind a tag or digest, by way of an index where there is one."""
-    top = found = await origin.manifest(hold, origin.reference.digest or origin.reference.tag)
+    top = found = await origin.fetch_manifest(hold, origin.reference.digest or origin.reference.tag)
     for _ in range(4):
-        if found.media_type not in INDEXES:
-            return Resolved(top.digest, found)
-        entries = [entry for entry in read_index(found).manifests if entry.media_type in (*MANIFESTS, *INDEXES)]
-        chosen = platforms.choose(wanted or platforms.own(), [entry.platform for entry in entries])
-        found = await origin.manifest(hold, entries[chosen].digest)
+        if found.media_type not in INDEX_TYPES:
+            return ResolvedManifest(top.digest, found)
+        entries = [
+            entry for entry in parse_image_index(found).manifests if entry.media_type in (*MANIFEST_TYPES, *INDEX_TYPES)
+        ]
+        chosen = platforms.best_platform_index(
+            wanted or platforms.host_platform(), [entry.platform for entry in entries]
+        )
+        found = await origin.fetch_manifest(hold, entries[chosen].digest)
     raise InvalidArgument(f"{origin.reference.familiar} is an index of indexes, more than 4 deep")
 
 
-def read_index(found: Found) -> Index:
+def parse_image_index(found: FetchedManifest) -> ImageIndex:
     try:
-        return msgspec.convert(without_nulls(msgspec.json.decode(found.data)), Index)
+        return msgspec.convert(without_nulls(msgspec.json.decode(found.data)), ImageIndex)
     except msgspec.MsgspecError as error:
         raise InvalidArgument(f"the registry sent an invalid index {found.digest}: {error}") from None
 
 
-def read_manifest(found: Found) -> Manifest:
+def parse_image_manifest(found: FetchedManifest) -> Manifest:
     """Raises Unsupported for what is no image, InvalidArgument for what is none at all."""
     if found.media_type in DOCKER_SCHEMA1:
         raise Unsupported(
             "the registry has the image only as a manifest of Docker's schema 1, which is not supported any more: push the image again"
         )
-    if found.media_type not in MANIFESTS:
+    if found.media_type not in MANIFEST_TYPES:
         raise Unsupported(
             f"the registry sent a {found.media_type or 'nameless media type'!r}, which is no image manifest"
         )
@@ -262,10 +276,10 @@ def _is_digest(text: str) -> bool:
     return algorithm == "sha256" and len(code) == 64 and not code.strip("0123456789abcdef")
 
 
-def _by_digest(reference: Reference, digest: str) -> Reference:
+def _digest_reference(reference: Reference, digest: str) -> Reference:
     return reference._replace(tag="", digest=digest)
 
 
-def made_for(stored: Stored, wanted: Platform) -> bool:
+def matches_platform(stored: StoredImage, wanted: Platform) -> bool:
     """Whether the image runs where `wanted` is asked for."""
-    return platforms.fits(stored.config, [wanted])
+    return platforms.matches_any_platform(stored.config, [wanted])

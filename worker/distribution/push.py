@@ -12,128 +12,134 @@ from yarl import URL
 from common.errors import NotFound, ShoalError
 from common.reference import Reference
 from worker.distribution.credentials import Credentials
-from worker.distribution.layerpull import short
-from worker.distribution.media import BYTES
-from worker.distribution.origin import OwnRegistry
-from worker.distribution.progress import Progress
-from worker.distribution.repository import Answer, Attempts, Repository, open_repository
-from worker.distribution.transport import FAILURES, Transport
-from worker.images.catalog import Stored
+from worker.distribution.layerpull import short_digest
+from worker.distribution.media import OCTET_STREAM
+from worker.distribution.origin import ClusterRegistry
+from worker.distribution.progress import ProgressReporter
+from worker.distribution.repository import RegistryResponse, RepositoryClient, RetryState, open_repository
+from worker.distribution.transport import NETWORK_ERRORS, RegistryTransport
+from worker.images.catalog import StoredImage
 from worker.images.config import Descriptor
 from worker.images.store import LocalImages
-from worker.node.refusal import Refusal, plain_error
+from worker.node.refusal import RegistryError, translate_registry_error
 
-_AT_A_TIME = 4
-_TRIES = 3
-_CHUNK = 1 << 20
+_MAX_CONCURRENT_UPLOADS = 4
+_MAX_MANIFEST_ATTEMPTS = 3
+_CHUNK_SIZE = 1 << 20
 
 
 class Pusher:
-    def __init__(self, images: LocalImages, transport: Transport, own: OwnRegistry | None = None) -> None:
+    def __init__(self, images: LocalImages, transport: RegistryTransport, own: ClusterRegistry | None = None) -> None:
         self._images = images
         self._transport = transport
-        self._own = own
+        self._cluster_registry = own
 
-    async def push(self, references: list[Reference], credentials: Credentials, progress: Progress) -> None:
+    async def push(self, references: list[Reference], credentials: Credentials, progress: ProgressReporter) -> None:
         """Push images by tags of one repository, which are all in the store. Raises ShoalError."""
         name = references[0].name
-        progress.say(f"The push refers to repository [{name}]")
+        progress.report_status(f"The push refers to repository [{name}]")
         try:
             async with open_repository(self._transport, references[0], credentials, "pull,push") as repository:
                 for reference in references:
                     stored = self._images.find(str(reference))
-                    own = self._own if self._own is not None and self._own.serves(reference.domain) else None
-                    await _Push(self._images, repository, stored, progress, own).run(reference)
-        except Refusal as refusal:
-            raise plain_error(refusal) from None
+                    own = (
+                        self._cluster_registry
+                        if self._cluster_registry is not None and self._cluster_registry.serves_domain(reference.domain)
+                        else None
+                    )
+                    await _ImagePush(self._images, repository, stored, progress, own).run(reference)
+        except RegistryError as refusal:
+            raise translate_registry_error(refusal) from None
 
 
-class _Push:
+class _ImagePush:
     def __init__(
         self,
         images: LocalImages,
-        repository: Repository,
-        stored: Stored,
-        progress: Progress,
-        own: OwnRegistry | None,
+        repository: RepositoryClient,
+        stored: StoredImage,
+        progress: ProgressReporter,
+        own: ClusterRegistry | None,
     ) -> None:
         self._images = images
-        self._own = own
-        self._parts = images.parts
+        self._cluster_registry = own
+        self._components = images.components
         self._repository = repository
         self._stored = stored
         self._progress = progress
-        self._slots = asyncio.Semaphore(_AT_A_TIME)
+        self._slots = asyncio.Semaphore(_MAX_CONCURRENT_UPLOADS)
 
     async def run(self, reference: Reference) -> None:
         manifest = self._stored.manifest
         named = zip(manifest.layers, self._stored.config.rootfs.diff_ids, strict=True)
-        blobs = {layer.digest: (layer, short(diff_id)) for layer, diff_id in named}
-        with self._parts.pins.hold() as hold:
+        blobs = {layer.digest: (layer, short_digest(diff_id)) for layer, diff_id in named}
+        with self._components.pins.pin_scope() as hold:
             hold.add(self._stored.id, self._stored.record.manifest, *blobs, *self._stored.chains)
             for _, name in blobs.values():
-                self._progress.layer("Preparing", name)
-            for tries in range(_TRIES):
-                await self._blobs(blobs.values())
+                self._progress.report_layer_status("Preparing", name)
+            for tries in range(_MAX_MANIFEST_ATTEMPTS):
+                await self._push_blobs(blobs.values())
                 try:
-                    await self._manifest(reference)
+                    await self._push_manifest(reference)
                     break
-                except Refusal as refusal:  # the registry may have collected just now what no manifest named yet
-                    if refusal.code != "MANIFEST_BLOB_UNKNOWN" or tries + 1 == _TRIES:
+                except RegistryError as refusal:  # the registry may have collected just now what no manifest named yet
+                    if refusal.code != "MANIFEST_BLOB_UNKNOWN" or tries + 1 == _MAX_MANIFEST_ATTEMPTS:
                         raise
 
-    async def _blobs(self, layers: Iterable[tuple[Descriptor, str]]) -> None:
+    async def _push_blobs(self, layers: Iterable[tuple[Descriptor, str]]) -> None:
         """Layers with their names, and the config."""
         try:
             async with asyncio.TaskGroup() as group:
                 for layer, name in layers:
-                    group.create_task(self._blob(layer, name))
+                    group.create_task(self._push_blob(layer, name))
         except BaseExceptionGroup as errors:
             raise errors.exceptions[0] from None
-        await self._blob(self._stored.manifest.config, "")
+        await self._push_blob(self._stored.manifest.config, "")
 
-    async def _manifest(self, reference: Reference) -> None:
-        data = self._parts.blobs.read(self._stored.record.manifest)
+    async def _push_manifest(self, reference: Reference) -> None:
+        data = self._components.blobs.read(self._stored.record.manifest)
         headers = {"Content-Type": self._stored.manifest.media_type}
-        url = f"{self._repository.base}/manifests/{reference.tag}"
-        await self._repository.ask("PUT", url, data=data, headers=headers)
+        url = f"{self._repository.base_url}/manifests/{reference.tag}"
+        await self._repository.request_with_retry("PUT", url, data=data, headers=headers)
         digest, size = self._stored.record.manifest, len(data)
-        if self._stored.id in self._parts.catalog:  # else somebody has removed it meanwhile
-            self._parts.catalog.tag(reference._replace(tag="", digest=digest), self._stored.id)
-        self._images.event("push", self._stored.id, reference.familiar)
-        self._progress.say(f"{reference.tag}: digest: {digest} size: {size}")
-        self._progress.aux({"Tag": reference.tag, "Digest": digest, "Size": size})
+        if self._stored.id in self._components.catalog:  # else somebody has removed it meanwhile
+            self._components.catalog.tag(reference._replace(tag="", digest=digest), self._stored.id)
+        self._images.publish_event("push", self._stored.id, reference.familiar)
+        self._progress.report_status(f"{reference.tag}: digest: {digest} size: {size}")
+        self._progress.report_aux({"Tag": reference.tag, "Digest": digest, "Size": size})
 
-    async def _blob(self, blob: Descriptor, name: str) -> None:
+    async def _push_blob(self, blob: Descriptor, name: str) -> None:
         """`name` is what the progress calls it; empty for what has none."""
         async with self._slots:
-            if await self._is_there(blob.digest):
-                self._say("Layer already exists", name)
+            if await self._exists_in_registry(blob.digest):
+                self._report_status("Layer already exists", name)
                 return
             for source in self._mount_sources(blob.digest):
-                if await self._mount(blob.digest, source):
-                    self._say(f"Mounted from {source.path}", name)
+                if await self._try_mount(blob.digest, source):
+                    self._report_status(f"Mounted from {source.path}", name)
                     return
-            size = self._size(blob)
-            if self._own is None or not await self._own.take(self._repository.reference.path, blob.digest, size):
+            size = self._blob_size(blob)
+            if self._cluster_registry is None or not await self._cluster_registry.add_local_blob(
+                self._repository.reference.path, blob.digest, size
+            ):
                 await self._upload(blob, name)
-            self._say("Pushed", name)
+            self._report_status("Pushed", name)
 
-    def _size(self, blob: Descriptor) -> int:
+    def _blob_size(self, blob: Descriptor) -> int:
         """Raises NotFound where its bytes are not here."""
         try:
-            return self._parts.blobs.path(blob.digest).stat().st_size
+            return self._components.blobs.path(blob.digest).stat().st_size
         except FileNotFoundError:
             raise NotFound(f"the blob {blob.digest} of the image is not here: pull the image again") from None
 
-    def _say(self, status: str, name: str) -> None:
+    def _report_status(self, status: str, name: str) -> None:
         if name:
-            self._progress.layer(status, name)
+            self._progress.report_layer_status(status, name)
 
-    async def _is_there(self, digest: str) -> bool:
+    async def _exists_in_registry(self, digest: str) -> bool:
         try:
-            await self._repository.ask("HEAD", f"{self._repository.base}/blobs/{digest}")
-        except Refusal as refusal:
+            await self._repository.request_with_retry("HEAD", f"{self._repository.base_url}/blobs/{digest}")
+        except RegistryError as refusal:
             if refusal.status == 404:
                 return False
             raise
@@ -142,58 +148,60 @@ class _Push:
     def _mount_sources(self, digest: str) -> list[Reference]:
         """Other repositories of this registry from or to which images with this blob went."""
         target, found = self._repository.reference, dict[str, Reference]()
-        for stored in self._parts.catalog:
+        for stored in self._components.catalog:
             if any(layer.digest == digest for layer in stored.manifest.layers):
-                for name in self._parts.catalog.tags(stored.id):
+                for name in self._components.catalog.references(stored.id):
                     if name.digest and name.domain == target.domain and name.path != target.path:
                         found[name.path] = name
         return list(found.values())[:3]
 
-    async def _mount(self, digest: str, source: Reference) -> bool:
-        url = str(URL(f"{self._repository.base}/blobs/uploads/").with_query({"mount": digest, "from": source.path}))
+    async def _try_mount(self, digest: str, source: Reference) -> bool:
+        url = str(URL(f"{self._repository.base_url}/blobs/uploads/").with_query({"mount": digest, "from": source.path}))
         scope = f"{self._repository.scope} repository:{source.path}:pull"
         try:
-            answer = await self._repository.ask("POST", url, scope=scope)
-        except (Refusal, ShoalError):
+            answer = await self._repository.request_with_retry("POST", url, scope=scope)
+        except (RegistryError, ShoalError):
             return False  # no access there: the bytes go the long way
         if answer.status == 202:
-            await self._abandon(_place(answer))
+            await self._cancel_upload(_upload_location(answer))
         return answer.status == 201
 
-    async def _abandon(self, place: URL) -> None:
+    async def _cancel_upload(self, place: URL) -> None:
         try:
-            await self._repository.ask("DELETE", str(place))
-        except (Refusal, ShoalError):
+            await self._repository.request_with_retry("DELETE", str(place))
+        except (RegistryError, ShoalError):
             return  # the registry forgets it by itself
 
     async def _upload(self, blob: Descriptor, name: str) -> None:
         """In one piece; begun anew where the connection breaks."""
-        file = self._parts.blobs.path(blob.digest)
-        attempts = Attempts(self._repository.endpoint.host)
+        file = self._components.blobs.path(blob.digest)
+        attempts = RetryState(self._repository.endpoint.host)
         while True:
             try:
-                answer = await self._repository.ask("POST", f"{self._repository.base}/blobs/uploads/")
-                target = str(_place(answer).update_query({"digest": blob.digest}))
+                answer = await self._repository.request_with_retry(
+                    "POST", f"{self._repository.base_url}/blobs/uploads/"
+                )
+                target = str(_upload_location(answer).update_query({"digest": blob.digest}))
                 size = file.stat().st_size
-                headers = {"Content-Type": BYTES, "Content-Length": str(size)}
-                body = partial(self._body, file, name, size)
+                headers = {"Content-Type": OCTET_STREAM, "Content-Length": str(size)}
+                body = partial(self._stream_blob, file, name, size)
                 async with await self._repository.send("PUT", target, data=body, headers=headers):
                     return
-            except (Refusal, *FAILURES) as error:
-                await attempts.failed(error)
-                if await self._is_there(blob.digest):
+            except (RegistryError, *NETWORK_ERRORS) as error:
+                await attempts.wait_or_raise(error)
+                if await self._exists_in_registry(blob.digest):
                     return  # only the answer was lost
 
-    async def _body(self, file: Path, name: str, total: int) -> AsyncIterator[bytes]:
+    async def _stream_blob(self, file: Path, name: str, total: int) -> AsyncIterator[bytes]:
         done = 0
         with file.open("rb") as source:
-            while data := await asyncio.to_thread(source.read, _CHUNK):
+            while data := await asyncio.to_thread(source.read, _CHUNK_SIZE):
                 yield data
                 done += len(data)
                 if name:
-                    self._progress.figure("Pushing", name, done, total)
+                    self._progress.report_bytes("Pushing", name, done, total)
 
 
-def _place(answer: Answer) -> URL:
+def _upload_location(answer: RegistryResponse) -> URL:
     """Where an upload that has begun goes on."""
     return answer.url.join(URL(answer.headers.get("Location", ""), encoded=True))

@@ -13,22 +13,22 @@ from yarl import URL
 
 from common.errors import InvalidArgument, ShoalError, TooLarge, Unavailable
 from common.http import read_prefix
-from common.reasons import reason
+from common.reasons import describe_request_error
 from common.reference import Reference
 from worker.distribution import challenge, retry
 from worker.distribution.credentials import Credentials
-from worker.distribution.endpoints import Endpoint, endpoints
-from worker.distribution.media import ACCEPT
-from worker.distribution.tokens import Authorizer
-from worker.distribution.transport import FAILURES, Transport, Wire, unreachable
+from worker.distribution.endpoints import RegistryEndpoint, registry_endpoints
+from worker.distribution.media import MANIFEST_ACCEPT
+from worker.distribution.tokens import RegistryAuthorizer
+from worker.distribution.transport import NETWORK_ERRORS, EndpointClient, RegistryTransport, unreachable_registry_error
 from worker.images.config import digest_of
-from worker.node.refusal import Refusal
+from worker.node.refusal import RegistryError
 
-MAX_JSON = 8 << 20  # bytes of a manifest, config or list
-_CHUNK = 1 << 18
+MAX_JSON_BYTES = 8 << 20  # bytes of a manifest, config or list
+_CHUNK_SIZE = 1 << 18
 
 
-class Answer(NamedTuple):
+class RegistryResponse(NamedTuple):
     """`url`: where it came from, after redirects."""
 
     url: URL
@@ -37,7 +37,7 @@ class Answer(NamedTuple):
     body: bytes
 
 
-class Found(NamedTuple):
+class FetchedManifest(NamedTuple):
     """A manifest: verified bytes, their media type and digest."""
 
     data: bytes
@@ -45,22 +45,24 @@ class Found(NamedTuple):
     digest: str
 
 
-class Repository:
+class RepositoryClient:
     """`actions` is what is wanted of it: "pull" or "pull,push"; `also` names a further repository to read from."""
 
-    def __init__(self, wire: Wire, reference: Reference, credentials: Credentials, actions: str = "pull") -> None:
+    def __init__(
+        self, wire: EndpointClient, reference: Reference, credentials: Credentials, actions: str = "pull"
+    ) -> None:
         self.reference = reference
         self.endpoint = wire.endpoint
-        self.base = f"{wire.endpoint.url}/v2/{reference.path}"
+        self.base_url = f"{wire.endpoint.url}/v2/{reference.path}"
         self.scope = f"repository:{reference.path}:{actions}"
-        self._wire = wire
-        self._origin = URL(self.base).origin()
-        self._authorizer = Authorizer(wire, credentials)
+        self._client = wire
+        self._origin = URL(self.base_url).origin()
+        self._authorizer = RegistryAuthorizer(wire, credentials)
 
     @property
-    def anonymous(self) -> bool:
+    def is_anonymous(self) -> bool:
         """Whether the registry has given all that it gave without asking who wants it."""
-        return not self._authorizer.named and not self._wire.has_certificate
+        return not self._authorizer.sent_credentials and not self._client.uses_client_certificate
 
     async def send(self, method: str, url: str, *, scope: str = "", **options: Any) -> aiohttp.ClientResponse:
         """One request, with its authentication. Raises Refusal for 4xx and 5xx. The caller closes the answer. `data` may be a
@@ -70,63 +72,72 @@ class Repository:
         for last in (False, True):
             header = self._authorizer.header(scope) if ours else ""
             headers = {**options.get("headers", {}), **({"Authorization": header} if header else {})}
-            answer = await self._wire.plain(method, url, **{**options, "headers": headers})
+            answer = await self._client.send_request(method, url, **{**options, "headers": headers})
             if answer.status < 400:
                 return answer
             async with answer:
                 told = answer.headers.getall("WWW-Authenticate", [])
-                text = await read_prefix(answer.content, MAX_JSON)
-            if answer.status == 401 and ours and not last and await self._authorizer.answer(told, scope, header):
+                text = await read_prefix(answer.content, MAX_JSON_BYTES)
+            if (
+                answer.status == 401
+                and ours
+                and not last
+                and await self._authorizer.handle_challenge(told, scope, header)
+            ):
                 continue
-            lacks = any(found.fields.get("error") == "insufficient_scope" for found in challenge.parse(told))
-            refusal = Refusal(answer.status, text, str(answer.url), scope_lacks=lacks)
+            lacks = any(found.fields.get("error") == "insufficient_scope" for found in challenge.parse_challenges(told))
+            refusal = RegistryError(answer.status, text, str(answer.url), scope_lacks=lacks)
             refusal.retry_after = answer.headers.get("Retry-After", "")
             raise refusal
         raise AssertionError("unreachable")
 
-    async def ask(self, method: str, url: str, **options: Any) -> Answer:
+    async def request_with_retry(self, method: str, url: str, **options: Any) -> RegistryResponse:
         """A request with a short answer, tried again while its failure may pass. Raises Refusal, Unavailable."""
-        attempts = Attempts(self.endpoint.host)
+        attempts = RetryState(self.endpoint.host)
         while True:
             try:
                 async with await self.send(method, url, **options) as answer:
-                    return Answer(answer.url, answer.status, answer.headers, await _body(answer))
-            except (Refusal, *FAILURES) as error:
-                await attempts.failed(error)
+                    return RegistryResponse(answer.url, answer.status, answer.headers, await _read_small_body(answer))
+            except (RegistryError, *NETWORK_ERRORS) as error:
+                await attempts.wait_or_raise(error)
 
-    async def manifest(self, name: str) -> Found:
+    async def fetch_manifest(self, name: str) -> FetchedManifest:
         """By tag or digest; what is asked by digest is that. Raises Refusal, InvalidArgument."""
-        answer = await self.ask("GET", f"{self.base}/manifests/{name}", headers={"Accept": ACCEPT})
+        answer = await self.request_with_retry(
+            "GET", f"{self.base_url}/manifests/{name}", headers={"Accept": MANIFEST_ACCEPT}
+        )
         digest = digest_of(answer.body)
         if ":" in name and digest != name:
             raise InvalidArgument(f"manifest verification failed for digest {name}: the registry sent {digest}")
-        return Found(answer.body, answer.headers.get("Content-Type", "").split(";")[0].strip(), digest)
+        return FetchedManifest(answer.body, answer.headers.get("Content-Type", "").split(";")[0].strip(), digest)
 
-    async def manifest_digest(self, name: str) -> str:
+    async def resolve_digest(self, name: str) -> str:
         """What the registry says that a tag means now, without reading it; empty where it does not say. Some registries know no
         HEAD, and a refusal of it has no reason: then the manifest is read."""
         try:
-            answer = await self.ask("HEAD", f"{self.base}/manifests/{name}", headers={"Accept": ACCEPT})
-        except Refusal:
-            return (await self.manifest(name)).digest
+            answer = await self.request_with_retry(
+                "HEAD", f"{self.base_url}/manifests/{name}", headers={"Accept": MANIFEST_ACCEPT}
+            )
+        except RegistryError:
+            return (await self.fetch_manifest(name)).digest
         return answer.headers.get("Docker-Content-Digest", "")
 
-    async def small_blob(self, digest: str) -> bytes:
+    async def fetch_small_blob(self, digest: str) -> bytes:
         """A verified blob of a few kilobytes, as a config."""
-        answer = await self.ask("GET", f"{self.base}/blobs/{digest}")
+        answer = await self.request_with_retry("GET", f"{self.base_url}/blobs/{digest}")
         if (found := digest_of(answer.body)) != digest:
             raise InvalidArgument(
                 f"filesystem layer verification failed for digest {digest}: the registry sent {found}"
             )
         return answer.body
 
-    async def tags(self) -> list[str]:
+    async def list_tags(self) -> list[str]:
         """All tags, page by page."""
         import msgspec
 
-        url, found = f"{self.base}/tags/list?n=1000", list[str]()
+        url, found = f"{self.base_url}/tags/list?n=1000", list[str]()
         for _ in range(1000):
-            answer = await self.ask("GET", url)
+            answer = await self.request_with_retry("GET", url)
             page = msgspec.json.decode(answer.body, type=dict[str, Any])
             found += [str(tag) for tag in page.get("tags") or []]
             link = answer.headers.get("Link", "")
@@ -137,17 +148,17 @@ class Repository:
         return found
 
 
-async def _body(answer: aiohttp.ClientResponse) -> bytes:
+async def _read_small_body(answer: aiohttp.ClientResponse) -> bytes:
     """A short one: empty after HEAD, whatever length is told. Raises TooLarge."""
     body = b""
-    async for chunk in answer.content.iter_chunked(_CHUNK):
+    async for chunk in answer.content.iter_chunked(_CHUNK_SIZE):
         body += chunk
-        if len(body) > MAX_JSON:
-            raise TooLarge(f"the registry's answer to {answer.url} is larger than {MAX_JSON} bytes")
+        if len(body) > MAX_JSON_BYTES:
+            raise TooLarge(f"the registry's answer to {answer.url} is larger than {MAX_JSON_BYTES} bytes")
     return body
 
 
-class Attempts:
+class RetryState:
     """Counts failures, waits after each that may pass, and raises the others. `reached`: the registry was there a moment ago."""
 
     def __init__(self, host: str, *, reached: bool = False) -> None:
@@ -155,83 +166,87 @@ class Attempts:
         self._reached = reached
         self._count = 0
 
-    def progressed(self) -> None:
+    def record_progress(self) -> None:
         self._count, self._reached = 0, True
 
-    async def failed(self, error: BaseException) -> None:
+    async def wait_or_raise(self, error: BaseException) -> None:
         """Return after a pause where trying again may help, else raise."""
         told = ""
-        if isinstance(error, Refusal):
-            if not retry.passes(error.status):
+        if isinstance(error, RegistryError):
+            if not retry.is_transient(error.status):
                 raise error
             told = error.retry_after
         elif isinstance(error, aiohttp.ClientConnectorError) and not self._reached:
-            self._count += retry.ATTEMPTS - 2  # nobody listens: once more, not for long
+            self._count += retry.MAX_ATTEMPTS - 2  # nobody listens: once more, not for long
         elif isinstance(error, ValueError):
             raise InvalidArgument(f"registry {self._host}: {error}") from None  # aiohttp.InvalidURL
-        wait = retry.pause(self._count, told, spread=random.random())
-        if self._count + 1 >= retry.ATTEMPTS or wait > retry.PATIENCE:
-            if isinstance(error, Refusal):
+        wait = retry.retry_delay(self._count, told, spread=random.random())
+        if self._count + 1 >= retry.MAX_ATTEMPTS or wait > retry.MAX_RETRY_AFTER:
+            if isinstance(error, RegistryError):
                 raise error
-            raise Unavailable(f"registry {self._host} cannot be reached: {reason(error)}")
+            raise Unavailable(f"registry {self._host} cannot be reached: {describe_request_error(error)}")
         await asyncio.sleep(wait)
         self._count += 1
 
 
 @asynccontextmanager
 async def open_repository(
-    transport: Transport,
+    transport: RegistryTransport,
     reference: Reference,
     credentials: Credentials,
     actions: str = "pull",
-    places: Sequence[Endpoint] = (),
-) -> AsyncIterator[Repository]:
+    places: Sequence[RegistryEndpoint] = (),
+) -> AsyncIterator[RepositoryClient]:
     """The repository at the first of its places that answers, which the settings know. Raises Unavailable, Refusal, Forbidden."""
-    places = places or endpoints(reference.domain, transport.settings, push="push" in actions)
+    places = places or registry_endpoints(reference.domain, transport.settings, push="push" in actions)
     async with transport.use():
-        yield await _first_that_answers(transport, reference, credentials, actions, places)
+        yield await _first_usable_repository(transport, reference, credentials, actions, places)
 
 
-async def _first_that_answers(
-    transport: Transport, reference: Reference, credentials: Credentials, actions: str, candidates: Sequence[Endpoint]
-) -> Repository:
+async def _first_usable_repository(
+    transport: RegistryTransport,
+    reference: Reference,
+    credentials: Credentials,
+    actions: str,
+    candidates: Sequence[RegistryEndpoint],
+) -> RepositoryClient:
     failure: Exception | None = None
     for endpoint in candidates:
         account = Credentials() if endpoint.mirror else credentials
-        repository = Repository(Wire(transport, endpoint), reference, account, actions)
+        repository = RepositoryClient(EndpointClient(transport, endpoint), reference, account, actions)
         try:
-            if await _serves(repository):
+            if await _is_usable(repository):
                 return repository
         except (Unavailable, aiohttp.ClientSSLError) as error:
             failure = failure if isinstance(failure, aiohttp.ClientSSLError) else error
         except ShoalError:
             if not endpoint.mirror:
                 raise
-    raise unreachable(candidates[-1].host, failure, transport.settings)
+    raise unreachable_registry_error(candidates[-1].host, failure, transport.settings)
 
 
-async def _serves(repository: Repository) -> bool:
+async def _is_usable(repository: RepositoryClient) -> bool:
     """Whether a registry is there; a mirror must also have what is asked for."""
     if repository.endpoint.mirror:
         reference = repository.reference
         try:
-            await repository.manifest_digest(reference.digest or reference.tag or "latest")
-        except Refusal:
+            await repository.resolve_digest(reference.digest or reference.tag or "latest")
+        except RegistryError:
             return False
         return True
     for last in (False, True):  # the packets that ask for a connection may all be lost on a crowded link
         try:
             await _ping(repository)
             break
-        except FAILURES as error:
+        except NETWORK_ERRORS as error:
             if isinstance(error, aiohttp.ClientSSLError):
                 raise
             if last:
-                raise Unavailable(reason(error)) from None
+                raise Unavailable(describe_request_error(error)) from None
     return True
 
 
-async def _ping(repository: Repository) -> None:
+async def _ping(repository: RepositoryClient) -> None:
     """Any HTTP answer will do: what it refuses, the real request is told better."""
-    answer = await repository._wire.plain("GET", f"{repository.endpoint.url}/v2/")
+    answer = await repository._client.send_request("GET", f"{repository.endpoint.url}/v2/")
     answer.release()

@@ -10,16 +10,16 @@ import aiohttp
 import msgspec
 
 from common.errors import Forbidden, Unavailable, Unsupported
-from common.http import bounded, read_prefix
+from common.http import read_bounded, read_prefix
 from worker.distribution import challenge
 from worker.distribution.credentials import Credentials
-from worker.node.refusal import Refusal
+from worker.node.refusal import RegistryError
 
-CLIENT = "shoal"
-_MAX = 1 << 20  # bytes of a token server's answer
+CLIENT_ID = "shoal"
+_MAX_RESPONSE_BYTES = 1 << 20  # bytes of a token server's answer
 
 
-class Authorizer:
+class RegistryAuthorizer:
     """Keeps one token for each scope. `http` goes the way that the settings tell (proxies, certificates). `named`: the registry
     was told whose account this is. With `offline` it is asked for a token that stands for the password: `identity_token`."""
 
@@ -30,7 +30,7 @@ class Authorizer:
         self._lock = asyncio.Lock()
         self._offline = offline
         self.identity_token = ""
-        self.named = bool(credentials.registry_token)
+        self.sent_credentials = bool(credentials.registry_token)
         if credentials.registry_token:
             self._headers[""] = f"Bearer {credentials.registry_token}"
 
@@ -38,12 +38,12 @@ class Authorizer:
         """What is known to work for this scope; empty where nothing is yet."""
         return self._headers.get(scope) or self._headers.get("", "")
 
-    async def answer(self, headers: list[str], scope: str, failed: str) -> bool:
+    async def handle_challenge(self, headers: list[str], scope: str, failed: str) -> bool:
         """Answer a 401's challenges; `failed` is the header that was refused. False where there is no better one."""
         async with self._lock:
             if self.header(scope) != failed:
                 return True  # somebody else was quicker
-            chosen = challenge.choose(challenge.parse(headers))
+            chosen = challenge.choose_challenge(challenge.parse_challenges(headers))
             if chosen is None:
                 if headers:
                     raise Unsupported(
@@ -51,33 +51,33 @@ class Authorizer:
                     )
                 return False
             if chosen.scheme == "basic":
-                return self._basic(failed)
-            self._headers[scope] = f"Bearer {await self._token(dict(chosen.fields), scope)}"
+                return self._use_basic_auth(failed)
+            self._headers[scope] = f"Bearer {await self._fetch_token(dict(chosen.fields), scope)}"
             return self._headers[scope] != failed
 
-    def _basic(self, failed: str) -> bool:
-        self.named = bool(self._credentials.username)
-        self._headers[""] = _basic(self._credentials) if self.named else ""
+    def _use_basic_auth(self, failed: str) -> bool:
+        self.sent_credentials = bool(self._credentials.username)
+        self._headers[""] = _basic_auth_header(self._credentials) if self.sent_credentials else ""
         return self._headers[""] not in ("", failed)
 
-    async def _token(self, fields: dict[str, str], scope: str) -> str:
+    async def _fetch_token(self, fields: dict[str, str], scope: str) -> str:
         scopes = list(dict.fromkeys([*scope.split(" "), *fields.get("scope", "").split(" ")]))
         given, realm = self._credentials, fields["realm"]
-        self.named = bool(given.identity_token or given.username)
+        self.sent_credentials = bool(given.identity_token or given.username)
         service = fields.get("service", "")
         if given.identity_token:
             form = {"grant_type": "refresh_token", "refresh_token": given.identity_token, "service": service}
-            form |= {"client_id": CLIENT, "scope": " ".join(filter(None, scopes))}
+            form |= {"client_id": CLIENT_ID, "scope": " ".join(filter(None, scopes))}
             answer = await self._http.plain("POST", realm, data=form)
         else:
-            query = [("service", service), ("client_id", CLIENT), *(("scope", name) for name in scopes if name)]
+            query = [("service", service), ("client_id", CLIENT_ID), *(("scope", name) for name in scopes if name)]
             if given.username:
                 query.append(("account", given.username))
             if self._offline:
                 query.append(("offline_token", "true"))
-            headers = {"Authorization": _basic(given)} if given.username else {}
+            headers = {"Authorization": _basic_auth_header(given)} if given.username else {}
             answer = await self._http.plain("GET", realm, params=query, headers=headers)
-        found = await _read(answer, realm)
+        found = await _read_token_response(answer, realm)
         self.identity_token = str(found.get("refresh_token") or given.identity_token)
         if not (token := found.get("token") or found.get("access_token")):
             raise Unavailable(
@@ -87,20 +87,22 @@ class Authorizer:
         return str(token)
 
 
-async def _read(answer: aiohttp.ClientResponse, realm: str) -> dict[str, Any]:
+async def _read_token_response(answer: aiohttp.ClientResponse, realm: str) -> dict[str, Any]:
     async with answer:
         if answer.status in (401, 403):
             raise Forbidden(
                 f"unauthorized: incorrect username or password: {answer.url.host} gives no token ({answer.status})"
             )
         if answer.status >= 400:
-            raise Refusal(answer.status, await read_prefix(answer.content, _MAX), realm)
-        data = await bounded(answer.content, _MAX, f"the response of authorization server {answer.url.host}")
+            raise RegistryError(answer.status, await read_prefix(answer.content, _MAX_RESPONSE_BYTES), realm)
+        data = await read_bounded(
+            answer.content, _MAX_RESPONSE_BYTES, f"the response of authorization server {answer.url.host}"
+        )
     try:
         return msgspec.json.decode(data, type=dict[str, Any])
     except msgspec.MsgspecError:
         return {}
 
 
-def _basic(given: Credentials) -> str:
+def _basic_auth_header(given: Credentials) -> str:
     return "Basic " + base64.b64encode(f"{given.username}:{given.password}".encode()).decode()

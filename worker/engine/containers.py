@@ -17,24 +17,24 @@ from common.filters import Filters
 from common.model.container import ContainerConfig, EndpointSettings, HostConfig, NetworkingConfig
 from common.model.shared import Mount
 from common.settings import Settings
-from worker.engine.container.background import Background
+from worker.engine.container.background import BackgroundTasks
 from worker.engine.container.container import Container
-from worker.engine.container.disk import Disk
-from worker.engine.container.index import Index
-from worker.engine.container.parts import Parts
-from worker.engine.container.record import State
+from worker.engine.container.disk import ContainerStore
+from worker.engine.container.index import ContainerIndex
+from worker.engine.container.parts import ContainerDeps
+from worker.engine.container.record import ContainerState
 from worker.engine.lifecycle import attaching, creation, removal, running, stopping, update
-from worker.engine.lifecycle.recovery import recover
-from worker.engine.lifecycle.running import Company
+from worker.engine.lifecycle.recovery import recover_containers
+from worker.engine.lifecycle.running import StopHook
 from worker.engine.lifecycle.update import UpdateRequest
 from worker.engine.spec import links
-from worker.engine.spec.mounts import Heritage
+from worker.engine.spec.mounts import InheritedStorage
 from worker.engine.views import listing
-from worker.engine.views.inspect import inspect
+from worker.engine.views.inspect import inspect_container
 from worker.images.base import ImageStore
 from worker.network.base import Networks
 from worker.node.events import EventBus
-from worker.node.users import Users
+from worker.node.users import UserNamespace
 from worker.runtime.base import LogReader
 from worker.volumes.base import Volumes
 
@@ -54,48 +54,57 @@ class Containers:
         volumes: Volumes,
         networks: Networks,
     ) -> None:
-        self._parts = Parts(
-            settings, events, runtime, images, volumes, networks, Index(), Disk(settings), Background(), Users(settings)
+        self._deps = ContainerDeps(
+            settings,
+            events,
+            runtime,
+            images,
+            volumes,
+            networks,
+            ContainerIndex(),
+            ContainerStore(settings),
+            BackgroundTasks(),
+            UserNamespace(settings),
         )
-        self._company: Company = lambda container: nullcontext()
+        self._stop_hook: StopHook = lambda container: nullcontext()
 
     async def start_up(self) -> None:
         """Look at what is really there, undo what is half done, take back what runs."""
-        self._parts.disk.make_folders()
-        await asyncio.to_thread(self._parts.users.start_up)
-        await recover(self._parts)
+        self._deps.disk.create_dirs()
+        await asyncio.to_thread(self._deps.users.start_up)
+        await recover_containers(self._deps)
 
     async def run(self) -> None:
-        await self._parts.background.run()
+        await self._deps.background.run()
 
-    def accompany(self, name: str, work: Coroutine[Any, Any, None]) -> None:
+    def spawn_background(self, name: str, work: Coroutine[Any, Any, None]) -> None:
         """Do something beside a container's run."""
-        self._parts.background.spawn(name, work)
+        self._deps.background.spawn(name, work)
 
-    def accompanied(self, company: Company) -> None:
+    def set_stop_hook(self, company: StopHook) -> None:
         """From now on `company` surrounds each stop and restart by a user. It may refuse one."""
-        self._company = company
+        self._stop_hook = company
 
     async def close(self) -> None:
-        self._parts.background.close()
+        self._deps.background.close()
 
-    async def end_with_machine(self) -> None:
+    async def stop_on_host_shutdown(self) -> None:
         """After `run()`: stop everything where the machine goes down, and touch nothing where only the daemon stops."""
-        if await asyncio.to_thread(stopping.machine_goes_down):
-            await stopping.end_all(self._parts)
+        if await asyncio.to_thread(stopping.is_host_shutting_down):
+            await stopping.stop_all_for_shutdown(self._deps)
 
-    def users_of(self, id: str) -> Users | None:
+    def user_namespace_for(self, id: str) -> UserNamespace | None:
         """Those of the container, where they are others than the machine's; also for an image that is mounted in it."""
-        container = self._parts.index.find(id.partition(".")[0])
-        return self._parts.users if container is not None and self._parts.users.are_others(container.host) else None
+        container = self._deps.index.find(id.partition(".")[0])
+        return self._deps.users if container is not None and self._deps.users.is_remapped(container.host) else None
 
     def get(self, ref: str) -> Container:
         """By name, id or a unique beginning of an id. Raises NotFound, InvalidArgument."""
-        return self._parts.index.get(ref)
+        return self._deps.index.get(ref)
 
     def list(self) -> Sequence[Container]:
         """All containers, newest first."""
-        return sorted(self._parts.index, key=lambda c: c.record.created, reverse=True)
+        return sorted(self._deps.index, key=lambda c: c.record.created, reverse=True)
 
     async def create(
         self,
@@ -104,13 +113,13 @@ class Containers:
         host: HostConfig,
         networking: NetworkingConfig,
         files: Sequence[Mount] = (),
-        heritage: Heritage | None = None,
+        heritage: InheritedStorage | None = None,
     ) -> Container:
         """`files` are mounted beside the config's mounts, and shown nowhere: a task's secrets and configs.
 
         Raises InvalidArgument, Unsupported, NotFound (image), Conflict (name).
         """
-        return (await creation.create(self._parts, name, config, host, networking, files, heritage=heritage))[0]
+        return (await creation.create(self._deps, name, config, host, networking, files, heritage=heritage))[0]
 
     async def create_with_warnings(
         self,
@@ -122,94 +131,96 @@ class Containers:
         flat_read_only: bool = False,
     ) -> tuple[Container, Sequence[str]]:
         """The same, with what the user should know. `flat_read_only`: what is mounted below read-only binds stays writable."""
-        return await creation.create(self._parts, name, config, host, networking, flat_read_only=flat_read_only)
+        return await creation.create(self._deps, name, config, host, networking, flat_read_only=flat_read_only)
 
-    async def create_ended(self, id: str, config: ContainerConfig, host: HostConfig, state: State) -> Container:
+    async def create_exited(
+        self, id: str, config: ContainerConfig, host: HostConfig, state: ContainerState
+    ) -> Container:
         """A container of what has run elsewhere. Its files and its log are the caller's to bring. Raises as `create` does."""
-        container, _ = await creation.create(self._parts, "", config, host, NetworkingConfig(), id=id)
+        container, _ = await creation.create(self._deps, "", config, host, NetworkingConfig(), id=id)
         container.set_state(**msgspec.structs.asdict(state))
         return container
 
     async def start(self, ref: str) -> bool:
         """False where it runs already."""
-        return await running.start(self._parts, self.get(ref))
+        return await running.start(self._deps, self.get(ref))
 
     async def stop(self, ref: str, timeout: int | None = None, signal: str = "") -> bool:
         """By a user's wish; False where it does not run. `timeout` in seconds before SIGKILL, negative for never, None for its own."""
         container = self.get(ref)
-        async with self._company(container):
-            return await stopping.stop(self._parts, container, timeout, signal)
+        async with self._stop_hook(container):
+            return await stopping.stop(self._deps, container, timeout, signal)
 
-    async def end(self, ref: str) -> None:
+    async def stop_permanently(self, ref: str) -> None:
         """Stop what never runs again, also where a user's restart is under way."""
         container = self.get(ref)
-        container.last_run = True
-        await stopping.stop(self._parts, container)
+        container.is_final_run = True
+        await stopping.stop(self._deps, container)
 
     async def restart(self, ref: str, timeout: int | None = None, signal: str = "") -> None:
-        await running.restart(self._parts, self.get(ref), timeout, signal, self._company)
+        await running.restart(self._deps, self.get(ref), timeout, signal, self._stop_hook)
 
     async def kill(self, ref: str, signal: str = "") -> None:
-        await stopping.kill(self._parts, self.get(ref), signal)
+        await stopping.kill(self._deps, self.get(ref), signal)
 
     async def pause(self, ref: str) -> None:
-        await stopping.pause(self._parts, self.get(ref))
+        await stopping.pause(self._deps, self.get(ref))
 
     async def unpause(self, ref: str) -> None:
-        await stopping.unpause(self._parts, self.get(ref))
+        await stopping.unpause(self._deps, self.get(ref))
 
     def rename(self, ref: str, name: str) -> None:
-        creation.rename(self._parts, self.get(ref), name)
+        creation.rename(self._deps, self.get(ref), name)
 
     async def update(self, ref: str, request: UpdateRequest) -> Sequence[str]:
         """Warnings."""
-        return await update.update(self._parts, self.get(ref), request)
+        return await update.update(self._deps, self.get(ref), request)
 
-    def wait(self, ref: str, condition: str = "not-running") -> asyncio.Future[State]:
+    def wait(self, ref: str, condition: str = "not-running") -> asyncio.Future[ContainerState]:
         """The container's state once the condition holds: not-running (at once where it does), next-exit or removed."""
         container = self.get(ref)
         if condition == "removed":
-            return container.removed.future()
+            return container.removed.next_occurrence()
         if condition not in ("", "not-running", "next-exit"):
             raise InvalidArgument(f"invalid condition: {condition!r}: use not-running, next-exit or removed")
-        future = container.ended.future()
+        future = container.ended.next_occurrence()
         if condition != "next-exit" and not container.active:
             future.set_result(container.state)
         return future
 
     async def remove(self, ref: str, *, force: bool = False, volumes: bool = False) -> None:
-        await removal.remove(self._parts, self.get(ref), force=force, volumes=volumes)
+        await removal.remove(self._deps, self.get(ref), force=force, volumes=volumes)
 
     def remove_link(self, name: str) -> None:
         """By its name, "web/database"."""
-        links.remove(self._parts, name)
+        links.remove_link(self._deps, name)
 
     async def prune(self, filters: Filters) -> tuple[Sequence[str], int]:
         """Remove stopped containers: their ids and the bytes that became free."""
-        return await removal.prune(self._parts, self.list(), filters)
+        return await removal.prune(self._deps, self.list(), filters)
 
     async def connect(self, ref: str, network: str, settings: EndpointSettings) -> None:
-        await attaching.connect(self._parts, self.get(ref), network, settings)
+        await attaching.connect(self._deps, self.get(ref), network, settings)
 
     async def disconnect(self, ref: str, network: str, *, force: bool = False) -> None:
-        await attaching.disconnect(self._parts, self.get(ref), network, force=force)
+        await attaching.disconnect(self._deps, self.get(ref), network, force=force)
 
     def logs(self, ref: str) -> LogReader:
         """To be followed to the container's end; `docker logs` ends with a run."""
         container = self.get(ref)
-        return self._parts.runtime.log(container.id, container.log_path, container.runs)
+        return self._deps.runtime.log(container.id, container.log_path, container.iter_runs)
 
     async def inspect(self, ref: str, *, size: bool = False) -> dict[str, Any]:
         """As GET /containers/{id}/json answers. `ref` may be a link's name, "web/database"."""
-        found = links.find(self._parts.index, ref) if "/" in ref.removeprefix("/") else self.get(ref)
-        return await inspect(self._parts, found, size=size)
+        found = links.find_link_target(self._deps.index, ref) if "/" in ref.removeprefix("/") else self.get(ref)
+        return await inspect_container(self._deps, found, size=size)
 
-    async def summaries(
+    async def list_summaries(
         self, filters: Filters, *, all: bool = False, limit: int = 0, size: bool = False
     ) -> Sequence[dict[str, Any]]:
         """As GET /containers/json answers."""
-        return await listing.summaries(self._parts, self.list(), filters, all=all, limit=limit, size=size)
+        return await listing.list_summaries(self._deps, self.list(), filters, all=all, limit=limit, size=size)
 
     async def disk_usage(self) -> Sequence[dict[str, Any]]:
         """The containers' part of GET /system/df."""
-        return await self.summaries(Filters(), all=True, size=True)
+        return await self.list_summaries(Filters(), all=True, size=True)

@@ -11,15 +11,15 @@ from pathlib import Path
 import msgspec
 
 from common.errors import NotFound
-from worker.engine.answered import Answers, answers
+from worker.engine.answered import HttpStats, collect_http_stats
 from worker.engine.container.container import TASK_LABEL, Container
 from worker.node.node import Engine
-from worker.runtime.cgroup_stats import busy
+from worker.runtime.cgroup_stats import host_cpu_busy_time
 
-_LASTING = ("always", "unless-stopped")
+_REBOOT_SAFE_POLICIES = ("always", "unless-stopped")
 
 
-class Counters(msgspec.Struct, frozen=True, array_like=True):
+class UsageCounters(msgspec.Struct, frozen=True, array_like=True):
     """Nanoseconds of processors and bytes; all but `memory` only grow."""
 
     cpu: int
@@ -28,67 +28,71 @@ class Counters(msgspec.Struct, frozen=True, array_like=True):
     disk: int = 0
 
 
-class Disk(msgspec.Struct, frozen=True, array_like=True):
+class DiskSpace(msgspec.Struct, frozen=True, array_like=True):
     """That of `--root`, in bytes."""
 
     used: int
     free: int
 
 
-class Others(msgspec.Struct, frozen=True, array_like=True):
+class StandaloneContainerCounts(msgspec.Struct, frozen=True, array_like=True):
     """Containers of no service: those that run, and how many of these do not start again with the machine."""
 
     running: int
     ending: int
 
 
-class Sample(msgspec.Struct, frozen=True):
+class UsageSample(msgspec.Struct, frozen=True):
     """Of one node, and its tasks by their ids. `at`: seconds on the node's own steady clock. `web`: by services' names. An earlier
     release has no `disk`, `others` and `web`."""
 
     at: float
-    node: Counters
-    tasks: dict[str, Counters]
-    disk: Disk | None = None
-    others: Others | None = None
-    web: dict[str, Answers] = {}
+    node: UsageCounters
+    tasks: dict[str, UsageCounters]
+    disk: DiskSpace | None = None
+    others: StandaloneContainerCounts | None = None
+    web: dict[str, HttpStats] = {}
 
 
-async def sample(engine: Engine) -> Sample:
-    tasks = await of_tasks(engine)
-    disk = await asyncio.to_thread(_disk, engine.settings.root)
-    alone, web = others(engine.containers.list()), await answers(engine)
-    return Sample(time.monotonic(), Counters(busy(), _memory()), tasks, disk, alone, web)
+async def sample_node_usage(engine: Engine) -> UsageSample:
+    tasks = await sample_task_usage(engine)
+    disk = await asyncio.to_thread(_disk_space, engine.settings.root)
+    alone, web = count_standalone_containers(engine.containers.list()), await collect_http_stats(engine)
+    return UsageSample(
+        time.monotonic(), UsageCounters(host_cpu_busy_time(), _host_memory_used()), tasks, disk, alone, web
+    )
 
 
-async def of_tasks(engine: Engine, wanted: Collection[str] | None = None) -> dict[str, Counters]:
+async def sample_task_usage(engine: Engine, wanted: Collection[str] | None = None) -> dict[str, UsageCounters]:
     """Those that run, of these or of all, by their ids."""
     tasks = {}
     for container in engine.containers.list():
         task = container.labels.get(TASK_LABEL) if container.running else None
         if task and (wanted is None or task in wanted):
             try:
-                used = await engine.runtime.used(container.id)
+                used = await engine.runtime.resource_usage(container.id)
                 networks = engine.networks.stats(container.id).values()
             except NotFound:  # it ends just now
                 continue
             network = sum(counted["rx_bytes"] + counted["tx_bytes"] for counted in networks)
-            tasks[task] = Counters(used.cpu, used.memory, network, used.disk)
+            tasks[task] = UsageCounters(used.cpu, used.memory, network, used.disk)
             await asyncio.sleep(0)  # there may be a thousand of them
     return tasks
 
 
-def _disk(root: Path) -> Disk:
+def _disk_space(root: Path) -> DiskSpace:
     found = os.statvfs(root)
-    return Disk((found.f_blocks - found.f_bfree) * found.f_frsize, found.f_bavail * found.f_frsize)
+    return DiskSpace((found.f_blocks - found.f_bfree) * found.f_frsize, found.f_bavail * found.f_frsize)
 
 
-def others(containers: Iterable[Container]) -> Others:
+def count_standalone_containers(containers: Iterable[Container]) -> StandaloneContainerCounts:
     running = [one for one in containers if one.running and TASK_LABEL not in one.labels]
-    return Others(len(running), sum(one.host.restart_policy.name not in _LASTING for one in running))
+    return StandaloneContainerCounts(
+        len(running), sum(one.host.restart_policy.name not in _REBOOT_SAFE_POLICIES for one in running)
+    )
 
 
-def _memory() -> int:
+def _host_memory_used() -> int:
     """Bytes of this machine's memory that are not to be had."""
     lines = (line.split() for line in Path("/proc/meminfo").read_text().splitlines()[:3])
     found = {name: int(kilobytes) << 10 for name, kilobytes, *_ in lines}

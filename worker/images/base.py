@@ -10,7 +10,7 @@ from typing import Any, Protocol
 import msgspec
 
 from common.model.container import ContainerConfig
-from worker.images.config import History
+from worker.images.config import HistoryEntry
 
 
 class Image(msgspec.Struct, frozen=True, kw_only=True):
@@ -26,9 +26,9 @@ class Image(msgspec.Struct, frozen=True, kw_only=True):
     created: datetime | None = None
     size: int = 0
     parent: str = ""
-    history: tuple[History, ...] = ()
+    history: tuple[HistoryEntry, ...] = ()
 
-    def comes_from(self, other: Image) -> bool:
+    def is_derived_from(self, other: Image) -> bool:
         """Whether it is that image or was made from it: with all of its layers and steps, and more of them."""
         layers, steps = len(other.layers), len(other.history)
         return self.id == other.id or (
@@ -56,7 +56,7 @@ class ImageStore(Protocol):
         With `bare` nothing is there but the image's files: no /dev, /proc and the like for mounts. `label`: SELinux's, of all files.
         """
 
-    async def inherit(self, container_id: str, other: str) -> None:
+    async def inherit_writable_layer(self, container_id: str, other: str) -> None:
         """Go on with what `other`, which has ended, has written; nothing where it had another image. Neither is mounted."""
 
     async def mount(self, container_id: str) -> Path:
@@ -68,7 +68,7 @@ class ImageStore(Protocol):
     async def release(self, container_id: str) -> None:
         """Remove the container's writable layer, with its mount. Idempotent."""
 
-    def folders(self, container_id: str) -> dict[str, str]:
+    def overlay_dirs(self, container_id: str) -> dict[str, str]:
         """Where the container's files lie on this machine, in the words of Docker's overlay2 driver."""
 
     async def changes(self, container_id: str) -> Sequence[FileChange]: ...
@@ -90,4 +90,4 @@ class ImageStore(Protocol):
     def export(self, container_id: str) -> AsyncIterator[bytes]:
         """The whole root file system as a tar stream."""
 
-    def in_use(self) -> dict[str, Any]: ...
+    def containers_by_image(self) -> dict[str, Any]: ...

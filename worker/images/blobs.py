@@ -13,19 +13,19 @@ from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from common.durable import sync_folder, write_file
+from common.durable import sync_directory, write_file
 from worker.images.config import digest_of
-from worker.images.layout import Layout, disk_errors
-from worker.images.pins import Hold
-from worker.node.locks import Locks
+from worker.images.layout import StorageLayout, translate_disk_full
+from worker.images.pins import PinSet
+from worker.node.locks import KeyedLocks
 
-PUBLIC, CACHED = stat.S_IRGRP | stat.S_IROTH, stat.S_ISVTX
+PUBLIC_MODE_BITS, CACHED_MODE_BIT = stat.S_IRGRP | stat.S_IROTH, stat.S_ISVTX
 
 
-class Blobs:
-    def __init__(self, layout: Layout) -> None:
+class BlobStore:
+    def __init__(self, layout: StorageLayout) -> None:
         self._layout = layout
-        self._locks = Locks()
+        self._locks = KeyedLocks()
 
     def path(self, digest: str) -> Path:
         return self._layout.blob(digest)
@@ -36,38 +36,38 @@ class Blobs:
     def read(self, digest: str) -> bytes:
         return self._layout.blob(digest).read_bytes()
 
-    async def put(self, hold: Hold, data: bytes) -> str:
+    async def put(self, hold: PinSet, data: bytes) -> str:
         """Keep a small blob; return its digest, pinned by `hold`."""
         digest = digest_of(data)
         hold.add(digest)
         async with self._locks[digest]:
             if digest not in self:
-                with disk_errors("the image"):
+                with translate_disk_full("the image"):
                     await asyncio.to_thread(write_file, self._layout.blob(digest), data)
         return digest
 
-    async def adopt(self, hold: Hold, file: Path, digest: str) -> Path:
+    async def adopt(self, hold: PinSet, file: Path, digest: str) -> Path:
         """Take in a file whose content was verified."""
         hold.add(digest)
         path = self._layout.blob(digest)
-        with disk_errors("the image"):
-            await asyncio.to_thread(_move_in, file, path)
+        with translate_disk_full("the image"):
+            await asyncio.to_thread(_durable_rename, file, path)
         return path
 
-    def publish(self, digests: Iterable[str]) -> None:
+    def mark_public(self, digests: Iterable[str]) -> None:
         """Anybody may have these, as far as they are here."""
         for digest in digests:
-            self._mark(digest, PUBLIC)
+            self._set_mode_bits(digest, PUBLIC_MODE_BITS)
 
-    def cache(self, digest: str) -> None:
+    def mark_cached(self, digest: str) -> None:
         """It stays while there is room, although nobody names it."""
-        self._mark(digest, CACHED)
+        self._set_mode_bits(digest, CACHED_MODE_BIT)
 
-    def used(self, digest: str) -> None:
+    def touch(self, digest: str) -> None:
         with suppress(FileNotFoundError):
             os.utime(self._layout.blob(digest))
 
-    def _mark(self, digest: str, bits: int) -> None:
+    def _set_mode_bits(self, digest: str, bits: int) -> None:
         path = self._layout.blob(digest)
         with suppress(FileNotFoundError):
             if (mode := stat.S_IMODE(path.stat().st_mode)) & bits != bits:
@@ -80,11 +80,11 @@ class Blobs:
             return False
 
 
-def _move_in(file: Path, path: Path) -> None:
+def _durable_rename(file: Path, path: Path) -> None:
     fd = os.open(file, os.O_RDONLY | os.O_CLOEXEC)
     try:
         os.fsync(fd)
     finally:
         os.close(fd)
     os.rename(file, path)
-    sync_folder(path.parent)
+    sync_directory(path.parent)

@@ -14,33 +14,33 @@ from common.model.container import ContainerConfig
 from common.reference import Reference, parse_reference
 from worker.images.base import Image
 from worker.images.config import ImageConfig, Manifest, now, parse_config, parse_manifest
-from worker.images.layers import Layers, chain_ids
-from worker.images.layout import Layout, disk_errors
+from worker.images.layers import LayerStore, chain_ids
+from worker.images.layout import StorageLayout, translate_disk_full
 
-_ID = re.compile(r"(?:sha256:)?([a-f0-9]{1,64})")
+_ID_PATTERN = re.compile(r"(?:sha256:)?([a-f0-9]{1,64})")
 
 
-class Committed(msgspec.Struct, frozen=True, kw_only=True):
+class CommitSource(msgspec.Struct, frozen=True, kw_only=True):
     """The container of a `docker commit`, with the config that it gave to the image."""
 
     container: str
     config: ContainerConfig
 
 
-class Record(msgspec.Struct, frozen=True, kw_only=True):
+class ImageRecord(msgspec.Struct, frozen=True, kw_only=True):
     """What the store keeps of an image beside its config. `manifest` is a blob's digest; `parent` an image's id."""
 
     id: str
     manifest: str
     parent: str = ""
     tagged_at: datetime | None = None
-    committed: Committed | None = None
+    committed: CommitSource | None = None
 
 
-class Stored:
+class StoredImage:
     """One image: its record with its parsed config and manifest."""
 
-    def __init__(self, record: Record, config: ImageConfig, manifest: Manifest) -> None:
+    def __init__(self, record: ImageRecord, config: ImageConfig, manifest: Manifest) -> None:
         self.record = record
         self.config = config
         self.manifest = manifest
@@ -51,19 +51,19 @@ class Stored:
         return self.record.id
 
 
-class Catalog:
-    def __init__(self, layout: Layout, layers: Layers) -> None:
+class ImageCatalog:
+    def __init__(self, layout: StorageLayout, layers: LayerStore) -> None:
         self._layout = layout
         self._layers = layers
-        self._images: dict[str, Stored] = {}
+        self._images: dict[str, StoredImage] = {}
         self._tags: dict[str, str] = {}  # complete reference (with tag or digest) → image id
-        self._names: dict[str, dict[str, Reference]] = {}  # the other way round, parsed
+        self._references_by_image: dict[str, dict[str, Reference]] = {}  # the other way round, parsed
 
     def start_up(self) -> None:
         """Read what is there. A record whose blobs or layers are missing is half of an image: it is forgotten."""
         for path in self._layout.records.glob("*.json"):
-            record = msgspec.json.decode(path.read_bytes(), type=Record)
-            if stored := self._read(record):
+            record = msgspec.json.decode(path.read_bytes(), type=ImageRecord)
+            if stored := self._load_image(record):
                 self._images[record.id] = stored
             else:
                 path.unlink()
@@ -71,29 +71,29 @@ class Catalog:
             tags = msgspec.json.decode(self._layout.tags.read_bytes(), type=dict[str, str])
             for name, image in tags.items():
                 if image in self._images:
-                    self._point(name, image)
+                    self._index_reference(name, image)
 
-    def _read(self, record: Record) -> Stored | None:
+    def _load_image(self, record: ImageRecord) -> StoredImage | None:
         try:
             config = parse_config(self._layout.blob(record.id).read_bytes())
             manifest = parse_manifest(self._layout.blob(record.manifest).read_bytes())
         except FileNotFoundError:
             return None
-        stored = Stored(record, config, manifest)
+        stored = StoredImage(record, config, manifest)
         return stored if all(chain in self._layers for chain in stored.chains) else None
 
-    def __iter__(self) -> Iterator[Stored]:
+    def __iter__(self) -> Iterator[StoredImage]:
         return iter(tuple(self._images.values()))
 
     def __contains__(self, image: str) -> bool:
         return image in self._images
 
-    def __getitem__(self, image: str) -> Stored:
+    def __getitem__(self, image: str) -> StoredImage:
         return self._images[image]
 
-    def add(self, stored: Stored) -> None:
+    def add(self, stored: StoredImage) -> None:
         """Make a new image known, durably. Its blobs and layers are there already."""
-        with disk_errors("the image"):
+        with translate_disk_full("the image"):
             write_file(self._layout.record(stored.id), msgspec.json.encode(stored.record))
         self._images[stored.id] = stored
 
@@ -101,20 +101,20 @@ class Catalog:
         """Forget an image that has no tag any more."""
         self._layout.record(image).unlink(missing_ok=True)
         del self._images[image]
-        self._names.pop(image, None)
+        self._references_by_image.pop(image, None)
 
-    def tags(self, image: str) -> list[Reference]:
+    def references(self, image: str) -> list[Reference]:
         """Its references with a tag, then those with a digest, each sorted."""
-        names = self._names.get(image, {})
+        names = self._references_by_image.get(image, {})
         return [names[name] for name in sorted(names, key=lambda name: ("@" in name, name))]
 
-    def digests(self) -> Iterator[str]:
+    def referenced_digests(self) -> Iterator[str]:
         """What references by digest name: manifests, and indexes that images were chosen from."""
         return (name.partition("@")[2] for name in self._tags if "@" in name)
 
-    def repository(self, text: str) -> list[Reference]:
+    def repository_tags(self, text: str) -> list[Reference]:
         """All tags of the repository that `text` is the bare name of, sorted; none where it is something else."""
-        if _whole(text) != text or (wanted := parse_reference(text)).tag or wanted.digest:
+        if _normalize_id(text) != text or (wanted := parse_reference(text)).tag or wanted.digest:
             return []
         names = map(parse_reference, sorted(self._tags))
         return [name for name in names if name.name == wanted.name and not name.digest]
@@ -125,49 +125,49 @@ class Catalog:
             return
         record = msgspec.structs.replace(self._images[image].record, tagged_at=now())
         self._write_tags({**self._tags, str(reference): image})
-        self._point(str(reference), image)
+        self._index_reference(str(reference), image)
         self._images[image].record = record
-        with disk_errors("the image"):
+        with translate_disk_full("the image"):
             write_file(self._layout.record(image), msgspec.json.encode(record))
 
     def untag(self, reference: Reference) -> None:
         self._write_tags({name: image for name, image in self._tags.items() if name != str(reference)})
-        self._point(str(reference), "")
+        self._index_reference(str(reference), "")
 
     def _write_tags(self, tags: dict[str, str]) -> None:
-        with disk_errors("the tags"):
+        with translate_disk_full("the tags"):
             write_file(self._layout.tags, msgspec.json.encode(tags))
 
-    def _point(self, name: str, image: str) -> None:
+    def _index_reference(self, name: str, image: str) -> None:
         """Note where a reference leads now; "" is nowhere."""
         before = self._tags.pop(name, "")
         if before:
-            del self._names[before][name]
+            del self._references_by_image[before][name]
         if image:
             self._tags[name] = image
-            self._names.setdefault(image, {})[name] = parse_reference(name)
+            self._references_by_image.setdefault(image, {})[name] = parse_reference(name)
 
-    def find(self, text: str) -> Stored:
+    def find(self, text: str) -> StoredImage:
         """By reference, id or a unique prefix of an id. Raises NotFound with Docker's sentence."""
-        text = _whole(text)
+        text = _normalize_id(text)
         if text in self._images:
             return self._images[text]
-        code = _ID.fullmatch(text)
+        code = _ID_PATTERN.fullmatch(text)
         if not text.startswith("sha256:"):
-            reference = parse_reference(text).tagged()
-            if found := self._by_reference(reference):
+            reference = parse_reference(text).with_default_tag()
+            if found := self._id_by_reference(reference):
                 return self._images[found]
-        if code and (found := self._by_prefix(text, code[1])):
+        if code and (found := self._id_by_prefix(text, code[1])):
             return self._images[found]
-        raise NotFound(f"No such image: {_shown(text)}", ("image", text))
+        raise NotFound(f"No such image: {_display_name(text)}", ("image", text))
 
-    def _by_reference(self, reference: Reference) -> str:
+    def _id_by_reference(self, reference: Reference) -> str:
         if reference.digest:
             tagless = Reference(reference.domain, reference.path, "", reference.digest)
             return self._tags.get(str(tagless), "")
         return self._tags.get(str(reference), "")
 
-    def _by_prefix(self, text: str, prefix: str) -> str:
+    def _id_by_prefix(self, text: str, prefix: str) -> str:
         found = [image for image in self._images if image.startswith(f"sha256:{prefix}")]
         if len(found) > 1:
             raise Conflict(f"ambiguous image id {text!r}: it fits {len(found)} images, give more digits")
@@ -175,16 +175,16 @@ class Catalog:
 
     def is_id(self, text: str, image: str) -> bool:
         """True where the user named the image by its id, not by a reference."""
-        text = _whole(text)
-        code = _ID.fullmatch(text)
-        return bool(code and image.startswith(f"sha256:{code[1]}") and self._named(text) != image)
+        text = _normalize_id(text)
+        code = _ID_PATTERN.fullmatch(text)
+        return bool(code and image.startswith(f"sha256:{code[1]}") and self._id_by_name(text) != image)
 
-    def _named(self, text: str) -> str:
-        return "" if text.startswith("sha256:") else self._by_reference(parse_reference(text).tagged())
+    def _id_by_name(self, text: str) -> str:
+        return "" if text.startswith("sha256:") else self._id_by_reference(parse_reference(text).with_default_tag())
 
-    def image(self, stored: Stored) -> Image:
+    def to_image(self, stored: StoredImage) -> Image:
         """The image as everyone else sees it."""
-        names = self.tags(stored.id)
+        names = self.references(stored.id)
         return Image(
             id=stored.id,
             tags=tuple(str(name) for name in names if not name.digest),
@@ -199,14 +199,14 @@ class Catalog:
             history=tuple(stored.config.history),
         )
 
-    def size(self, stored: Stored) -> int:
+    def size(self, stored: StoredImage) -> int:
         return sum(self._layers.get(chain).size for chain in stored.chains)
 
 
-def _whole(text: str) -> str:
+def _normalize_id(text: str) -> str:
     """An id in full may lack its prefix: it is no name."""
     return f"sha256:{text}" if re.fullmatch(r"[a-f0-9]{64}", text) else text
 
 
-def _shown(text: str) -> str:
-    return text if _ID.fullmatch(text) else str(parse_reference(text).tagged().familiar)
+def _display_name(text: str) -> str:
+    return text if _ID_PATTERN.fullmatch(text) else str(parse_reference(text).with_default_tag().familiar)

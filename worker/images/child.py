@@ -20,61 +20,78 @@ from typing import Any
 
 from common.errors import InvalidArgument, ShoalError
 from worker.images import containerpath, members
-from worker.images.frames import Framer, unframed
-from worker.images.layerwork import apply_stream, first_bytes, follow, make_layer, read_chunks, read_layer
-from worker.images.rootview import enter
-from worker.images.tar.applier import Options
-from worker.images.tar.compression import CHUNK, decompress
-from worker.images.tar.packer import Packer, pack
-from worker.images.tar.tarread import Source
+from worker.images.frames import FrameEncoder, decode_frames
+from worker.images.layerwork import (
+    extract_tar,
+    read_chunks,
+    read_growing_file,
+    read_magic,
+    unpack_and_store_layer,
+    unpack_layer,
+)
+from worker.images.rootview import open_container_root
+from worker.images.tar.applier import ExtractOptions
+from worker.images.tar.compression import CHUNK_SIZE, decompress
+from worker.images.tar.packer import TarPacker, assemble_archive
+from worker.images.tar.tarread import TarSource
 from worker.runtime.syscalls import die_with_parent
 
 Job = dict[str, Any]
 _STDIN, _STDOUT = 0, 1
 
 
-def _layer(job: Job) -> Any:
-    options = Options(max_bytes=job["max_bytes"])
-    return make_layer(read_chunks(_STDIN), Path(job["folder"]), Path(job["blob"]), options, job["form"])._asdict()
+def _extract_layer(job: Job) -> Any:
+    options = ExtractOptions(max_bytes=job["max_bytes"])
+    return unpack_and_store_layer(
+        read_chunks(_STDIN), Path(job["folder"]), Path(job["blob"]), options, job["form"]
+    )._asdict()
 
 
-def _pulled(job: Job) -> Any:
-    options = Options(max_bytes=job["max_bytes"])
-    return read_layer(follow(Path(job["blob"]), _STDIN), Path(job["folder"]), options, job["form"])._asdict()
+def _extract_pulled_layer(job: Job) -> Any:
+    options = ExtractOptions(max_bytes=job["max_bytes"])
+    return unpack_layer(
+        read_growing_file(Path(job["blob"]), _STDIN), Path(job["folder"]), options, job["form"]
+    )._asdict()
 
 
-def _commit(job: Job) -> Any:
-    chunks = pack(Packer(whiteouts=True).tree(_open_folder(job["upper"]), ""))
-    return make_layer(chunks, Path(job["folder"]), Path(job["blob"]), Options(), job["form"])._asdict()
+def _commit_layer(job: Job) -> Any:
+    chunks = assemble_archive(TarPacker(whiteouts=True).pack_tree(_open_directory(job["upper"]), ""))
+    return unpack_and_store_layer(
+        chunks, Path(job["folder"]), Path(job["blob"]), ExtractOptions(), job["form"]
+    )._asdict()
 
 
-def _members(job: Job) -> Any:
-    return members.split(read_chunks(_STDIN), Path(job["folder"]), job["max_bytes"])
+def _split_archive(job: Job) -> Any:
+    return members.split_archive(read_chunks(_STDIN), Path(job["folder"]), job["max_bytes"])
 
 
-def _copy(job: Job) -> Any:
+def _copy_directory(job: Job) -> Any:
     """A folder's content into another, empty one; with `whole` the folder's own owner and mode, too."""
-    chunks = pack(Packer(sparse=True).tree(_open_folder(job["path"]), "." if job["whole"] else ""))
-    apply_stream(chunks, Path(job["folder"]), Options(whiteouts=False), new=False)
+    chunks = assemble_archive(
+        TarPacker(sparse=True).pack_tree(_open_directory(job["path"]), "." if job["whole"] else "")
+    )
+    extract_tar(chunks, Path(job["folder"]), ExtractOptions(whiteouts=False), new=False)
     return None
 
 
-def _stat(job: Job) -> Any:
-    return containerpath.describe(enter(job), job["path"])
+def _stat_path(job: Job) -> Any:
+    return containerpath.stat_path(open_container_root(job), job["path"])
 
 
-def _put(job: Job) -> Any:
-    options = Options(whiteouts=False, owner=_owner(job), keep_kind=job["keep_kind"], keep_links=job["keep_links"])
-    root = enter(job)
-    _widen(_STDIN)
-    chunks = unframed(sys.stdin.buffer.read) if job.get("frames") else read_chunks(_STDIN)
-    containerpath.put(root, job["path"], Source(decompress(first_bytes(chunks), chunks)), options)
+def _put_archive(job: Job) -> Any:
+    options = ExtractOptions(
+        whiteouts=False, owner=_owner(job), keep_kind=job["keep_kind"], keep_links=job["keep_links"]
+    )
+    root = open_container_root(job)
+    _enlarge_pipe(_STDIN)
+    chunks = decode_frames(sys.stdin.buffer.read) if job.get("frames") else read_chunks(_STDIN)
+    containerpath.put_archive(root, job["path"], TarSource(decompress(read_magic(chunks), chunks)), options)
     return None
 
 
-def _remove(job: Job) -> None:
+def _remove_paths(job: Job) -> None:
     """Its paths come by standard input: they may be many."""
-    containerpath.remove(enter(job), json.loads(b"".join(read_chunks(_STDIN))))
+    containerpath.remove_paths(open_container_root(job), json.loads(b"".join(read_chunks(_STDIN))))
 
 
 def _owner(job: Job) -> tuple[int, int] | None:
@@ -82,55 +99,58 @@ def _owner(job: Job) -> tuple[int, int] | None:
 
 
 _JOBS: dict[str, Callable[[Job], Any]] = {
-    "layer": _layer,
-    "pulled": _pulled,
-    "commit": _commit,
-    "members": _members,
-    "copy": _copy,
-    "stat": _stat,
-    "put": _put,
-    "remove": _remove,
+    "layer": _extract_layer,
+    "pulled": _extract_pulled_layer,
+    "commit": _commit_layer,
+    "members": _split_archive,
+    "copy": _copy_directory,
+    "stat": _stat_path,
+    "put": _put_archive,
+    "remove": _remove_paths,
 }
 
 
-def _get(job: Job) -> tuple[Any, Iterator[bytes]]:
-    root = enter(job)
-    return containerpath.describe(root, job["path"]), containerpath.get(
+def _get_archive(job: Job) -> tuple[Any, Iterator[bytes]]:
+    root = open_container_root(job)
+    return containerpath.stat_path(root, job["path"]), containerpath.get_archive(
         root, job["path"], sparse=job.get("sparse", False)
     )
 
 
-def _export(job: Job) -> tuple[Any, Iterator[bytes]]:
-    return None, pack(Packer().tree(enter(job), ""))
+def _export_rootfs(job: Job) -> tuple[Any, Iterator[bytes]]:
+    return None, assemble_archive(TarPacker().pack_tree(open_container_root(job), ""))
 
 
-_STREAMS: dict[str, Callable[[Job], tuple[Any, Iterator[bytes]]]] = {"get": _get, "export": _export}
+_STREAMING_JOBS: dict[str, Callable[[Job], tuple[Any, Iterator[bytes]]]] = {
+    "get": _get_archive,
+    "export": _export_rootfs,
+}
 
 
-def _open_folder(path: str) -> int:
+def _open_directory(path: str) -> int:
     return os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
 
 
 def _run(job: Job) -> None:
-    if stream := _STREAMS.get(job["do"]):
-        _widen(_STDOUT)
+    if stream := _STREAMING_JOBS.get(job["do"]):
+        _enlarge_pipe(_STDOUT)
         head, chunks = stream(job)
-        _say({"ok": head})
-        framer = Framer()
+        _send_response({"ok": head})
+        framer = FrameEncoder()
         for chunk in chunks:
-            _write(framer.frame(chunk) if job.get("frames") else chunk)
-        _write(framer.rest())
+            _write(framer.encode(chunk) if job.get("frames") else chunk)
+        _write(framer.flush())
     else:
-        _say({"ok": _JOBS[job["do"]](job)})
+        _send_response({"ok": _JOBS[job["do"]](job)})
 
 
-def _widen(pipe: int) -> None:
+def _enlarge_pipe(pipe: int) -> None:
     """A pipe holds 64 KiB, and each of these costs the daemon a round of its loop. It works without, too."""
     with suppress(OSError):
-        fcntl.fcntl(pipe, fcntl.F_SETPIPE_SZ, 2 * CHUNK)
+        fcntl.fcntl(pipe, fcntl.F_SETPIPE_SZ, 2 * CHUNK_SIZE)
 
 
-def _say(answer: Job) -> None:
+def _send_response(answer: Job) -> None:
     _write(json.dumps(answer).encode() + b"\n")
 
 
@@ -140,7 +160,7 @@ def _write(data: bytes) -> None:
         view = view[os.write(_STDOUT, view) :]
 
 
-def _code(error: OSError) -> str:
+def _error_code(error: OSError) -> str:
     if error.errno in (errno.ENOSPC, errno.EDQUOT):
         return "no_space"
     if error.errno == errno.EROFS:
@@ -148,7 +168,7 @@ def _code(error: OSError) -> str:
     return InvalidArgument.code if error.errno in (errno.ELOOP, errno.ENAMETOOLONG) else ShoalError.code
 
 
-def _sentence(error: OSError) -> str:
+def _error_message(error: OSError) -> str:
     if error.errno == errno.EROFS:
         return (
             f"cannot write {error.filename!r}: the container's root file system, or what is mounted there, is read-only"
@@ -158,20 +178,20 @@ def _sentence(error: OSError) -> str:
     return f"{error.strerror or error}: {error.filename}" if error.filename else str(error)
 
 
-def failure(error: ShoalError | OSError) -> Job:
+def error_response(error: ShoalError | OSError) -> Job:
     """The answer that tells of an error."""
     if isinstance(error, ShoalError):
         return {"error": error.code, "message": error.message}
-    return {"error": _code(error), "message": _sentence(error)}
+    return {"error": _error_code(error), "message": _error_message(error)}
 
 
-def _attempt(job: Job) -> int:
+def _run_and_report(job: Job) -> int:
     try:
         _run(job)
     except BrokenPipeError:
         raise
     except (ShoalError, OSError) as error:
-        _say(failure(error))
+        _send_response(error_response(error))
     else:
         return 0
     return 1
@@ -184,7 +204,7 @@ def main() -> int:
         return 1  # the daemon died before the line above took hold
     os.umask(0)
     try:
-        return _attempt(job)
+        return _run_and_report(job)
     except BrokenPipeError:
         return 1  # the daemon has stopped listening: its client went away
 

@@ -27,7 +27,7 @@ _IMAGE_FIELDS = (
 )  # fmt: skip
 
 
-class History(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
+class HistoryEntry(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     created: datetime | None = None
     created_by: str = ""
     author: str = ""
@@ -53,7 +53,7 @@ class ImageConfig(msgspec.Struct, frozen=True, kw_only=True):
     docker_version: str = ""
     config: ContainerConfig = ContainerConfig()
     rootfs: RootFS
-    history: list[History] = []
+    history: list[HistoryEntry] = []
 
 
 class Descriptor(msgspec.Struct, frozen=True, omit_defaults=True, rename="camel", kw_only=True):
@@ -95,7 +95,7 @@ def parse_manifest(data: bytes) -> Manifest:
     return msgspec.convert(without_nulls(msgspec.json.decode(data)), Manifest)
 
 
-def write_config(config: ImageConfig) -> bytes:
+def encode_config(config: ImageConfig) -> bytes:
     """The blob of a new config; its digest is the image's id."""
     fields = {
         "architecture": config.architecture,
@@ -111,7 +111,7 @@ def write_config(config: ImageConfig) -> bytes:
     return msgspec.json.encode({key: value for key, value in fields.items() if value not in ("", None)})
 
 
-def image_config(config: ContainerConfig) -> ContainerConfig:
+def strip_container_fields(config: ContainerConfig) -> ContainerConfig:
     """What an image keeps of a container's config."""
     return ContainerConfig(**{name: getattr(config, name) for name in _IMAGE_FIELDS})
 

@@ -14,13 +14,13 @@ from shutil import rmtree
 from typing import Any
 
 from common.errors import InvalidArgument, NotFound
-from worker.images.tar.applier import Applier, Options
-from worker.images.tar.packer import Packer, Piece, pack
-from worker.images.tar.tarread import Source
+from worker.images.tar.applier import ExtractOptions, TarExtractor
+from worker.images.tar.packer import TarChunk, TarPacker, assemble_archive
+from worker.images.tar.tarread import TarSource
 from worker.runtime.syscalls import open_in_root
 
 _MAX_LINKS = 255
-_GO_MODES = (
+_GO_TYPE_BITS = (
     (stat.S_ISDIR, 1 << 31),
     (stat.S_ISLNK, 1 << 27),
     (stat.S_ISBLK, 1 << 26),
@@ -28,57 +28,57 @@ _GO_MODES = (
     (stat.S_ISFIFO, 1 << 25),
     (stat.S_ISSOCK, 1 << 24),
 )
-_GO_BITS = ((stat.S_ISUID, 1 << 23), (stat.S_ISGID, 1 << 22), (stat.S_ISVTX, 1 << 20))
+_GO_SPECIAL_BITS = ((stat.S_ISUID, 1 << 23), (stat.S_ISGID, 1 << 22), (stat.S_ISVTX, 1 << 20))
 
 
-def describe(root: int, path: str) -> dict[str, Any]:
+def stat_path(root: int, path: str) -> dict[str, Any]:
     """Docker's ContainerPathStat. A last name that is a link is described itself, with the place it leads to."""
-    parent, base = _parent(root, path)
+    parent, base = _open_parent(root, path)
     try:
         status = os.stat(base, dir_fd=parent, follow_symlinks=False)
     except FileNotFoundError:
-        raise _missing(path) from None
+        raise _not_found_error(path) from None
     finally:
         os.close(parent)
     time = datetime.fromtimestamp(status.st_mtime, UTC).isoformat().replace("+00:00", "Z")
     return {
-        "name": _shown_base(path),
+        "name": _archive_basename(path),
         "size": status.st_size,
         "mode": go_mode(status.st_mode),
         "mtime": time,
-        "linkTarget": resolve(root, path) if stat.S_ISLNK(status.st_mode) else "",
+        "linkTarget": resolve_symlinks(root, path) if stat.S_ISLNK(status.st_mode) else "",
     }
 
 
-def get(root: int, path: str, *, sparse: bool = False) -> Iterator[bytes]:
+def get_archive(root: int, path: str, *, sparse: bool = False) -> Iterator[bytes]:
     """A tar of what lies at `path`, with names that begin with its last part. `sparse`: without files' holes."""
-    parent, base = _parent(root, path)
+    parent, base = _open_parent(root, path)
     try:
-        yield from pack(_entries(root, parent, base, path, sparse=sparse))
+        yield from assemble_archive(_pack_entries(root, parent, base, path, sparse=sparse))
     finally:
         os.close(parent)
 
 
-def put(root: int, path: str, source: Source, options: Options) -> None:
+def put_archive(root: int, path: str, source: TarSource, options: ExtractOptions) -> None:
     """Extract a plain tar into the folder at `path`. Raises NotFound, InvalidArgument where it is no folder."""
     try:
         folder = open_in_root(root, path, os.O_RDONLY | os.O_DIRECTORY)
     except FileNotFoundError:
-        raise _missing(path) from None
+        raise _not_found_error(path) from None
     except NotADirectoryError:
         raise InvalidArgument("extraction point is not a directory") from None
     try:
-        with Applier(folder, options) as applier:
-            applier.apply(source)
+        with TarExtractor(folder, options) as applier:
+            applier.extract(source)
     finally:
         os.close(folder)
 
 
-def remove(root: int, paths: Iterable[str]) -> None:
+def remove_paths(root: int, paths: Iterable[str]) -> None:
     """Remove files, links and whole folders; what is not there is as good as removed."""
     for path in paths:
         try:
-            parent, base = _parent(root, path)
+            parent, base = _open_parent(root, path)
         except (NotFound, InvalidArgument):  # its folder is gone, or a file now
             continue
         try:
@@ -91,7 +91,7 @@ def remove(root: int, paths: Iterable[str]) -> None:
             os.close(parent)
 
 
-def resolve(root: int, path: str) -> str:
+def resolve_symlinks(root: int, path: str) -> str:
     """The absolute path inside the container that `path` leads to; parts that do not exist are kept as they are."""
     pending = [part for part in reversed(path.split("/")) if part not in ("", ".")]
     done: list[str] = []
@@ -101,7 +101,7 @@ def resolve(root: int, path: str) -> str:
         if part == "..":
             done = done[:-1]
             continue
-        target = _link(root, "/".join([*done, part]))
+        target = _read_link(root, "/".join([*done, part]))
         if target is None:
             done.append(part)
             continue
@@ -117,24 +117,26 @@ def resolve(root: int, path: str) -> str:
 def go_mode(mode: int) -> int:
     """The mode as Go's FileMode, which Docker's clients read."""
     value = stat.S_IMODE(mode) & 0o777
-    for test, bits in _GO_MODES:
+    for test, bits in _GO_TYPE_BITS:
         value |= bits if test(mode) else 0
-    for bit, bits in _GO_BITS:
+    for bit, bits in _GO_SPECIAL_BITS:
         value |= bits if mode & bit else 0
     return value
 
 
-def _entries(root: int, parent: int, base: str, path: str, *, sparse: bool) -> Iterator[Piece]:
+def _pack_entries(root: int, parent: int, base: str, path: str, *, sparse: bool) -> Iterator[TarChunk]:
     """For "/" and "x/." the folder itself; otherwise the entry under its own name."""
     if base != ".":
-        yield from Packer(sparse=sparse).single(parent, base, _shown_base(path))
+        yield from TarPacker(sparse=sparse).pack_path(parent, base, _archive_basename(path))
         return
-    name = _shown_base(path)
-    closed = [f"{name.rstrip('/')}/{folder}" for folder in _kernel_folders(parent)] if _same(root, parent) else ()
-    yield from Packer(closed=closed, sparse=sparse).tree(parent, name)
+    name = _archive_basename(path)
+    closed = (
+        [f"{name.rstrip('/')}/{folder}" for folder in _kernel_mounts(parent)] if _is_same_file(root, parent) else ()
+    )
+    yield from TarPacker(closed=closed, sparse=sparse).pack_tree(parent, name)
 
 
-def _kernel_folders(root: int) -> Iterator[str]:
+def _kernel_mounts(root: int) -> Iterator[str]:
     """What a running container's root shows of the kernel: no files that could be copied, and some without an end."""
     for name in ("dev", "proc", "sys"):
         with suppress(FileNotFoundError):
@@ -142,11 +144,11 @@ def _kernel_folders(root: int) -> Iterator[str]:
                 yield name
 
 
-def _same(one: int, other: int) -> bool:
+def _is_same_file(one: int, other: int) -> bool:
     return os.path.samestat(os.fstat(one), os.fstat(other))
 
 
-def _parent(root: int, path: str) -> tuple[int, str]:
+def _open_parent(root: int, path: str) -> tuple[int, str]:
     """A descriptor of the folder that `path` lies in and the last name, "." where the path ends in "/" or "/."."""
     head, _, base = ("/" + path).rpartition("/")
     if base in ("", ".", ".."):
@@ -154,19 +156,19 @@ def _parent(root: int, path: str) -> tuple[int, str]:
     try:
         return open_in_root(root, head or "/", os.O_RDONLY | os.O_DIRECTORY), base
     except FileNotFoundError:
-        raise _missing(path) from None
+        raise _not_found_error(path) from None
     except NotADirectoryError:
         raise InvalidArgument(f"{path}: not a directory") from None
 
 
-def _shown_base(path: str) -> str:
+def _archive_basename(path: str) -> str:
     """What Docker's clients expect as the first name: "." behind "x/.", "/" for the root."""
     if path.rstrip("/").rpartition("/")[2] == ".":
         return "."
     return os.path.basename(os.path.normpath("/" + path)) or "/"
 
 
-def _link(root: int, path: str) -> str | None:
+def _read_link(root: int, path: str) -> str | None:
     head, _, base = path.rpartition("/")
     try:
         parent = open_in_root(root, head or ".", os.O_PATH | os.O_DIRECTORY)
@@ -180,5 +182,5 @@ def _link(root: int, path: str) -> str | None:
         os.close(parent)
 
 
-def _missing(path: str) -> NotFound:
+def _not_found_error(path: str) -> NotFound:
     return NotFound(f"Could not find the file {path}")

@@ -5,22 +5,22 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 
 from common.model.container import ContainerConfig
-from worker.images.catalog import Committed, Stored
-from worker.images.config import History, ImageConfig, RootFS, image_config, now, write_config
-from worker.images.parts import Parts
-from worker.images.pins import Hold
+from worker.images.catalog import CommitSource, StoredImage
+from worker.images.config import HistoryEntry, ImageConfig, RootFS, encode_config, now, strip_container_fields
+from worker.images.parts import ImageComponents
+from worker.images.pins import PinSet
 from worker.node import host
 
 
 async def import_tar(
-    parts: Parts,
-    hold: Hold,
+    parts: ImageComponents,
+    hold: PinSet,
     body: AsyncIterator[bytes],
     *,
     config: ContainerConfig,
     message: str,
     platform: tuple[str, str, str] | None,
-) -> Stored:
+) -> StoredImage:
     """An image of one layer. `platform`: os, architecture, variant; None is this machine's.
 
     Raises InvalidArgument where the body is no tar.
@@ -35,34 +35,36 @@ async def import_tar(
         created=created,
         config=config,
         rootfs=RootFS(diff_ids=[layer.diff_id]),
-        history=[History(created=created, comment=message)],
+        history=[HistoryEntry(created=created, comment=message)],
         comment=message,
     )
-    return await parts.add(hold, write_config(image), [layer])
+    return await parts.add_image(hold, encode_config(image), [layer])
 
 
 async def commit_container(
-    parts: Parts, hold: Hold, container: str, config: ContainerConfig, *, comment: str, author: str
-) -> Stored:
+    parts: ImageComponents, hold: PinSet, container: str, config: ContainerConfig, *, comment: str, author: str
+) -> StoredImage:
     """An image one layer above the container's own; `config` is complete already."""
     record = parts.roots.record(container)
     hold.add(*record.chains)
     base = parts.catalog[record.image].config if record.image in parts.catalog else None
     below = [parts.layers.get(chain) for chain in record.chains]
-    layer = await parts.layers.commit(hold, record.chains[-1] if record.chains else "", parts.roots.upper(container))
+    layer = await parts.layers.commit(
+        hold, record.chains[-1] if record.chains else "", parts.roots.upper_dir(container)
+    )
     created = now()
     command = " ".join(config.cmd) if isinstance(config.cmd, list) else config.cmd or ""
-    old = base.history if base else [History(comment="unknown") for _ in below]
+    old = base.history if base else [HistoryEntry(comment="unknown") for _ in below]
     image = ImageConfig(
         architecture=(base and base.architecture) or host.architecture(),
         variant=base.variant if base else "",
         created=created,
         author=author,
         comment=comment,
-        config=image_config(config),
+        config=strip_container_fields(config),
         rootfs=RootFS(diff_ids=[*(one.diff_id for one in below), layer.diff_id]),
-        history=[*old, History(created=created, created_by=command, author=author, comment=comment)],
+        history=[*old, HistoryEntry(created=created, created_by=command, author=author, comment=comment)],
     )
     parent = record.image if base else ""
-    committed = Committed(container=container, config=config)
-    return await parts.add(hold, write_config(image), [*below, layer], parent=parent, committed=committed)
+    committed = CommitSource(container=container, config=config)
+    return await parts.add_image(hold, encode_config(image), [*below, layer], parent=parent, committed=committed)

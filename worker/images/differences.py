@@ -10,19 +10,19 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from worker.images.base import FileChange
-from worker.images.tar.applier import OPAQUE
-from worker.runtime.syscalls import status_without_links
+from worker.images.tar.applier import OPAQUE_XATTR
+from worker.runtime.syscalls import lstat_without_links
 
 MODIFIED, ADDED, DELETED = 0, 1, 2
 
 
-def changes(upper: Path, lowers: Sequence[Path]) -> list[FileChange]:
+def list_changes(upper: Path, lowers: Sequence[Path]) -> list[FileChange]:
     """Changes by path, as Docker's overlay driver reports them; `lowers` highest first. Blocks: call it in a thread."""
     found: dict[str, int] = {}
     with ExitStack() as stack:
-        below = [_opened(folder, stack) for folder in lowers]
+        below = [_open_directory(folder, stack) for folder in lowers]
         for path, status in _walk(upper, ""):
-            kind = _kind(upper, below, path, status)
+            kind = _change_kind(upper, below, path, status)
             if kind is None:
                 continue
             if kind != MODIFIED and (parent := os.path.dirname(path)) != "/":
@@ -31,7 +31,7 @@ def changes(upper: Path, lowers: Sequence[Path]) -> list[FileChange]:
     return [FileChange(path, kind) for path, kind in sorted(found.items())]
 
 
-def _opened(folder: Path, stack: ExitStack) -> int:
+def _open_directory(folder: Path, stack: ExitStack) -> int:
     descriptor = os.open(folder, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     stack.callback(os.close, descriptor)
     return descriptor
@@ -68,15 +68,15 @@ def _walk(folder: Path, prefix: str) -> Iterator[tuple[str, os.stat_result]]:
                 pending.append((entry.path, f"{above}/{entry.name}"))
 
 
-def _kind(upper: Path, lowers: Sequence[int], path: str, status: os.stat_result) -> int | None:
+def _change_kind(upper: Path, lowers: Sequence[int], path: str, status: os.stat_result) -> int | None:
     """None for a folder that is in the upper only because something below it changed."""
     if _is_whiteout(status):
         return DELETED
-    below = _lower_status(lowers, path.lstrip("/"))
+    below = _stat_in_lowers(lowers, path.lstrip("/"))
     if below is None:
         return ADDED
     if stat.S_ISDIR(status.st_mode) and stat.S_ISDIR(below.st_mode):
-        if _opaque(f"{upper}{path}"):
+        if _is_opaque(f"{upper}{path}"):
             return DELETED
         same = (status.st_mode, status.st_uid, status.st_gid, int(status.st_mtime))
         if same == (below.st_mode, below.st_uid, below.st_gid, int(below.st_mtime)):
@@ -84,13 +84,13 @@ def _kind(upper: Path, lowers: Sequence[int], path: str, status: os.stat_result)
     return MODIFIED
 
 
-def _lower_status(lowers: Sequence[int], path: str) -> os.stat_result | None:
+def _stat_in_lowers(lowers: Sequence[int], path: str) -> os.stat_result | None:
     """What the layers show at `path`, as overlayfs would merge them."""
     for lower in lowers:
         try:
-            status = status_without_links(lower, path)
+            status = lstat_without_links(lower, path)
         except (FileNotFoundError, NotADirectoryError):
-            if _hidden_below(lower, path):
+            if _hides_lower_layers(lower, path):
                 return None
         except OSError as error:
             if error.errno != errno.ELOOP:
@@ -101,14 +101,14 @@ def _lower_status(lowers: Sequence[int], path: str) -> os.stat_result | None:
     return None
 
 
-def _hidden_below(lower: int, path: str) -> bool:
+def _hides_lower_layers(lower: int, path: str) -> bool:
     """True where this layer hides the layers below it at `path`: a parent is opaque, or no folder."""
     while path := os.path.dirname(path):
         try:
-            status = status_without_links(lower, path)
+            status = lstat_without_links(lower, path)
         except (FileNotFoundError, NotADirectoryError):
             continue
-        return not stat.S_ISDIR(status.st_mode) or _opaque(f"/proc/self/fd/{lower}/{path}")
+        return not stat.S_ISDIR(status.st_mode) or _is_opaque(f"/proc/self/fd/{lower}/{path}")
     return False
 
 
@@ -116,8 +116,8 @@ def _is_whiteout(status: os.stat_result) -> bool:
     return stat.S_ISCHR(status.st_mode) and status.st_rdev == 0
 
 
-def _opaque(place: str) -> bool:
+def _is_opaque(place: str) -> bool:
     try:
-        return os.getxattr(place, OPAQUE, follow_symlinks=False) == b"y"
+        return os.getxattr(place, OPAQUE_XATTR, follow_symlinks=False) == b"y"
     except OSError:
         return False

@@ -7,33 +7,33 @@ file systems that have a page cache of their own kind (ext4, xfs, btrfs; not tmp
 from __future__ import annotations
 
 from common.errors import ShoalError
-from worker.images.erofs import EROFS, EROFS_IMAGE, FILES
-from worker.images.erofs.image import write_image
-from worker.images.layout import Layout, remove_tree
-from worker.images.overlay import Mounter, take_off
-from worker.images.tar.applier import Options
-from worker.images.tar.tarformat import trailer
+from worker.images.erofs import EROFS_FILENAME, FORMAT_EROFS, FORMAT_FILES
+from worker.images.erofs.image import write_erofs_image
+from worker.images.layout import StorageLayout, remove_tree
+from worker.images.overlay import LayerMounter, lazy_unmount
+from worker.images.tar.applier import ExtractOptions
+from worker.images.tar.tarformat import end_of_archive
 
 
-async def choose_form(layout: Layout, wanted: str) -> str:
+async def choose_layer_format(layout: StorageLayout, wanted: str) -> str:
     """`wanted`: files, erofs or auto. Raises ShoalError where images are wanted and cannot be mounted."""
-    if wanted == FILES:
-        return FILES
-    probe = layout.new_layer()
-    mounter = Mounter(layout.links)
+    if wanted == FORMAT_FILES:
+        return FORMAT_FILES
+    probe = layout.create_temp_layer_dir()
+    mounter = LayerMounter(layout.links)
     try:
-        write_image(iter([trailer()]), probe / EROFS_IMAGE, Options())
+        write_erofs_image(iter([end_of_archive()]), probe / EROFS_FILENAME, ExtractOptions())
         (probe / "diff").mkdir()
-        await mounter.mount_image(probe / EROFS_IMAGE, probe / "diff")
-        await take_off(probe / "diff")
+        await mounter.mount_erofs(probe / EROFS_FILENAME, probe / "diff")
+        await lazy_unmount(probe / "diff")
     except OSError as error:
-        if wanted == EROFS:
+        if wanted == FORMAT_EROFS:
             raise ShoalError(
                 f"layers as EROFS images cannot be mounted from {layout.root} ({error.strerror}): that needs Linux 6.12 with "
                 "EROFS and a folder on ext4, xfs or btrfs; start with --layer-format files, or auto"
             ) from None
-        return FILES
+        return FORMAT_FILES
     finally:
         mounter.close()
         await remove_tree(probe)
-    return EROFS
+    return FORMAT_EROFS

@@ -15,27 +15,33 @@ from typing import NamedTuple
 import msgspec
 
 from common.durable import write_file
-from worker.images.blobs import CACHED
-from worker.images.catalog import Catalog
-from worker.images.layers import Layers
-from worker.images.layout import Layout, disk_errors, remove_tree
-from worker.images.pins import Pins
-from worker.images.rootfs import Roots
+from worker.images.blobs import CACHED_MODE_BIT
+from worker.images.catalog import ImageCatalog
+from worker.images.layers import LayerStore
+from worker.images.layout import StorageLayout, remove_tree, translate_disk_full
+from worker.images.pins import PinRegistry
+from worker.images.rootfs import RootfsManager
 
-_LIFE = 24 * 3600.0  # seconds
+_LEASE_TTL = 24 * 3600.0  # seconds
 
 
-class _Cached(NamedTuple):
+class _CachedBlob(NamedTuple):
     path: Path
     size: int
     used: float  # Unix seconds
 
 
-class Garbage:
+class GarbageCollector:
     """`cache_limit`: bytes of cached blobs that stay at most, and never more than a tenth of what is free without them."""
 
     def __init__(
-        self, layout: Layout, catalog: Catalog, layers: Layers, roots: Roots, pins: Pins, cache_limit: int = 0
+        self,
+        layout: StorageLayout,
+        catalog: ImageCatalog,
+        layers: LayerStore,
+        roots: RootfsManager,
+        pins: PinRegistry,
+        cache_limit: int = 0,
     ) -> None:
         self._layout = layout
         self._catalog = catalog
@@ -43,11 +49,11 @@ class Garbage:
         self._roots = roots
         self._pins = pins
         self._cache_limit = cache_limit
-        self.leases = Leases(layout, pins)
-        self.keepers: list[Callable[[], Iterable[str]]] = []  # others who name blobs
-        self.layer_keepers: list[Callable[[], Iterable[str]]] = []  # others who name layers, by chain id
+        self.leases = PullLeases(layout, pins)
+        self.blob_root_providers: list[Callable[[], Iterable[str]]] = []  # others who name blobs
+        self.layer_root_providers: list[Callable[[], Iterable[str]]] = []  # others who name layers, by chain id
 
-    async def clean_start(self) -> None:
+    async def clean_up_on_start(self) -> None:
         """What a crash left: uploads, layers on their way in or out. Then all else that nobody names."""
         halves = self._layout.blobs.glob(".*.new")  # that were still written
         for folder in (*self._layout.layers.glob("tmp-*"), *self._layout.uploads.iterdir(), *halves):
@@ -59,14 +65,14 @@ class Garbage:
         self.leases.expire()
         await self.collect()
 
-    def cached(self) -> int:
+    def cached_bytes(self) -> int:
         """Bytes of the blobs that nobody names and that are kept nevertheless."""
-        return sum(blob.size for blob in self._cached(self._live()))
+        return sum(blob.size for blob in self._cached_blobs(self._referenced_digests()))
 
     async def trim(self) -> None:
         """Let go of what was left unfinished long ago, and of the cached blobs for which there is no room any more."""
-        expired, cached = self.leases.expire(), self._cached(self._live())
-        if expired or sum(blob.size for blob in cached) > self._room(cached):
+        expired, cached = self.leases.expire(), self._cached_blobs(self._referenced_digests())
+        if expired or sum(blob.size for blob in cached) > self._cache_budget(cached):
             await self.collect()
 
     async def collect(self, *, cached: bool = False) -> list[str]:
@@ -87,33 +93,35 @@ class Garbage:
 
     def _detach_blobs(self, *, everything: bool) -> list[Path]:
         """Moved aside here, removed later: unlinking a large file takes its time."""
-        leased, live = self.leases.names(), self._live()
-        cached = [] if everything else self._cached(live)
-        stays, room = set[Path](), self._room(cached)
+        leased, live = self.leases.leased_digests(), self._referenced_digests()
+        cached = [] if everything else self._cached_blobs(live)
+        stays, room = set[Path](), self._cache_budget(cached)
         for blob in cached:
             room -= blob.size
             if room >= 0:
                 stays.add(blob.path)
-        dead = [path for digest, path in self._layout.all_blobs() if not (self._needed(digest, live) or path in stays)]
-        dead += [path for digest, path in self._layout.all_parts() if not self._needed(digest, leased)]
-        return [blob.rename(self._layout.blob_grave()) for blob in dead]
+        dead = [
+            path for digest, path in self._layout.all_blobs() if not (self._is_needed(digest, live) or path in stays)
+        ]
+        dead += [path for digest, path in self._layout.all_partial_blobs() if not self._is_needed(digest, leased)]
+        return [blob.rename(self._layout.temp_blob_path()) for blob in dead]
 
-    def _live(self) -> set[str]:
-        return {*self._live_blobs(), *self.leases.names()}
+    def _referenced_digests(self) -> set[str]:
+        return {*self._live_blobs(), *self.leases.leased_digests()}
 
-    def _cached(self, live: set[str]) -> list[_Cached]:
+    def _cached_blobs(self, live: set[str]) -> list[_CachedBlob]:
         """Those used last first."""
         found = []
         for digest, path in self._layout.all_blobs():
-            if not self._needed(digest, live) and (status := path.stat()).st_mode & CACHED:
-                found.append(_Cached(path, status.st_size, status.st_mtime))
+            if not self._is_needed(digest, live) and (status := path.stat()).st_mode & CACHED_MODE_BIT:
+                found.append(_CachedBlob(path, status.st_size, status.st_mtime))
         return sorted(found, key=lambda blob: blob.used, reverse=True)
 
-    def _room(self, cached: list[_Cached]) -> int:
+    def _cache_budget(self, cached: list[_CachedBlob]) -> int:
         """What cached blobs may take together."""
         return min(self._cache_limit, (self._layout.free_bytes() + sum(blob.size for blob in cached)) // 10)
 
-    def _needed(self, digest: str, live: set[str]) -> bool:
+    def _is_needed(self, digest: str, live: set[str]) -> bool:
         return digest in live or digest in self._pins
 
     def _depth(self, chain: str) -> int:
@@ -127,8 +135,8 @@ class Garbage:
             yield from stored.chains
         for record in self._roots.records():
             yield from record.chains
-        yield from self.leases.names()
-        for keeper in self.layer_keepers:
+        yield from self.leases.leased_digests()
+        for keeper in self.layer_root_providers:
             yield from keeper()
 
     def _live_blobs(self) -> Iterator[str]:
@@ -138,43 +146,43 @@ class Garbage:
             yield from (layer.digest for layer in stored.manifest.layers)
         for layer in self._layers.all():
             yield layer.digest
-        yield from self._catalog.digests()
-        for keeper in self.keepers:
+        yield from self._catalog.referenced_digests()
+        for keeper in self.blob_root_providers:
             yield from keeper()
 
 
-class Leases:
+class PullLeases:
     """What an unfinished pull has made already, so that it can go on later, also after a crash: one file for each image on its way."""
 
-    def __init__(self, layout: Layout, pins: Pins) -> None:
+    def __init__(self, layout: StorageLayout, pins: PinRegistry) -> None:
         self._layout = layout
         self._pins = pins
 
-    def take(self, image: str, names: Iterable[str]) -> None:
+    def acquire(self, image: str, names: Iterable[str]) -> None:
         """Name the chain ids and digests that the image (its config's digest) is to have."""
-        with disk_errors("the image"):
+        with translate_disk_full("the image"):
             write_file(self._layout.leases / f"{image.removeprefix('sha256:')}.json", msgspec.json.encode(list(names)))
 
-    def drop(self, image: str) -> None:
+    def release(self, image: str) -> None:
         """Idempotent."""
         (self._layout.leases / f"{image.removeprefix('sha256:')}.json").unlink(missing_ok=True)
 
-    def drop_idle(self) -> None:
+    def release_idle(self) -> None:
         """All whose pull is not under way now."""
-        for file in self._idle():
+        for file in self._idle_lease_files():
             file.unlink()
 
-    def _idle(self) -> list[Path]:
+    def _idle_lease_files(self) -> list[Path]:
         return [file for file in self._layout.leases.glob("*.json") if f"sha256:{file.stem}" not in self._pins]
 
     def expire(self) -> bool:
         """End those whose pull was not tried again for long; say whether there were any."""
-        old = [file for file in self._idle() if time.time() - file.stat().st_mtime > _LIFE]
+        old = [file for file in self._idle_lease_files() if time.time() - file.stat().st_mtime > _LEASE_TTL]
         for file in old:
             file.unlink()
         return bool(old)
 
-    def names(self) -> set[str]:
+    def leased_digests(self) -> set[str]:
         """All that some lease names."""
         found: set[str] = set()
         for file in self._layout.leases.glob("*.json"):

@@ -11,21 +11,21 @@ import stat
 from pathlib import Path
 
 from common.errors import ShoalError
-from worker.images.layout import Layout
-from worker.images.overlay import Mounter
+from worker.images.layout import StorageLayout
+from worker.images.overlay import LayerMounter
 from worker.images.rootfs import INIT_LINK
-from worker.images.tar.applier import OPAQUE
+from worker.images.tar.applier import OPAQUE_XATTR
 
-_FOLDERS = ("dev", "dev/pts", "dev/shm", "etc", "proc", "sys")
-_FILES = (".dockerenv", "dev/console", "etc/hostname", "etc/hosts", "etc/resolv.conf")
+_INIT_DIRECTORIES = ("dev", "dev/pts", "dev/shm", "etc", "proc", "sys")
+_INIT_FILES = (".dockerenv", "dev/console", "etc/hostname", "etc/hosts", "etc/resolv.conf")
 
 
-def make_init_layer(layout: Layout) -> None:
+def make_init_layer(layout: StorageLayout) -> None:
     """Make it anew at each start: nothing in it is worth keeping, and a half made one heals."""
     folder = layout.layers / INIT_LINK
-    for name in ("", *_FOLDERS):
+    for name in ("", *_INIT_DIRECTORIES):
         (folder / name).mkdir(mode=0o755, exist_ok=True)
-    for name in _FILES:
+    for name in _INIT_FILES:
         (folder / name).touch(mode=0o755)
     mtab = folder / "etc" / "mtab"
     if not mtab.is_symlink():
@@ -35,29 +35,29 @@ def make_init_layer(layout: Layout) -> None:
         link.symlink_to(f"../{INIT_LINK}")
 
 
-async def check_storage(layout: Layout) -> None:
+async def check_storage(layout: StorageLayout) -> None:
     """Try what layers and writable roots need of the file system. Raises ShoalError saying what it lacks."""
-    mounter = Mounter(layout.links)
+    mounter = LayerMounter(layout.links)
     try:
-        probe = layout.new_layer()
-        _try_marks(probe)
+        probe = layout.create_temp_layer_dir()
+        _probe_whiteout_support(probe)
         for name in ("upper", "work", "merged"):
             (probe / name).mkdir()
         await mounter.mount(probe, [INIT_LINK])
         await mounter.unmount(probe)
     except OSError as error:
-        raise ShoalError(_complaint(layout.root, error)) from None
+        raise ShoalError(_storage_error_message(layout.root, error)) from None
     finally:
         mounter.close()
 
 
-def _try_marks(folder: Path) -> None:
-    os.setxattr(folder, OPAQUE, b"y")
-    os.removexattr(folder, OPAQUE)
+def _probe_whiteout_support(folder: Path) -> None:
+    os.setxattr(folder, OPAQUE_XATTR, b"y")
+    os.removexattr(folder, OPAQUE_XATTR)
     os.mknod(folder / "whiteout", stat.S_IFCHR, os.makedev(0, 0))
 
 
-def _complaint(root: Path, error: OSError) -> str:
+def _storage_error_message(root: Path, error: OSError) -> str:
     if error.errno in (errno.ENOSPC, errno.EDQUOT):
         return f"the disk of {root} is full: free some space there, then start again"
     if error.errno in (errno.EACCES, errno.EPERM):

@@ -15,15 +15,15 @@ from typing import Any
 
 import msgspec
 
-from common.durable import sync_folder, write_file
+from common.durable import sync_directory, write_file
 from common.errors import InvalidArgument
-from worker.images.erofs import FILES
-from worker.images.jobs import Source, run_job
+from worker.images.erofs import FORMAT_FILES
+from worker.images.jobs import JobInput, run_job
 from worker.images.layerwork import GZIP_LAYER
-from worker.images.layout import Layout, disk_errors, remove_tree
-from worker.images.pins import Hold
+from worker.images.layout import StorageLayout, remove_tree, translate_disk_full
+from worker.images.pins import PinSet
 
-_ALPHABET = "abcdefghijklmnopqrstuvwxyz0123456789"
+_LINK_ALPHABET = "abcdefghijklmnopqrstuvwxyz0123456789"
 
 
 class Layer(msgspec.Struct, frozen=True, kw_only=True):
@@ -38,30 +38,30 @@ class Layer(msgspec.Struct, frozen=True, kw_only=True):
     blob_size: int
     size: int
     link: str
-    form: str = FILES
+    form: str = FORMAT_FILES
 
 
 def chain_ids(diff_ids: Sequence[str]) -> list[str]:
     """The chain id of each layer, lowest first."""
     chains: list[str] = []
     for diff_id in diff_ids:
-        chains.append(_chain(chains[-1] if chains else "", diff_id))
+        chains.append(_chain_id(chains[-1] if chains else "", diff_id))
     return chains
 
 
-class WrongDigest(InvalidArgument):
+class DigestMismatch(InvalidArgument):
     """A blob's bytes are not those that its digest names."""
 
 
-class Layers:
-    def __init__(self, layout: Layout) -> None:
+class LayerStore:
+    def __init__(self, layout: StorageLayout) -> None:
         self._layout = layout
         self._layers: dict[str, Layer] = {}
-        self._form = FILES
+        self._format = FORMAT_FILES
 
     def start_up(self, form: str) -> None:
         """Find the layers that are complete; only those have a name that is not tmp-*. New ones get the `form`."""
-        self._form = form
+        self._format = form
         for record in self._layout.layers.glob("*/layer.json"):
             if record.parent.name.startswith("tmp-"):
                 continue  # its daemon died just before it had its name
@@ -81,106 +81,108 @@ class Layers:
     def get(self, chain: str) -> Layer:
         return self._layers[chain]
 
-    def folder(self, chain: str) -> Path:
+    def diff_dir(self, chain: str) -> Path:
         """Where its files are, of an image while it is mounted (mounted.py)."""
-        return self._layout.diff(chain)
+        return self._layout.diff_dir(chain)
 
-    async def extract(self, hold: Hold, parent: str, source: Source, *, diff_id: str = "") -> Layer:
+    async def extract(self, hold: PinSet, parent: str, source: JobInput, *, diff_id: str = "") -> Layer:
         """Make the layer that `source` (a tar, plain or compressed) is, above the chain `parent`, which `hold` pins.
 
         The new layer is pinned too. Raises InvalidArgument where it is not the one that `diff_id` asks for.
         """
-        return await self._make(hold, "layer", parent, source, diff_id, max_bytes=self._layout.free_bytes())
+        return await self._create_with_job(hold, "layer", parent, source, diff_id, max_bytes=self._layout.free_bytes())
 
-    async def commit(self, hold: Hold, parent: str, upper: Path) -> Layer:
+    async def commit(self, hold: PinSet, parent: str, upper: Path) -> Layer:
         """Make a layer of what an overlay's upper folder holds."""
-        return await self._make(hold, "commit", parent, None, "", upper=str(upper))
+        return await self._create_with_job(hold, "commit", parent, None, "", upper=str(upper))
 
-    async def pull(
-        self, hold: Hold, parent: str, blob: Path, growth: AsyncIterator[bytes], *, digest: str, diff_id: str
+    async def extract_download(
+        self, hold: PinSet, parent: str, blob: Path, growth: AsyncIterator[bytes], *, digest: str, diff_id: str
     ) -> Layer:
         """Make the layer of a blob that still arrives in the file `blob`, which then becomes the store's.
 
         `growth` tells how much of it is there (layerwork.follow). Raises WrongDigest where the bytes are not those of `digest`.
         """
         room = self._layout.free_bytes()
-        return await self._make(hold, "pulled", parent, growth, diff_id, digest=digest, blob=str(blob), max_bytes=room)
+        return await self._create_with_job(
+            hold, "pulled", parent, growth, diff_id, digest=digest, blob=str(blob), max_bytes=room
+        )
 
-    async def _make(
-        self, hold: Hold, job: str, parent: str, source: Source, diff_id: str, *, digest: str = "", **options: Any
+    async def _create_with_job(
+        self, hold: PinSet, job: str, parent: str, source: JobInput, diff_id: str, *, digest: str = "", **options: Any
     ) -> Layer:
-        with disk_errors("the layer"):
-            folder = self._layout.new_layer()
+        with translate_disk_full("the layer"):
+            folder = self._layout.create_temp_layer_dir()
         try:
-            options = {"folder": str(folder / "diff"), "blob": str(folder / "blob"), "form": self._form, **options}
+            options = {"folder": str(folder / "diff"), "blob": str(folder / "blob"), "form": self._format, **options}
             made = await run_job(job, source, **options)
             if digest and made["digest"] != digest:
-                raise WrongDigest(
+                raise DigestMismatch(
                     f"filesystem layer verification failed for digest {digest}: the content is {made['digest']}"
                 )
             if diff_id and made["diff_id"] != diff_id:
                 raise InvalidArgument(f"a layer's content is {made['diff_id']}, but its image says {diff_id}")
-            chain = _chain(parent, made["diff_id"])
-            about = {"chain": chain, "parent": parent, "link": self.new_link(), "form": self._form}
+            chain = _chain_id(parent, made["diff_id"])
+            about = {"chain": chain, "parent": parent, "link": self.new_link_name(), "form": self._format}
             layer = msgspec.convert({**made, **about}, Layer)
             hold.add(chain, layer.digest)
-            with disk_errors("the layer"):
-                return await self._adopt(folder, layer, Path(options["blob"]))
+            with translate_disk_full("the layer"):
+                return await self._install(folder, layer, Path(options["blob"]))
         finally:
             if folder.exists():
                 await remove_tree(folder)
 
-    async def take(self, hold: Hold, parent: str, diff: Path, blob: Path, made: dict[str, Any]) -> Layer:
+    async def adopt_extracted(self, hold: PinSet, parent: str, diff: Path, blob: Path, made: dict[str, Any]) -> Layer:
         """Make a layer of the extracted folder `diff` and its packed `blob`, which become the store's where it is a new one.
 
         `made`: diff_id, digest, blob_size, size. Where the store has that layer already nothing is taken. Both are on the disk.
         """
-        chain = _chain(parent, made["diff_id"])
+        chain = _chain_id(parent, made["diff_id"])
         hold.add(chain, made["digest"])
         if chain in self._layers:
             return self._layers[chain]
         layer = msgspec.convert(
-            {**made, "chain": chain, "parent": parent, "media_type": GZIP_LAYER, "link": self.new_link()}, Layer
+            {**made, "chain": chain, "parent": parent, "media_type": GZIP_LAYER, "link": self.new_link_name()}, Layer
         )
-        with disk_errors("the layer"):
-            folder = self._layout.new_layer()
+        with translate_disk_full("the layer"):
+            folder = self._layout.create_temp_layer_dir()
             try:
                 os.rename(diff, folder / "diff")
-                return await self._adopt(folder, layer, blob)
+                return await self._install(folder, layer, blob)
             finally:
                 if folder.exists():
                     await remove_tree(folder)
 
-    async def _adopt(self, folder: Path, layer: Layer, blob: Path) -> Layer:
+    async def _install(self, folder: Path, layer: Layer, blob: Path) -> Layer:
         """Give the finished layer its name. Two makers of the same layer may meet here: the first one wins."""
-        await asyncio.to_thread(self._write, folder, layer, blob)
+        await asyncio.to_thread(self._write_blob_and_record, folder, layer, blob)
         if layer.chain in self._layers:
             return self._layers[layer.chain]
         os.symlink(f"../{layer.chain.removeprefix('sha256:')}/diff", self._layout.links / layer.link)
         os.rename(folder, self._layout.layer(layer.chain))
         self._layers[layer.chain] = layer
-        await asyncio.to_thread(sync_folder, self._layout.layers)
+        await asyncio.to_thread(sync_directory, self._layout.layers)
         return layer
 
-    def _write(self, folder: Path, layer: Layer, blob: Path) -> None:
+    def _write_blob_and_record(self, folder: Path, layer: Layer, blob: Path) -> None:
         os.rename(blob, self._layout.blob(layer.digest))
-        sync_folder(self._layout.blobs)
+        sync_directory(self._layout.blobs)
         write_file(folder / "layer.json", msgspec.json.encode(layer))
 
-    def new_link(self) -> str:
+    def new_link_name(self) -> str:
         """A short name that nothing has."""
-        while os.path.lexists(self._layout.links / (name := "".join(secrets.choice(_ALPHABET) for _ in range(4)))):
+        while os.path.lexists(self._layout.links / (name := "".join(secrets.choice(_LINK_ALPHABET) for _ in range(4)))):
             pass
         return name
 
     def detach(self, chain: str) -> Path:
         """Take the layer out of the store at once; the caller removes the folder that is returned."""
         layer = self._layers.pop(chain)
-        grave = self._layout.layer_grave()
+        grave = self._layout.temp_layer_path()
         os.rename(self._layout.layer(chain), grave)
         (self._layout.links / layer.link).unlink(missing_ok=True)
         return grave
 
 
-def _chain(parent: str, diff_id: str) -> str:
+def _chain_id(parent: str, diff_id: str) -> str:
     return "sha256:" + hashlib.sha256(f"{parent} {diff_id}".encode()).hexdigest() if parent else diff_id

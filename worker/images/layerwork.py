@@ -12,19 +12,19 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from common.errors import InvalidArgument
-from worker.images.erofs import EROFS_IMAGE, FILES
-from worker.images.tar.applier import Applier, Options
-from worker.images.tar.compression import CHUNK, decompress, detect
-from worker.images.tar.tarread import Source
+from worker.images.erofs import EROFS_FILENAME, FORMAT_FILES
+from worker.images.tar.applier import ExtractOptions, TarExtractor
+from worker.images.tar.compression import CHUNK_SIZE, decompress, detect_compression
+from worker.images.tar.tarread import TarSource
 from worker.runtime.syscalls import syncfs
 
 if TYPE_CHECKING:
-    from worker.images.erofs.tree import Tree
+    from worker.images.erofs.tree import InodeTree
 
 GZIP_LAYER = "application/vnd.oci.image.layer.v1.tar+gzip"
 PLAIN_LAYER = "application/vnd.oci.image.layer.v1.tar"
 ZSTD_LAYER = "application/vnd.oci.image.layer.v1.tar+zstd"
-_START = 16  # bytes
+_MAGIC_LENGTH = 16  # bytes
 
 
 class LayerResult(NamedTuple):
@@ -59,13 +59,15 @@ class BlobWriter:
         return "sha256:" + self._hash.hexdigest()
 
 
-def make_layer(chunks: Iterator[bytes], folder: Path, blob: Path, options: Options, form: str) -> LayerResult:
+def unpack_and_store_layer(
+    chunks: Iterator[bytes], folder: Path, blob: Path, options: ExtractOptions, form: str
+) -> LayerResult:
     """Lay a layer (of any compression) down in the new `folder`, or beside it, and keep its bytes as the new file `blob`.
 
     gzip and zstd bytes are kept as they come; others are kept as gzip. Both are on the disk when this returns.
     """
-    start = first_bytes(chunks)
-    kept = {"gzip": GZIP_LAYER, "zstd": ZSTD_LAYER}.get(detect(start))
+    start = read_magic(chunks)
+    kept = {"gzip": GZIP_LAYER, "zstd": ZSTD_LAYER}.get(detect_compression(start))
     writer = BlobWriter(blob)
     digest = hashlib.sha256()
     raw = _tee(chunks, writer.write)
@@ -75,7 +77,7 @@ def make_layer(chunks: Iterator[bytes], folder: Path, blob: Path, options: Optio
     else:
         squeeze = _gzip_writer(writer)
         plain = _tee(decompress(start, chunks), squeeze)
-    made = lay_down(_tee(plain, digest.update), folder, options, form)
+    made = unpack_tar(_tee(plain, digest.update), folder, options, form)
     if kept:
         deque(raw, maxlen=0)  # bytes behind the compressed stream's end belong to the blob
     else:
@@ -86,16 +88,16 @@ def make_layer(chunks: Iterator[bytes], folder: Path, blob: Path, options: Optio
     )
 
 
-def read_layer(chunks: Iterator[bytes], folder: Path, options: Options, form: str) -> LayerResult:
+def unpack_layer(chunks: Iterator[bytes], folder: Path, options: ExtractOptions, form: str) -> LayerResult:
     """The same for a layer whose blob is kept by somebody else."""
-    start = first_bytes(chunks)
-    tally = _Tally()
+    start = read_magic(chunks)
+    tally = _DigestCounter()
     tally.write(start)
     raw = _tee(chunks, tally.write)
     digest = hashlib.sha256()
-    made = lay_down(_tee(decompress(start, raw), digest.update), folder, options, form)
+    made = unpack_tar(_tee(decompress(start, raw), digest.update), folder, options, form)
     deque(raw, maxlen=0)  # bytes behind the compressed stream's end belong to the blob
-    kind = {"gzip": GZIP_LAYER, "zstd": ZSTD_LAYER}.get(detect(start), PLAIN_LAYER)
+    kind = {"gzip": GZIP_LAYER, "zstd": ZSTD_LAYER}.get(detect_compression(start), PLAIN_LAYER)
     diff_id = "sha256:" + digest.hexdigest()
     return LayerResult(diff_id, tally.digest, kind, tally.size, made.size, made.entries)
 
@@ -110,7 +112,7 @@ def pack_layer(plain: Iterator[bytes], blob: Path) -> tuple[str, str, int]:
     return "sha256:" + digest.hexdigest(), blob_digest, writer.size
 
 
-class _Tally:
+class _DigestCounter:
     """Digest and size of what passes."""
 
     def __init__(self) -> None:
@@ -126,7 +128,7 @@ class _Tally:
         return "sha256:" + self._hash.hexdigest()
 
 
-def follow(path: Path, announcements: int) -> Iterator[bytes]:
+def read_growing_file(path: Path, announcements: int) -> Iterator[bytes]:
     """The bytes of a file that still grows: lines on the descriptor `announcements` say how many there are, its end that these are all."""
     with open(path, "rb", buffering=0) as file, open(announcements, "rb", buffering=0, closefd=False) as lines:
         position, text = 0, b""
@@ -134,34 +136,34 @@ def follow(path: Path, announcements: int) -> Iterator[bytes]:
             text = (text + told)[-64:]
             whole = text.rpartition(b"\n")[0].rpartition(b"\n")[2]
             while position < int(whole or 0):
-                if not (data := file.read(min(CHUNK, int(whole) - position))):
+                if not (data := file.read(min(CHUNK_SIZE, int(whole) - position))):
                     raise InvalidArgument("the blob is shorter than announced")
                 position += len(data)
                 yield data
         os.fsync(file.fileno())
 
 
-def lay_down(plain: Iterator[bytes], folder: Path, options: Options, form: str) -> Applier | Tree:
+def unpack_tar(plain: Iterator[bytes], folder: Path, options: ExtractOptions, form: str) -> TarExtractor | InodeTree:
     """A layer's plain tar, as files in the new `folder` or as an image beside it, for which it is the mount point."""
-    if form == FILES:
-        return apply_stream(plain, folder, options)
-    from worker.images.erofs.image import write_image
+    if form == FORMAT_FILES:
+        return extract_tar(plain, folder, options)
+    from worker.images.erofs.image import write_erofs_image
 
-    tree = write_image(plain, folder.with_name(EROFS_IMAGE), options)
+    tree = write_erofs_image(plain, folder.with_name(EROFS_FILENAME), options)
     folder.mkdir()
     os.chown(folder, tree.root.uid, tree.root.gid)
     folder.chmod(stat.S_IMODE(tree.root.mode))  # as it shows when nothing is mounted
     return tree
 
 
-def apply_stream(plain: Iterator[bytes], folder: Path, options: Options, *, new: bool = True) -> Applier:
+def extract_tar(plain: Iterator[bytes], folder: Path, options: ExtractOptions, *, new: bool = True) -> TarExtractor:
     """Extract a plain tar into the (new) `folder`, which is on the disk when this returns."""
     if new:
         folder.mkdir(mode=0o755)
     root = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        with Applier(root, options) as applier:
-            applier.apply(Source(plain))
+        with TarExtractor(root, options) as applier:
+            applier.extract(TarSource(plain))
         syncfs(root)
     finally:
         os.close(root)
@@ -169,14 +171,14 @@ def apply_stream(plain: Iterator[bytes], folder: Path, options: Options, *, new:
 
 
 def read_chunks(file: int) -> Iterator[bytes]:
-    while data := os.read(file, CHUNK):
+    while data := os.read(file, CHUNK_SIZE):
         yield data
 
 
-def first_bytes(chunks: Iterator[bytes]) -> bytes:
+def read_magic(chunks: Iterator[bytes]) -> bytes:
     """Enough bytes to tell a compression by; none of an empty archive, which has no entries."""
     start = b""
-    while len(start) < _START and (more := next(chunks, b"")):
+    while len(start) < _MAGIC_LENGTH and (more := next(chunks, b"")):
         start += more
     return start
 

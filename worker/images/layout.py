@@ -24,28 +24,28 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from common.errors import NoSpace, ShoalError
-from worker.images.erofs import EROFS_IMAGE
+from worker.images.erofs import EROFS_FILENAME
 
 
-class Layout:
+class StorageLayout:
     def __init__(self, root: Path) -> None:
         self.root = root
         self.blobs = root / "images" / "blobs" / "sha256"
         self.records = root / "images" / "records"
         self.tags = root / "images" / "tags.json"
         self.uploads = root / "images" / "tmp"
-        self.parts = root / "images" / "parts"
+        self.partial_blobs = root / "images" / "parts"
         self.leases = root / "images" / "leases"
         self.layers = root / "layers"
         self.links = root / "layers" / "l"
         self.rootfs = root / "rootfs"
 
-    def make(self) -> None:
+    def create_directories(self) -> None:
         for folder in (
             self.blobs,
             self.records,
             self.uploads,
-            self.parts,
+            self.partial_blobs,
             self.leases,
             self.links,
             self.rootfs,
@@ -63,11 +63,11 @@ class Layout:
         """Digest and file of each."""
         yield from ((f"sha256:{file.name}", file) for file in self.blobs.iterdir() if file.name[0] != ".")
 
-    def part(self, digest: str) -> Path:
-        return self.parts / digest.removeprefix("sha256:")
+    def partial_blob(self, digest: str) -> Path:
+        return self.partial_blobs / digest.removeprefix("sha256:")
 
-    def all_parts(self) -> Iterator[tuple[str, Path]]:
-        yield from ((f"sha256:{file.name}", file) for file in self.parts.iterdir())
+    def all_partial_blobs(self) -> Iterator[tuple[str, Path]]:
+        yield from ((f"sha256:{file.name}", file) for file in self.partial_blobs.iterdir())
 
     def record(self, image: str) -> Path:
         return self.records / f"{image.removeprefix('sha256:')}.json"
@@ -75,27 +75,27 @@ class Layout:
     def layer(self, chain: str) -> Path:
         return self.layers / chain.removeprefix("sha256:")
 
-    def new_upload(self) -> Path:
-        folder = self.blob_grave()
+    def create_upload_dir(self) -> Path:
+        folder = self.temp_blob_path()
         folder.mkdir(mode=0o700)
         return folder
 
-    def new_layer(self) -> Path:
-        folder = self.layer_grave()
+    def create_temp_layer_dir(self) -> Path:
+        folder = self.temp_layer_path()
         folder.mkdir(mode=0o711)
         return folder
 
-    def diff(self, chain: str) -> Path:
+    def diff_dir(self, chain: str) -> Path:
         return self.layer(chain) / "diff"
 
-    def image(self, chain: str) -> Path:
-        return self.layer(chain) / EROFS_IMAGE
+    def erofs_image(self, chain: str) -> Path:
+        return self.layer(chain) / EROFS_FILENAME
 
-    def layer_grave(self) -> Path:
+    def temp_layer_path(self) -> Path:
         """A free name that the next start cleans up: renaming to it needs no space on a full disk."""
         return self.layers / f"tmp-{secrets.token_hex(8)}"
 
-    def blob_grave(self) -> Path:
+    def temp_blob_path(self) -> Path:
         return self.uploads / secrets.token_hex(8)
 
     def free_bytes(self) -> int:
@@ -105,7 +105,7 @@ class Layout:
 
 
 @contextmanager
-def disk_errors(what: str) -> Iterator[None]:
+def translate_disk_full(what: str) -> Iterator[None]:
     """Turn the kernel's word for a full disk into the user's: NoSpace."""
     try:
         yield

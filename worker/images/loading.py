@@ -25,17 +25,17 @@ from worker.images.config import (
 from worker.images.jobs import run_job
 from worker.images.layers import Layer, chain_ids
 from worker.images.layout import remove_tree
-from worker.images.parts import Parts
-from worker.images.pins import Hold
+from worker.images.parts import ImageComponents
+from worker.images.pins import PinSet
 
-_MAX_JSON = 8 << 20  # bytes of a manifest or config
+_MAX_JSON_BYTES = 8 << 20  # bytes of a manifest or config
 _INDEX_TYPES = (INDEX_TYPE, "application/vnd.docker.distribution.manifest.list.v2+json")
 _MANIFEST_TYPES = (MANIFEST_TYPE, "application/vnd.docker.distribution.manifest.v2+json")
 _IMAGE_NAME, _REF_NAME = "io.containerd.image.name", "org.opencontainers.image.ref.name"
 
 
 @dataclass(frozen=True)
-class Loaded:
+class LoadedImage:
     """An image that is in the store now, with the names that the archive gave it."""
 
     id: str
@@ -43,7 +43,7 @@ class Loaded:
 
 
 @dataclass(frozen=True)
-class Progress:
+class LoadProgress:
     """A layer on its way; `done` of `total` bytes of its member of the archive."""
 
     diff_id: str
@@ -52,7 +52,7 @@ class Progress:
 
 
 @dataclass(frozen=True)
-class Candidate:
+class ArchivedImage:
     """An image as an archive describes it: checked, but not taken in. `members` are its layers' names in the archive."""
 
     config: bytes
@@ -65,7 +65,7 @@ class Candidate:
         return parse_config(self.config).rootfs.diff_ids
 
 
-class Archive:
+class ImageArchive:
     """An uploaded archive that was taken apart: its members by name, each in a file of its own."""
 
     def __init__(self, folder: Path, index: dict[str, Any]) -> None:
@@ -83,17 +83,17 @@ class Archive:
             raise InvalidArgument(f"the image archive names {name!r}, but does not hold it")
         return self._folder / entry["file"], entry["digest"]
 
-    def blob(self, digest: str) -> Path:
+    def verified_blob(self, digest: str) -> Path:
         """A member of an OCI layout by its digest. Raises InvalidArgument where its content is another."""
         path, found = self.member(_blob_name(digest))
         if found != digest:
             raise InvalidArgument(f"the image archive is damaged: the content of {digest} is {found}")
         return path
 
-    def json(self, name: str) -> bytes:
+    def read_json(self, name: str) -> bytes:
         path, _ = self.member(name)
-        if path.stat().st_size > _MAX_JSON:
-            raise InvalidArgument(f"{name!r} in the image archive is larger than {_MAX_JSON} bytes")
+        if path.stat().st_size > _MAX_JSON_BYTES:
+            raise InvalidArgument(f"{name!r} in the image archive is larger than {_MAX_JSON_BYTES} bytes")
         return path.read_bytes()
 
     def _resolve(self, name: str) -> str:
@@ -105,46 +105,46 @@ class Archive:
         return name
 
 
-class Loader:
-    def __init__(self, parts: Parts) -> None:
-        self._parts = parts
+class ImageLoader:
+    def __init__(self, parts: ImageComponents) -> None:
+        self._components = parts
 
     async def load(
-        self, hold: Hold, body: AsyncIterator[bytes], wanted: Callable[[ImageConfig], bool]
-    ) -> AsyncGenerator[Progress | Loaded, None]:
+        self, hold: PinSet, body: AsyncIterator[bytes], wanted: Callable[[ImageConfig], bool]
+    ) -> AsyncGenerator[LoadProgress | LoadedImage, None]:
         """Take in an archive. Raises InvalidArgument on what is none; images that came before a bad layer stay."""
-        folder = self._parts.layout.new_upload()
+        folder = self._components.layout.create_upload_dir()
         try:
-            index = await run_job("members", body, folder=str(folder), max_bytes=self._parts.layout.free_bytes())
-            archive = Archive(folder, index)
-            for candidate in _chosen(read_candidates(archive), wanted):
+            index = await run_job("members", body, folder=str(folder), max_bytes=self._components.layout.free_bytes())
+            archive = ImageArchive(folder, index)
+            for candidate in _select_images(read_archived_images(archive), wanted):
                 layers: list[Layer] = []
-                async for progress in self._layers(hold, archive, candidate, layers):
+                async for progress in self._load_layers(hold, archive, candidate, layers):
                     yield progress
-                image = await self._parts.add(hold, candidate.config, layers, manifest=candidate.manifest)
-                yield Loaded(image.id, candidate.names)
+                image = await self._components.add_image(hold, candidate.config, layers, manifest=candidate.manifest)
+                yield LoadedImage(image.id, candidate.names)
         finally:
             await remove_tree(folder)
 
-    async def _layers(
-        self, hold: Hold, archive: Archive, candidate: Candidate, layers: list[Layer]
-    ) -> AsyncIterator[Progress]:
+    async def _load_layers(
+        self, hold: PinSet, archive: ImageArchive, candidate: ArchivedImage, layers: list[Layer]
+    ) -> AsyncIterator[LoadProgress]:
         """Fill `layers`, lowest first; those that the store has already cost nothing."""
         diff_ids = candidate.diff_ids
         for diff_id, chain, name in zip(diff_ids, chain_ids(diff_ids), candidate.members, strict=True):
             hold.add(chain)
-            if chain in self._parts.layers:
-                layers.append(self._parts.layers.get(chain))
+            if chain in self._components.layers:
+                layers.append(self._components.layers.get(chain))
                 continue
             file, _ = archive.member(name)
             size = file.stat().st_size
-            yield Progress(diff_id, 0, size)
+            yield LoadProgress(diff_id, 0, size)
             parent = layers[-1].chain if layers else ""
-            layers.append(await self._parts.layers.extract(hold, parent, file, diff_id=diff_id))
-            yield Progress(diff_id, size, size)
+            layers.append(await self._components.layers.extract(hold, parent, file, diff_id=diff_id))
+            yield LoadProgress(diff_id, size, size)
 
 
-def _chosen(candidates: Sequence[Candidate], wanted: Callable[[ImageConfig], bool]) -> list[Candidate]:
+def _select_images(candidates: Sequence[ArchivedImage], wanted: Callable[[ImageConfig], bool]) -> list[ArchivedImage]:
     """Raises NotFound where none is wanted."""
     chosen = [candidate for candidate in candidates if wanted(parse_config(candidate.config))]
     if candidates and not chosen:
@@ -152,10 +152,10 @@ def _chosen(candidates: Sequence[Candidate], wanted: Callable[[ImageConfig], boo
     return chosen
 
 
-def read_candidates(archive: Archive) -> list[Candidate]:
+def read_archived_images(archive: ImageArchive) -> list[ArchivedImage]:
     """All images of an archive, checked. Raises InvalidArgument."""
     if "manifest.json" in archive:
-        entries = _decode(archive.json("manifest.json"), list[_DockerImage])
+        entries = _decode(archive.read_json("manifest.json"), list[_DockerImage])
         candidates = [_from_docker(archive, entry) for entry in entries]
     elif "index.json" in archive:
         candidates = [_from_oci(archive, entry) for entry in _image_entries(archive)]
@@ -169,21 +169,23 @@ def read_candidates(archive: Archive) -> list[Candidate]:
     return candidates
 
 
-def _from_docker(archive: Archive, entry: _DockerImage) -> Candidate:
-    names = tuple(parse_reference(name).tagged() for name in entry.repo_tags or ())
-    return Candidate(archive.json(entry.config), entry.layers, names)
+def _from_docker(archive: ImageArchive, entry: _DockerImage) -> ArchivedImage:
+    names = tuple(parse_reference(name).with_default_tag() for name in entry.repo_tags or ())
+    return ArchivedImage(archive.read_json(entry.config), entry.layers, names)
 
 
-def _from_oci(archive: Archive, entry: Descriptor) -> Candidate:
-    archive.blob(entry.digest)
-    data = archive.json(_blob_name(entry.digest))
+def _from_oci(archive: ImageArchive, entry: Descriptor) -> ArchivedImage:
+    archive.verified_blob(entry.digest)
+    data = archive.read_json(_blob_name(entry.digest))
     manifest = _decode(data, Manifest)
     if manifest.config.media_type not in CONFIG_TYPES:
         raise InvalidArgument(f"the archive holds a {manifest.config.media_type!r}, which is no container image")
     for part in (manifest.config, *manifest.layers):
-        archive.blob(part.digest)
+        archive.verified_blob(part.digest)
     members = [_blob_name(layer.digest) for layer in manifest.layers]
-    return Candidate(archive.json(_blob_name(manifest.config.digest)), members, _names(entry), data)
+    return ArchivedImage(
+        archive.read_json(_blob_name(manifest.config.digest)), members, _annotated_references(entry), data
+    )
 
 
 class _DockerImage(msgspec.Struct, frozen=True, rename="pascal"):
@@ -198,9 +200,9 @@ class _Index(msgspec.Struct, frozen=True):
     manifests: list[Descriptor]
 
 
-def _image_entries(archive: Archive) -> Iterator[Descriptor]:
+def _image_entries(archive: ImageArchive) -> Iterator[Descriptor]:
     """The images that an OCI layout holds; an index in the index gives the entries that the archive really has."""
-    pending = [(entry, entry.annotations) for entry in _decode(archive.json("index.json"), _Index).manifests]
+    pending = [(entry, entry.annotations) for entry in _decode(archive.read_json("index.json"), _Index).manifests]
     for _ in range(1000):
         if not pending:
             return
@@ -208,7 +210,7 @@ def _image_entries(archive: Archive) -> Iterator[Descriptor]:
         if _blob_name(entry.digest) not in archive:
             continue
         if entry.media_type in _INDEX_TYPES:
-            inner = _decode(archive.json(_blob_name(entry.digest)), _Index).manifests
+            inner = _decode(archive.read_json(_blob_name(entry.digest)), _Index).manifests
             pending += [(child, names) for child in inner if not _is_attestation(child)]
         elif entry.media_type in _MANIFEST_TYPES:
             yield msgspec.structs.replace(entry, annotations=names)
@@ -221,9 +223,9 @@ def _is_attestation(entry: Descriptor) -> bool:
     return entry.annotations.get("vnd.docker.reference.type") == "attestation-manifest"
 
 
-def _names(entry: Descriptor) -> tuple[Reference, ...]:
+def _annotated_references(entry: Descriptor) -> tuple[Reference, ...]:
     name = entry.annotations.get(_IMAGE_NAME) or entry.annotations.get(_REF_NAME, "")
-    return (parse_reference(name).tagged(),) if ":" in name or "/" in name else ()
+    return (parse_reference(name).with_default_tag(),) if ":" in name or "/" in name else ()
 
 
 def _blob_name(digest: str) -> str:

@@ -12,41 +12,41 @@ from pathlib import Path
 from typing import Any
 
 from common.errors import InvalidArgument, TooLarge
-from common.limits import ARCHIVE_MEMBERS
-from worker.images.layerwork import BlobWriter, first_bytes
+from common.limits import MAX_ARCHIVE_MEMBERS
+from worker.images.layerwork import BlobWriter, read_magic
 from worker.images.tar.compression import decompress
-from worker.images.tar.tarformat import FILE, HARD_LINK, SYMLINK, Entry
-from worker.images.tar.tarread import Data, Source, read_entries
+from worker.images.tar.tarformat import FILE, HARD_LINK, SYMLINK, TarEntry
+from worker.images.tar.tarread import DataReader, TarSource, read_entries
 
 
-def split(chunks: Iterator[bytes], folder: Path, max_bytes: int) -> dict[str, Any]:
+def split_archive(chunks: Iterator[bytes], folder: Path, max_bytes: int) -> dict[str, Any]:
     """{"files": {name: {"file", "size", "digest"}}, "links": {name: name}}; the files are in `folder`, which must exist."""
     files: dict[str, dict[str, Any]] = {}
     size = 0
     links: dict[str, str] = {}
-    plain = decompress(first_bytes(chunks), chunks)
-    for number, (entry, data) in enumerate(read_entries(Source(plain))):
-        if number >= ARCHIVE_MEMBERS:
-            raise TooLarge(f"the archive has more than {ARCHIVE_MEMBERS} members: it is no image archive")
+    plain = decompress(read_magic(chunks), chunks)
+    for number, (entry, data) in enumerate(read_entries(TarSource(plain))):
+        if number >= MAX_ARCHIVE_MEMBERS:
+            raise TooLarge(f"the archive has more than {MAX_ARCHIVE_MEMBERS} members: it is no image archive")
         size += entry.size
         if size > max_bytes:
             raise OSError(errno.ENOSPC, "the archive needs more space than is free")
-        name = _name(entry.name)
+        name = _normalize_name(entry.name)
         if entry.type == FILE:
-            files[name] = _store(folder / str(number), entry, data)
+            files[name] = _write_member(folder / str(number), entry, data)
         elif entry.type in (HARD_LINK, SYMLINK):
             base = posixpath.dirname(name) if entry.type == SYMLINK else ""
-            links[name] = _name(posixpath.join(base, entry.link))
+            links[name] = _normalize_name(posixpath.join(base, entry.link))
     if not files:
         raise InvalidArgument("the archive holds no files: it is no image archive")
     return {"files": files, "links": links}
 
 
-def _name(name: str) -> str:
+def _normalize_name(name: str) -> str:
     return posixpath.normpath(name).lstrip("/")
 
 
-def _store(path: Path, entry: Entry, data: Data) -> dict[str, Any]:
+def _write_member(path: Path, entry: TarEntry, data: DataReader) -> dict[str, Any]:
     writer = BlobWriter(path)
     for view in data():
         writer.write(bytes(view))

@@ -18,14 +18,14 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 from common.errors import InvalidArgument
-from worker.node.users import Users
-from worker.runtime.selinux import mount_option
+from worker.node.users import UserNamespace
+from worker.runtime.selinux import context_mount_option
 from worker.runtime.syscalls import (
     CLONE_FS,
     MNT_DETACH,
     MS_RDONLY,
     UMOUNT_NOFOLLOW,
-    acting_as,
+    as_fs_user,
     mount,
     move_mount,
     unmount,
@@ -33,17 +33,19 @@ from worker.runtime.syscalls import (
 )
 
 MAX_LAYERS = 500  # overlayfs's own limit, which the init layer counts to
-_OPTIONS = "index=off,metacopy=off,redirect_dir=off"  # an upper folder means the same to every other reader of it
+_OVERLAY_OPTIONS = (
+    "index=off,metacopy=off,redirect_dir=off"  # an upper folder means the same to every other reader of it
+)
 
 
-class Mounter:
+class LayerMounter:
     """`links`: the folder of short links, named by what `mount` gets as layers."""
 
     def __init__(self, links: Path) -> None:
         self._links = links
-        self._thread = ThreadPoolExecutor(1, "overlay-mounts", initializer=self._enter)
+        self._thread = ThreadPoolExecutor(1, "overlay-mounts", initializer=self._init_thread)
 
-    def _enter(self) -> None:
+    def _init_thread(self) -> None:
         unshare(CLONE_FS)
         os.chdir(self._links)
 
@@ -52,29 +54,25 @@ class Mounter:
         if len(layers) > MAX_LAYERS:
             raise InvalidArgument(f"the image has {len(layers) - 1} layers; at most {MAX_LAYERS - 1} can be stacked")
         near = os.path.relpath(folder, self._links)
-        options = (
-            f"lowerdir={':'.join(layers)},upperdir={near}/upper,workdir={near}/work,{_OPTIONS}{mount_option(label)}"
-        )
+        options = f"lowerdir={':'.join(layers)},upperdir={near}/upper,workdir={near}/work,{_OVERLAY_OPTIONS}{context_mount_option(label)}"
         await self._mount("overlay", folder / "merged", f"{near}/merged", "overlay", 0, options)
 
-    async def mount_translated(self, folder: Path, layers: Sequence[str], users: Users, label: str = "") -> None:
+    async def mount_idmapped(self, folder: Path, layers: Sequence[str], users: UserNamespace, label: str = "") -> None:
         """The same, for containers whose users are others than the machine's."""
-        await self._run(folder / "merged", self._mount_translated, folder, layers, users, label)
+        await self._run_on_thread(folder / "merged", self._mount_idmapped, folder, layers, users, label)
 
-    def _mount_translated(self, folder: Path, layers: Sequence[str], users: Users, label: str) -> None:
+    def _mount_idmapped(self, folder: Path, layers: Sequence[str], users: UserNamespace, label: str) -> None:
         """overlayfs translates nothing itself, but takes layers from mounts that do, and keeps them when these are gone."""
         assert users.ids is not None
-        with TemporaryDirectory(dir=users.namespace.parent, prefix="layers-") as stage:
+        with TemporaryDirectory(dir=users.namespace_path.parent, prefix="layers-") as stage:
             points = [str(number) for number in range(len(layers))]
             try:
                 for point, source in zip([*points, "own"], [*layers, str(folder)], strict=True):
                     os.mkdir(f"{stage}/{point}")
-                    move_mount(users.translated(source), f"{stage}/{point}")
+                    move_mount(users.open_idmapped_mount(source), f"{stage}/{point}")
                 os.chdir(stage)
-                options = (
-                    f"lowerdir={':'.join(points)},upperdir=own/upper,workdir=own/work,{_OPTIONS}{mount_option(label)}"
-                )
-                with acting_as(*users.ids):
+                options = f"lowerdir={':'.join(points)},upperdir=own/upper,workdir=own/work,{_OVERLAY_OPTIONS}{context_mount_option(label)}"
+                with as_fs_user(*users.ids):
                     mount("overlay", str(folder / "merged"), "overlay", 0, options)
             finally:
                 os.chdir(self._links)
@@ -82,14 +80,14 @@ class Mounter:
                     with suppress(OSError):
                         unmount(f"{stage}/{name}", MNT_DETACH | UMOUNT_NOFOLLOW)
 
-    async def mount_image(self, image: Path, point: Path) -> None:
+    async def mount_erofs(self, image: Path, point: Path) -> None:
         """Mount a layer's image."""
         await self._mount(str(image), point, str(point), "erofs", MS_RDONLY, "")
 
     async def _mount(self, source: str, point: Path, *arguments: Any) -> None:
-        await self._run(point, mount, source, *arguments)
+        await self._run_on_thread(point, mount, source, *arguments)
 
-    async def _run(self, point: Path, function: Callable[..., None], *arguments: Any) -> None:
+    async def _run_on_thread(self, point: Path, function: Callable[..., None], *arguments: Any) -> None:
         done = asyncio.get_running_loop().run_in_executor(self._thread, function, *arguments)
         try:
             await asyncio.shield(done)
@@ -97,17 +95,17 @@ class Mounter:
             # The thread goes on: what it mounts would be nobody's.
             await asyncio.wait([done])
             if not done.exception():
-                await take_off(point)
+                await lazy_unmount(point)
             raise
 
     async def unmount(self, folder: Path) -> None:
-        await take_off(folder / "merged")
+        await lazy_unmount(folder / "merged")
 
     def close(self) -> None:
         self._thread.shutdown()
 
 
-async def take_off(point: Path) -> None:
+async def lazy_unmount(point: Path) -> None:
     """Unmount; what still uses the mount goes on."""
     await asyncio.to_thread(unmount, str(point), MNT_DETACH | UMOUNT_NOFOLLOW)
 

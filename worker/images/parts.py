@@ -7,38 +7,38 @@ from dataclasses import dataclass
 
 import msgspec
 
-from worker.images.blobs import Blobs
-from worker.images.catalog import Catalog, Committed, Record, Stored
+from worker.images.blobs import BlobStore
+from worker.images.catalog import CommitSource, ImageCatalog, ImageRecord, StoredImage
 from worker.images.config import CONFIG_TYPE, Descriptor, Manifest, digest_of, parse_config, parse_manifest
-from worker.images.garbage import Garbage
-from worker.images.layers import Layer, Layers
-from worker.images.layout import Layout
-from worker.images.pins import Hold, Pins
-from worker.images.rootfs import Roots
+from worker.images.garbage import GarbageCollector
+from worker.images.layers import Layer, LayerStore
+from worker.images.layout import StorageLayout
+from worker.images.pins import PinRegistry, PinSet
+from worker.images.rootfs import RootfsManager
 from worker.node.events import EventBus
 
 
 @dataclass(frozen=True)
-class Parts:
-    layout: Layout
+class ImageComponents:
+    layout: StorageLayout
     events: EventBus
-    pins: Pins
-    blobs: Blobs
-    layers: Layers
-    catalog: Catalog
-    roots: Roots
-    garbage: Garbage
+    pins: PinRegistry
+    blobs: BlobStore
+    layers: LayerStore
+    catalog: ImageCatalog
+    roots: RootfsManager
+    garbage: GarbageCollector
 
-    async def add(
+    async def add_image(
         self,
-        hold: Hold,
+        hold: PinSet,
         config: bytes,
         layers: Sequence[Layer],
         *,
         parent: str = "",
         manifest: bytes = b"",
-        committed: Committed | None = None,
-    ) -> Stored:
+        committed: CommitSource | None = None,
+    ) -> StoredImage:
         """Make an image of a config and its layers; the same config again is the same image. Blobs first, the record last.
 
         A `manifest` that came with the image is kept where the store has the very blobs that it names.
@@ -46,22 +46,22 @@ class Parts:
         image = digest_of(config)
         if image in self.catalog:
             return self.catalog[image]
-        if not manifest or not _names_exactly(manifest, layers):
-            manifest = _write_manifest(image, config, layers)
+        if not manifest or not _manifest_matches_layers(manifest, layers):
+            manifest = _encode_manifest(image, config, layers)
         await self.blobs.put(hold, config)
         kept = await self.blobs.put(hold, manifest)
-        record = Record(id=image, manifest=kept, parent=parent, committed=committed)
-        stored = Stored(record, parse_config(config), parse_manifest(manifest))
+        record = ImageRecord(id=image, manifest=kept, parent=parent, committed=committed)
+        stored = StoredImage(record, parse_config(config), parse_manifest(manifest))
         self.catalog.add(stored)
         return stored
 
 
-def _names_exactly(manifest: bytes, layers: Sequence[Layer]) -> bool:
+def _manifest_matches_layers(manifest: bytes, layers: Sequence[Layer]) -> bool:
     named = parse_manifest(manifest).layers
     return [layer.digest for layer in named] == [layer.digest for layer in layers]
 
 
-def _write_manifest(image: str, config: bytes, layers: Sequence[Layer]) -> bytes:
+def _encode_manifest(image: str, config: bytes, layers: Sequence[Layer]) -> bytes:
     blobs = [Descriptor(media_type=layer.media_type, digest=layer.digest, size=layer.blob_size) for layer in layers]
     described = Descriptor(media_type=CONFIG_TYPE, digest=image, size=len(config))
     return msgspec.json.encode(Manifest(config=described, layers=blobs))

@@ -7,23 +7,23 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 
-class Hold:
+class PinSet:
     """The pins of one piece of work: chain ids and blob digests."""
 
     def __init__(self, counts: Counter[str]) -> None:
         self._counts = counts
-        self._mine: list[str] = []
+        self._pinned: list[str] = []
 
     def add(self, *names: str) -> None:
-        self._mine.extend(names)
+        self._pinned.extend(names)
         self._counts.update(names)
 
-    def drop(self) -> None:
-        self._counts.subtract(self._mine)
-        self._mine.clear()
+    def release(self) -> None:
+        self._counts.subtract(self._pinned)
+        self._pinned.clear()
 
 
-class Pins:
+class PinRegistry:
     def __init__(self) -> None:
         self._counts: Counter[str] = Counter()
 
@@ -31,10 +31,10 @@ class Pins:
         return self._counts[name] > 0
 
     @contextmanager
-    def hold(self) -> Iterator[Hold]:
+    def pin_scope(self) -> Iterator[PinSet]:
         """What is added to the hold stays until the block ends, however it ends."""
-        hold = Hold(self._counts)
+        hold = PinSet(self._counts)
         try:
             yield hold
         finally:
-            hold.drop()
+            hold.release()

@@ -17,50 +17,50 @@ from worker.runtime.syscalls import (
     MS_RDONLY,
     MS_REC,
     MS_REMOUNT,
-    become,
     die_with_parent,
+    enter_user_namespace,
     mount,
     open_in_root,
     unshare,
 )
 
-_FOLDER = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
+_DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
 
 
-def enter(job: dict[str, Any]) -> int:
+def open_container_root(job: dict[str, Any]) -> int:
     """A descriptor of job["root"]. job["binds"] (source, inside, target, read_only) and job["read_only"] hold for this process.
 
     With job["users"], a user namespace, this process becomes its root: then it reads and writes ids as the container does.
     """
-    root = _enter(job)
+    root = _mount_and_open_root(job)
     if users := job.get("users"):
-        become(users)
+        enter_user_namespace(users)
         die_with_parent(SIGKILL)  # which the kernel forgets with the change
     return root
 
 
-def _enter(job: dict[str, Any]) -> int:
+def _mount_and_open_root(job: dict[str, Any]) -> int:
     root, binds = job["root"], job.get("binds") or []
     if not binds and not job.get("read_only"):
-        return os.open(root, _FOLDER)
+        return os.open(root, _DIRECTORY_FLAGS)
     unshare(CLONE_NEWNS)
     mount("", "/", flags=MS_REC | MS_PRIVATE)
     mount(root, root, flags=MS_BIND)
-    top = os.open(root, _FOLDER)
+    top = os.open(root, _DIRECTORY_FLAGS)
     for bind in sorted(binds, key=lambda bind: str(bind["target"]).count("/")):
-        _bind(top, bind)
+        _bind_mount(top, bind)
     if job.get("read_only"):
         mount("", root, flags=MS_BIND | MS_REMOUNT | MS_RDONLY)
     return top
 
 
-def _bind(root: int, bind: dict[str, Any]) -> None:
+def _bind_mount(root: int, bind: dict[str, Any]) -> None:
     try:
         source = _open_source(bind)
     except FileNotFoundError:
         return  # a bind whose source is gone fails at the container's start, not here
     folder = stat.S_ISDIR(os.fstat(source).st_mode)
-    target = _make_target(root, bind["target"].strip("/"), folder=folder)
+    target = _ensure_mount_point(root, bind["target"].strip("/"), folder=folder)
     mount(f"/proc/self/fd/{source}", f"/proc/self/fd/{target}", flags=MS_BIND | MS_REC)
     os.close(target)
     os.close(source)
@@ -87,14 +87,14 @@ def _make_read_only(root: int, target: str) -> None:
         os.close(mounted)
 
 
-def _make_target(root: int, path: str, *, folder: bool) -> int:
+def _ensure_mount_point(root: int, path: str, *, folder: bool) -> int:
     """The mount point, made where the image has none, as the container's start would make it."""
     try:
         return open_in_root(root, path, os.O_PATH)
     except FileNotFoundError:
         pass
     head, _, base = path.rpartition("/")
-    parent = _make_target(root, head or ".", folder=True)
+    parent = _ensure_mount_point(root, head or ".", folder=True)
     try:
         if folder:
             os.mkdir(base, 0o755, dir_fd=parent)

@@ -11,78 +11,80 @@ from typing import Any
 import msgspec
 
 from common.reference import Reference
-from worker.images.catalog import Stored
+from worker.images.catalog import StoredImage
 from worker.images.config import INDEX_TYPE, MANIFEST_TYPE
-from worker.images.parts import Parts
-from worker.images.tar.tarformat import FOLDER, Entry, padding, trailer, write_header
+from worker.images.parts import ImageComponents
+from worker.images.tar.tarformat import DIRECTORY, TarEntry, encode_header, end_of_archive, padding
 
-_CHUNK = 1 << 20
+_CHUNK_SIZE = 1 << 20
 
 
 @dataclass
-class Selection:
+class SaveSelection:
     """What to save: images with the names to keep in the archive."""
 
-    images: dict[str, Stored] = field(default_factory=dict)
+    images: dict[str, StoredImage] = field(default_factory=dict)
     names: dict[str, list[Reference]] = field(default_factory=dict)
 
-    def add(self, stored: Stored, references: Sequence[Reference]) -> None:
+    def add(self, stored: StoredImage, references: Sequence[Reference]) -> None:
         self.images[stored.id] = stored
         known = self.names.setdefault(stored.id, [])
         known.extend(reference for reference in references if reference not in known)
 
 
-async def save(parts: Parts, selection: Selection) -> AsyncGenerator[bytes, None]:
+async def save_images(parts: ImageComponents, selection: SaveSelection) -> AsyncGenerator[bytes, None]:
     """The archive in pieces. All blobs are pinned until the end, so a removal meanwhile does not tear it."""
-    with parts.pins.hold() as hold:
+    with parts.pins.pin_scope() as hold:
         times: dict[str, float] = {}  # a blob is as old as the first image that has it
         for stored in selection.images.values():
             created = stored.config.created
-            for digest in _blobs(stored):
+            for digest in _blob_digests(stored):
                 times.setdefault(digest, created.timestamp() if created else 0)
         hold.add(*times)
         for folder in ("blobs/", "blobs/sha256/"):
-            yield write_header(Entry(folder, FOLDER, 0o755))
+            yield encode_header(TarEntry(folder, DIRECTORY, 0o755))
         for digest, time in times.items():
-            async for chunk in _blob(parts, digest, time):
+            async for chunk in _stream_blob(parts, digest, time):
                 yield chunk
-        for name, content in _indexes(parts, selection).items():
+        for name, content in _index_files(parts, selection).items():
             data = msgspec.json.encode(content)
-            yield write_header(Entry(name, size=len(data))) + data + padding(len(data))
-        yield trailer()
+            yield encode_header(TarEntry(name, size=len(data))) + data + padding(len(data))
+        yield end_of_archive()
 
 
-def _blobs(stored: Stored) -> list[str]:
+def _blob_digests(stored: StoredImage) -> list[str]:
     return [stored.id, *(layer.digest for layer in stored.manifest.layers), stored.record.manifest]
 
 
-async def _blob(parts: Parts, digest: str, time: float) -> AsyncIterator[bytes]:
+async def _stream_blob(parts: ImageComponents, digest: str, time: float) -> AsyncIterator[bytes]:
     with parts.blobs.path(digest).open("rb") as file:
         size = os.fstat(file.fileno()).st_size
-        yield write_header(Entry(_name(digest), size=size, mtime=time))
-        while data := await asyncio.to_thread(file.read, _CHUNK):
+        yield encode_header(TarEntry(_blob_name(digest), size=size, mtime=time))
+        while data := await asyncio.to_thread(file.read, _CHUNK_SIZE):
             yield data
         yield padding(size)
 
 
-def _indexes(parts: Parts, selection: Selection) -> dict[str, Any]:
+def _index_files(parts: ImageComponents, selection: SaveSelection) -> dict[str, Any]:
     manifest = [
         {
-            "Config": _name(stored.id),
+            "Config": _blob_name(stored.id),
             "RepoTags": [reference.familiar for reference in selection.names[stored.id]] or None,
-            "Layers": [_name(layer.digest) for layer in stored.manifest.layers],
+            "Layers": [_blob_name(layer.digest) for layer in stored.manifest.layers],
         }
         for stored in selection.images.values()
     ]
     index = {
         "schemaVersion": 2,
         "mediaType": INDEX_TYPE,
-        "manifests": [entry for stored in selection.images.values() for entry in _entries(parts, stored, selection)],
+        "manifests": [
+            entry for stored in selection.images.values() for entry in _index_entries(parts, stored, selection)
+        ],
     }
     return {"oci-layout": {"imageLayoutVersion": "1.0.0"}, "index.json": index, "manifest.json": manifest}
 
 
-def _entries(parts: Parts, stored: Stored, selection: Selection) -> list[dict[str, Any]]:
+def _index_entries(parts: ImageComponents, stored: StoredImage, selection: SaveSelection) -> list[dict[str, Any]]:
     """One entry per name, as an OCI layout repeats a manifest for each of its names."""
     size = parts.blobs.path(stored.record.manifest).stat().st_size
     entry = {"mediaType": stored.manifest.media_type or MANIFEST_TYPE, "digest": stored.record.manifest, "size": size}
@@ -94,5 +96,5 @@ def _annotations(name: Reference) -> dict[str, str]:
     return {"io.containerd.image.name": str(name), "org.opencontainers.image.ref.name": name.tag}
 
 
-def _name(digest: str) -> str:
+def _blob_name(digest: str) -> str:
     return "blobs/" + digest.replace(":", "/", 1)

@@ -9,76 +9,80 @@ from fnmatch import fnmatchcase
 from typing import Any
 
 from common.filters import Filters
-from common.moments import date
+from common.moments import parse_datetime
 from common.reference import Reference
 from worker.images import manifests
-from worker.images.catalog import Stored
-from worker.images.config import History, image_fields
-from worker.images.parts import Parts
+from worker.images.catalog import StoredImage
+from worker.images.config import HistoryEntry, image_fields
+from worker.images.parts import ImageComponents
 
 LIST_FILTERS = ("before", "dangling", "label", "label!", "reference", "since", "until")
 PRUNE_FILTERS = ("dangling", "label", "label!", "until")
-_ZERO = "0001-01-01T00:00:00Z"
+_ZERO_TIME = "0001-01-01T00:00:00Z"
 
 
-class Views:
-    def __init__(self, parts: Parts) -> None:
-        self._parts = parts
+class ImageViews:
+    def __init__(self, parts: ImageComponents) -> None:
+        self._components = parts
         self._catalog = parts.catalog
 
-    def rows(self, filters: Filters, *, every: bool, shared: bool = False, whole: bool = False) -> list[dict[str, Any]]:
+    def list_images(
+        self, filters: Filters, *, every: bool, shared: bool = False, whole: bool = False
+    ) -> list[dict[str, Any]]:
         """GET /images/json, newest first. `every`: with the nameless parents of other images; `shared`: with
         shared sizes; `whole`: with manifests."""
-        chosen = sorted(self.select(filters), key=_created, reverse=True)
-        containers = Counter(record.image for record in self._parts.roots.records())
+        chosen = sorted(self.select(filters), key=_created_at, reverse=True)
+        containers = Counter(record.image for record in self._components.roots.records())
         holders = Counter(chain for stored in self._catalog for chain in stored.chains)
         parents = {stored.record.parent for stored in self._catalog}
         rows = []
         for stored in chosen:
-            names = self._shown_names(stored, filters)
-            if names is None or (not every and stored.id in parents and not self._catalog.tags(stored.id)):
+            names = self._matching_references(stored, filters)
+            if names is None or (not every and stored.id in parents and not self._catalog.references(stored.id)):
                 continue
-            row = self._row(stored, names, containers[stored.id])
+            row = self._summary(stored, names, containers[stored.id])
             if shared:
-                row["SharedSize"] = sum(self._parts.layers.get(c).size for c in stored.chains if holders[c] > 1)
+                row["SharedSize"] = sum(self._components.layers.get(c).size for c in stored.chains if holders[c] > 1)
             if whole:
-                row |= self.manifests(stored)
+                row |= self.manifest_fields(stored)
             rows.append(row)
         return rows
 
-    def select(self, filters: Filters) -> Iterator[Stored]:
+    def select(self, filters: Filters) -> Iterator[StoredImage]:
         """Images that pass all filters but `reference`, which chooses names."""
         dangling = filters.flag("dangling")
-        bounds = self._bounds(filters)
+        bounds = self._time_predicates(filters)
         for stored in self._catalog:
-            if dangling is not None and dangling is bool(self._catalog.tags(stored.id)):
+            if dangling is not None and dangling is bool(self._catalog.references(stored.id)):
                 continue
-            if all(test(_created(stored)) for test in bounds) and filters.labels(stored.config.config.labels):
+            if all(test(_created_at(stored)) for test in bounds) and filters.matches_labels(
+                stored.config.config.labels
+            ):
                 yield stored
 
-    def _bounds(self, filters: Filters) -> list[Callable[[datetime], bool]]:
+    def _time_predicates(self, filters: Filters) -> list[Callable[[datetime], bool]]:
         return [
-            *(_created(self._catalog.find(text)).__gt__ for text in filters.values("before")),
-            *(_created(self._catalog.find(text)).__lt__ for text in filters.values("since")),
-            *(date(text).__gt__ for text in filters.values("until")),
+            *(_created_at(self._catalog.find(text)).__gt__ for text in filters.values("before")),
+            *(_created_at(self._catalog.find(text)).__lt__ for text in filters.values("since")),
+            *(parse_datetime(text).__gt__ for text in filters.values("until")),
         ]
 
-    def _shown_names(self, stored: Stored, filters: Filters) -> list[Reference] | None:
+    def _matching_references(self, stored: StoredImage, filters: Filters) -> list[Reference] | None:
         """Its names that a `reference` filter chooses; None where the filter leaves it out."""
-        names = self._catalog.tags(stored.id)
+        names = self._catalog.references(stored.id)
         patterns = filters.values("reference")
         if not patterns:
             return names
-        return [name for name in names if any(_fits(pattern, name) for pattern in patterns)] or None
+        return [name for name in names if any(_matches_reference(pattern, name) for pattern in patterns)] or None
 
-    def _row(self, stored: Stored, names: list[Reference], containers: int) -> dict[str, Any]:
+    def _summary(self, stored: StoredImage, names: list[Reference], containers: int) -> dict[str, Any]:
         size = self._catalog.size(stored)
         return {
             "Id": stored.id,
             "ParentId": stored.record.parent,
             "RepoTags": [name.familiar for name in names if not name.digest],
             "RepoDigests": [name.familiar for name in names if name.digest],
-            "Created": int(_created(stored).timestamp()),
+            "Created": int(_created_at(stored).timestamp()),
             "Size": size,
             "VirtualSize": size,
             "SharedSize": -1,
@@ -86,17 +90,17 @@ class Views:
             "Containers": containers,
         }
 
-    def inspect(self, stored: Stored) -> dict[str, Any]:
+    def inspect(self, stored: StoredImage) -> dict[str, Any]:
         """GET /images/{name}/json."""
         config = stored.config
-        names = self._catalog.tags(stored.id)
+        names = self._catalog.references(stored.id)
         size = self._catalog.size(stored)
         tagged, committed = stored.record.tagged_at, stored.record.committed
         return {
             "Id": stored.id,
             "RepoTags": [name.familiar for name in names if not name.digest],
             "RepoDigests": [name.familiar for name in names if name.digest],
-            **{name: text for name, text in _optional(stored).items() if text},
+            **{name: text for name, text in _optional_fields(stored).items() if text},
             **({"Container": committed.container, "ContainerConfig": committed.config} if committed else {}),
             "Config": image_fields(config.config),
             "Architecture": config.architecture,
@@ -105,30 +109,30 @@ class Views:
             **({"OsVersion": config.os_version} if config.os_version else {}),
             "Size": size,
             "VirtualSize": size,
-            "GraphDriver": {"Name": "overlay2", "Data": self._folders(stored)},
+            "GraphDriver": {"Name": "overlay2", "Data": self._graph_driver_data(stored)},
             "RootFS": {"Type": "layers", "Layers": config.rootfs.diff_ids},
-            "Metadata": {"LastTagTime": _time(tagged)},
-            "Descriptor": manifests.descriptor(self._parts, stored),
-            **manifests.identity(self._parts, stored),
+            "Metadata": {"LastTagTime": _format_time(tagged)},
+            "Descriptor": manifests.manifest_descriptor(self._components, stored),
+            **manifests.identity_field(self._components, stored),
         }
 
-    def manifests(self, stored: Stored) -> dict[str, Any]:
+    def manifest_fields(self, stored: StoredImage) -> dict[str, Any]:
         """What a client gets beside the rest that asks for an image's manifests."""
-        users = [record.container for record in self._parts.roots.records() if record.image == stored.id]
+        users = [record.container for record in self._components.roots.records() if record.image == stored.id]
         return {
-            "Descriptor": manifests.descriptor(self._parts, stored),
-            "Manifests": [manifests.summary(self._parts, stored, users)],
+            "Descriptor": manifests.manifest_descriptor(self._components, stored),
+            "Manifests": [manifests.manifest_summary(self._components, stored, users)],
         }
 
-    def _folders(self, stored: Stored) -> dict[str, str]:
-        folders = [str(self._parts.layers.folder(chain)) for chain in reversed(stored.chains)]
+    def _graph_driver_data(self, stored: StoredImage) -> dict[str, str]:
+        folders = [str(self._components.layers.diff_dir(chain)) for chain in reversed(stored.chains)]
         data = {"LowerDir": ":".join(folders[1:]), "UpperDir": folders[0] if folders else ""}
         return {name: value for name, value in data.items() if value}
 
-    def history(self, stored: Stored) -> list[dict[str, Any]]:
+    def history(self, stored: StoredImage) -> list[dict[str, Any]]:
         """GET /images/{name}/history, newest first; only the newest step has an id and the tags."""
-        layers = iter(self._parts.layers.get(chain).size for chain in stored.chains)
-        steps = stored.config.history or [History() for _ in stored.chains]
+        layers = iter(self._components.layers.get(chain).size for chain in stored.chains)
+        steps = stored.config.history or [HistoryEntry() for _ in stored.chains]
         rows = [
             {
                 "Id": "<missing>",
@@ -140,49 +144,50 @@ class Views:
             }
             for step in steps
         ]
-        tags = [name.familiar for name in self._catalog.tags(stored.id) if not name.digest]
+        tags = [name.familiar for name in self._catalog.references(stored.id) if not name.digest]
         return [{**row, **({"Id": stored.id, "Tags": tags} if not at else {})} for at, row in enumerate(reversed(rows))]
 
     def disk_usage(self) -> dict[str, Any]:
         """The images' part of GET /system/df; sizes in bytes of layers as they are used, and of what is cached."""
-        users = {record.image for record in self._parts.roots.records()}
+        users = {record.image for record in self._components.roots.records()}
         used = {chain for stored in self._catalog if stored.id in users for chain in stored.chains}
         total = (
-            self._size({chain for stored in self._catalog for chain in stored.chains}) + self._parts.garbage.cached()
+            self._total_size({chain for stored in self._catalog for chain in stored.chains})
+            + self._components.garbage.cached_bytes()
         )
         return {
             "ActiveCount": sum(stored.id in users for stored in self._catalog),
             "TotalCount": sum(1 for _ in self._catalog),
             "TotalSize": total,
-            "Reclaimable": total - self._size(used),
-            "Items": self.rows(Filters(), every=True, shared=True),
+            "Reclaimable": total - self._total_size(used),
+            "Items": self.list_images(Filters(), every=True, shared=True),
         }
 
-    def _size(self, chains: Iterable[str]) -> int:
-        return sum(self._parts.layers.get(chain).size for chain in chains)
+    def _total_size(self, chains: Iterable[str]) -> int:
+        return sum(self._components.layers.get(chain).size for chain in chains)
 
 
-def _optional(stored: Stored) -> dict[str, str]:
+def _optional_fields(stored: StoredImage) -> dict[str, str]:
     """What not every image tells of itself."""
     config = stored.config
     return {
         "Author": config.author,
         "Comment": config.comment or (config.history[-1].comment if config.history else ""),
-        "Created": _time(config.created) if config.created else "",
+        "Created": _format_time(config.created) if config.created else "",
         "DockerVersion": config.docker_version,
         "Parent": stored.record.parent,
     }
 
 
-def _created(stored: Stored) -> datetime:
+def _created_at(stored: StoredImage) -> datetime:
     return stored.config.created or datetime(1, 1, 1, tzinfo=UTC)
 
 
-def _time(moment: datetime | None) -> str:
-    return moment.astimezone(UTC).isoformat().replace("+00:00", "Z") if moment else _ZERO
+def _format_time(moment: datetime | None) -> str:
+    return moment.astimezone(UTC).isoformat().replace("+00:00", "Z") if moment else _ZERO_TIME
 
 
-def _fits(pattern: str, name: Reference) -> bool:
+def _matches_reference(pattern: str, name: Reference) -> bool:
     """Docker's reference filter: a glob over the short name, with or without its tag; "*" stops at "/"."""
     candidates = (name.familiar, name.familiar_name, name.name, str(name))
     return any(

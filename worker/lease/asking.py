@@ -13,75 +13,80 @@ import msgspec
 import structlog
 
 from common.errors import ShoalError, Unavailable
-from common.identity.client import answer_of
+from common.identity.client import read_or_raise
 from common.model import SECOND, VolumeHome
-from worker.lease.deadlines import span
-from worker.lease.lease import Lease, boot_time
-from worker.lease.promises import PATH, Wish
-from worker.sharing.peers import Peers
+from worker.lease.deadlines import lease_duration
+from worker.lease.lease import VolumeLease, boot_time
+from worker.lease.promises import PROMISE_PATH, PromiseRequest
+from worker.sharing.peers import PeerClient
 
-ANSWER = 2.0  # seconds that a node may take
-SILENT = 0.25  # of the time that a task may go on: when nothing was heard for so long, the others are asked
-LOOK = 1.0  # seconds between looks, and between questions at least
-ROUNDS = 12  # questions in the time that a task may go on
+PEER_RESPONSE_TIMEOUT = 2.0  # seconds that a node may take
+SILENCE_THRESHOLD = 0.25  # of the time that a task may go on: when nothing was heard for so long, the others are asked
+POLL_INTERVAL = 1.0  # seconds between looks, and between questions at least
+RENEWALS_PER_LEASE = 12  # questions in the time that a task may go on
 
 log = structlog.get_logger()
 
 
-class Asking:
-    def __init__(self, lease: Lease, peers: Peers, clock: Callable[[], float] = boot_time) -> None:
+class PeerLeaseClient:
+    def __init__(self, lease: VolumeLease, peers: PeerClient, clock: Callable[[], float] = boot_time) -> None:
         self._lease = lease
         self._peers = peers
         self._clock = clock
-        self._asked: dict[str, float] = {}
-        self._said: dict[str, str] = {}  # what was logged last, by volume
+        self._last_request_times: dict[str, float] = {}
+        self._logged_errors: dict[str, str] = {}  # what was logged last, by volume
 
     async def run(self) -> None:
         """For ever."""
         while True:
-            await asyncio.sleep(LOOK)
-            due = [home for home in self._lease.volumes.values() if self._is_due(home)]
+            await asyncio.sleep(POLL_INTERVAL)
+            due = [home for home in self._lease.leased_volumes.values() if self._needs_renewal(home)]
             if due:
                 async with self._peers.use():
-                    await asyncio.gather(*map(self._ask, due))
+                    await asyncio.gather(*map(self._renew_from_peers, due))
 
-    def _is_due(self, home: VolumeHome) -> bool:
-        name, whole, now, known = home.spec.name, span([home]), self._clock(), self._lease.known.managers
-        silent = known > 0 and now - known > SILENT * whole
+    def _needs_renewal(self, home: VolumeHome) -> bool:
+        name, whole, now, known = (
+            home.spec.name,
+            lease_duration([home]),
+            self._clock(),
+            self._lease.lease_clock.last_acked_heartbeat,
+        )
+        silent = known > 0 and now - known > SILENCE_THRESHOLD * whole
         if not silent:
-            self._said.pop(name, None)
-        return silent and now - self._asked.get(name, 0.0) >= whole / ROUNDS
+            self._logged_errors.pop(name, None)
+        return silent and now - self._last_request_times.get(name, 0.0) >= whole / RENEWALS_PER_LEASE
 
-    async def _ask(self, home: VolumeHome) -> None:
+    async def _renew_from_peers(self, home: VolumeHome) -> None:
         name = home.spec.name
-        asked = self._asked[name] = self._clock()
+        asked = self._last_request_times[name] = self._clock()
         try:
             others = {*home.copies, *home.addresses} - {home.node_id}
-            await asyncio.gather(*(self._promise(home, other) for other in sorted(others)))
+            await asyncio.gather(*(self._request_promise(home, other) for other in sorted(others)))
         except ShoalError as error:
-            self._say(name, f"{error.message}: tasks with the volume end here soon")
+            self._log_outcome(name, f"{error.message}: tasks with the volume end here soon")
             return
-        self._say(name, "")
-        self._lease.promised(home, asked)
+        self._log_outcome(name, "")
+        self._lease.record_promises(home, asked)
 
-    async def _promise(self, home: VolumeHome, node_id: str) -> None:
+    async def _request_promise(self, home: VolumeHome, node_id: str) -> None:
         """Raises ShoalError where the node does not promise."""
-        wish = Wish(node_id, home.spec.name, home.number, home.spec.after / SECOND)
+        wish = PromiseRequest(node_id, home.spec.name, home.number, home.spec.after / SECOND)
         try:
             async with (
-                asyncio.timeout(ANSWER),
-                self._peers.ask(
-                    "POST", home.addresses.get(node_id, ""), PATH, data=msgspec.json.encode(wish)
+                asyncio.timeout(PEER_RESPONSE_TIMEOUT),
+                self._peers.request(
+                    "POST", home.addresses.get(node_id, ""), PROMISE_PATH, data=msgspec.json.encode(wish)
                 ) as answer,
             ):
-                await answer_of(answer)
+                await read_or_raise(answer)
         except (aiohttp.ClientError, OSError) as error:
             raise Unavailable(f"node {node_id} does not answer ({type(error).__name__})") from None
 
-    def _say(self, name: str, trouble: str) -> None:
-        if self._said.get(name) == trouble:
+    def _log_outcome(self, name: str, trouble: str) -> None:
+        if self._logged_errors.get(name) == trouble:
             return
-        self._said[name] = trouble
+        self._logged_errors[name] = trouble
         if trouble:
             log.warning("no manager is heard, and a copy may take this node's place", volume=name, reason=trouble)
         else:

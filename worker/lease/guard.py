@@ -17,72 +17,74 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 
-from worker.lease.terms import Term, mark, read
+from worker.lease.terms import FencingDeadline, mark_fenced, read_deadlines
 
-WAKE = "wake"
-AGAIN = 0.05  # seconds until it is looked whether what was killed is gone
-_ABSOLUTE = 1  # of timerfd_settime
+WAKE_FIFO = "wake"
+KILL_RECHECK_INTERVAL = 0.05  # seconds until it is looked whether what was killed is gone
+_TFD_TIMER_ABSTIME = 1  # of timerfd_settime
 
 
-class Guard:
+class FencingWatchdog:
     """`stop` sends a container its signal, `end` kills all its processes and says whether there were any."""
 
-    def __init__(self, stop: Callable[[Term], None], end: Callable[[Term], bool]) -> None:
-        self._stop = stop
-        self._end = end
-        self._stopped: dict[str, float] = {}  # by group: from when the time counted
+    def __init__(self, stop: Callable[[FencingDeadline], None], end: Callable[[FencingDeadline], bool]) -> None:
+        self._send_stop_signal = stop
+        self._kill_container = end
+        self._signaled: dict[str, float] = {}  # by group: from when the time counted
 
-    def look(self, terms: Sequence[tuple[float, Term]], now: float) -> float:
+    def enforce_deadlines(self, terms: Sequence[tuple[float, FencingDeadline]], now: float) -> float:
         """Do what is due; when to look again, infinite where nothing more is to come."""
         moments = [float("inf")]
         for since, term in terms:
             if not since:
                 continue
             if now >= since + term.end:
-                if self._end(term):
-                    moments.append(now + AGAIN)
+                if self._kill_container(term):
+                    moments.append(now + KILL_RECHECK_INTERVAL)
                 continue
             if now < since + term.stop:
                 moments.append(since + term.stop)
                 continue
-            if self._stopped.get(term.group) != since:
-                self._stopped[term.group] = since
-                self._stop(term)
+            if self._signaled.get(term.group) != since:
+                self._signaled[term.group] = since
+                self._send_stop_signal(term)
             moments.append(since + term.end)
         return min(moments)
 
 
-def stop(term: Term) -> None:
+def send_stop_signal(term: FencingDeadline) -> None:
     """Send the signal to its first process, if that is the container's still."""
     try:
         with open(term.pid_file) as file:
             pid = int(file.read())
     except (OSError, ValueError):
         return
-    if pid in _processes(term.group):
-        mark(term.pid_file)
-        _write(term.freezer, _running(term))
-        _kill(pid, term.signal)
+    if pid in _cgroup_pids(term.group):
+        mark_fenced(term.pid_file)
+        _try_write(term.freezer, _thaw_value(term))
+        _signal_process(pid, term.signal)
 
 
-def end(term: Term) -> bool:
+def kill_container(term: FencingDeadline) -> bool:
     """Kill all that is in the group and below it, also what stands still."""
-    found = [*_processes(term.group)]
+    found = [*_cgroup_pids(term.group)]
     if found:
-        mark(term.pid_file)
-        _write(os.path.join(term.group, "cgroup.kill"), "1")
-        _write(term.freezer, "FROZEN" if _running(term) == "THAWED" else "0")  # so that nobody has children meanwhile
-        for pid in _processes(term.group):
-            _kill(pid, signal.SIGKILL)
-        _write(term.freezer, _running(term))
+        mark_fenced(term.pid_file)
+        _try_write(os.path.join(term.group, "cgroup.kill"), "1")
+        _try_write(
+            term.freezer, "FROZEN" if _thaw_value(term) == "THAWED" else "0"
+        )  # so that nobody has children meanwhile
+        for pid in _cgroup_pids(term.group):
+            _signal_process(pid, signal.SIGKILL)
+        _try_write(term.freezer, _thaw_value(term))
     return bool(found)
 
 
-def _running(term: Term) -> str:
+def _thaw_value(term: FencingDeadline) -> str:
     return "THAWED" if term.freezer.endswith("freezer.state") else "0"
 
 
-def _processes(group: str) -> Iterator[int]:
+def _cgroup_pids(group: str) -> Iterator[int]:
     for folder, _, _ in os.walk(group):
         try:
             with open(os.path.join(folder, "cgroup.procs")) as file:
@@ -92,12 +94,12 @@ def _processes(group: str) -> Iterator[int]:
         yield from map(int, pids)
 
 
-def _kill(pid: int, number: int) -> None:
+def _signal_process(pid: int, number: int) -> None:
     with contextlib.suppress(ProcessLookupError):
         os.kill(pid, number)
 
 
-def _write(file: str, text: str) -> None:
+def _try_write(file: str, text: str) -> None:
     """Not every kernel has each file; and the group may have gone."""
     try:
         fd = os.open(file, os.O_WRONLY)
@@ -111,28 +113,30 @@ def _write(file: str, text: str) -> None:
         os.close(fd)
 
 
-class Alarm:
+class BootTimeTimer:
     """A timer that also counts the time in which the machine sleeps. `file` can be read once it has gone off."""
 
     def __init__(self) -> None:
         self._libc = ctypes.CDLL(None, use_errno=True)
-        self.file = self._libc.timerfd_create(time.CLOCK_BOOTTIME, os.O_NONBLOCK | os.O_CLOEXEC)
-        if self.file < 0:
+        self.fd = self._libc.timerfd_create(time.CLOCK_BOOTTIME, os.O_NONBLOCK | os.O_CLOEXEC)
+        if self.fd < 0:
             raise OSError(ctypes.get_errno(), "timerfd_create")
 
     def set(self, moment: float) -> None:
         times = (ctypes.c_long * 4)(0, 0, *divmod(int(moment * 1e9), 10**9))
-        if self._libc.timerfd_settime(self.file, _ABSOLUTE, times, None):
+        if self._libc.timerfd_settime(self.fd, _TFD_TIMER_ABSTIME, times, None):
             raise OSError(ctypes.get_errno(), "timerfd_settime")
 
 
 def run(folder: str) -> None:
-    alarm, guard = Alarm(), Guard(stop, end)
-    wake = os.open(os.path.join(folder, WAKE), os.O_RDWR | os.O_NONBLOCK | os.O_CLOEXEC)
+    alarm, guard = BootTimeTimer(), FencingWatchdog(send_stop_signal, kill_container)
+    wake = os.open(os.path.join(folder, WAKE_FIFO), os.O_RDWR | os.O_NONBLOCK | os.O_CLOEXEC)
     poll = select.poll()
-    for file in (alarm.file, wake):
+    for file in (alarm.fd, wake):
         poll.register(file, select.POLLIN)
-    while (moment := guard.look(read(folder), time.clock_gettime(time.CLOCK_BOOTTIME))) != float("inf"):
+    while (moment := guard.enforce_deadlines(read_deadlines(folder), time.clock_gettime(time.CLOCK_BOOTTIME))) != float(
+        "inf"
+    ):
         alarm.set(moment)
         for file, _ in poll.poll():
             with contextlib.suppress(BlockingIOError):
@@ -145,7 +149,7 @@ def main() -> None:
     os.setsid()
     for number in (signal.SIGINT, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
-    _write("/proc/self/oom_score_adj", "-1000")
+    _try_write("/proc/self/oom_score_adj", "-1000")
     run(sys.argv[1])
 
 

@@ -16,12 +16,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-FILE = "terms"
-ENDED = "late"  # the file beside a container's pid that says that its time was over
+DEADLINE_FILE = "terms"
+FENCED_MARKER = "late"  # the file beside a container's pid that says that its time was over
 _COUNT = struct.Struct("<Q")
 
 
-class Term(NamedTuple):
+class FencingDeadline(NamedTuple):
     """Of one container. It hears `signal` `stop` seconds after the moment from which its time counts, and is dead after `end` seconds.
 
     `pid_file` names its first process, `group` is the folder of its control group, `freezer` the file there by which it stands still.
@@ -35,38 +35,41 @@ class Term(NamedTuple):
     freezer: str
 
 
-def packed(since: Sequence[float], terms: Sequence[Term]) -> bytes:
+def encode_deadlines(since: Sequence[float], terms: Sequence[FencingDeadline]) -> bytes:
     """`since`: for each term, by CLOCK_BOOTTIME; 0: nothing has to end yet."""
-    return _COUNT.pack(len(since)) + _moments(since) + json.dumps(terms).encode()
+    return _COUNT.pack(len(since)) + _pack_times(since) + json.dumps(terms).encode()
 
 
-def mark(pid_file: str | Path) -> None:
+def mark_fenced(pid_file: str | Path) -> None:
     """The container ends because its time is over. Whoever looks later can tell, though the time counts anew by then."""
     with suppress(OSError):
-        open(os.path.join(os.path.dirname(pid_file), ENDED), "wb").close()
+        open(os.path.join(os.path.dirname(pid_file), FENCED_MARKER), "wb").close()
 
 
-def renew(folder: str | Path, since: Sequence[float]) -> None:
+def write_lease_starts(folder: str | Path, since: Sequence[float]) -> None:
     """Raises OSError."""
-    file = os.open(os.path.join(folder, FILE), os.O_WRONLY | os.O_CLOEXEC)
+    file = os.open(os.path.join(folder, DEADLINE_FILE), os.O_WRONLY | os.O_CLOEXEC)
     try:
-        os.pwrite(file, _moments(since), _COUNT.size)
+        os.pwrite(file, _pack_times(since), _COUNT.size)
     finally:
         os.close(file)
 
 
-def read(folder: str | Path) -> list[tuple[float, Term]]:
+def read_deadlines(folder: str | Path) -> list[tuple[float, FencingDeadline]]:
     """None at all where there is no file, or it is not whole."""
     try:
-        with open(os.path.join(folder, FILE), "rb") as file:
+        with open(os.path.join(folder, DEADLINE_FILE), "rb") as file:
             data = file.read()
         (count,) = _COUNT.unpack_from(data)
         since = struct.unpack_from(f"<{count}d", data, _COUNT.size)
         terms = json.loads(data[_COUNT.size + 8 * count :])
-        return [(moment, Term(*term[: len(Term._fields)])) for moment, term in zip(since, terms, strict=True)]
+        return [
+            (moment, FencingDeadline(*term[: len(FencingDeadline._fields)]))
+            for moment, term in zip(since, terms, strict=True)
+        ]
     except (OSError, ValueError, TypeError, struct.error):
         return []
 
 
-def _moments(since: Sequence[float]) -> bytes:
+def _pack_times(since: Sequence[float]) -> bytes:
     return struct.pack(f"<{len(since)}d", *since)

@@ -12,10 +12,10 @@ from common.errors import InvalidArgument
 from worker.runtime.base import LogLine
 
 SEVERITIES = {1: 6, 2: 3}  # stream → syslog's: what goes to stderr is an error
-LONGEST = 16 << 10  # bytes of a line in one datagram, as in Docker's messages
+MAX_DATAGRAM_LINE = 16 << 10  # bytes of a line in one datagram, as in Docker's messages
 
 
-class Origin(msgspec.Struct, frozen=True, kw_only=True):
+class LogSource(msgspec.Struct, frozen=True, kw_only=True):
     """The container whose lines they are. `tag` is filled in; `details` are labels and variables that log options choose."""
 
     id: str
@@ -40,28 +40,28 @@ class LogDriver(Protocol):
         """Idempotent; it may be opened again."""
 
 
-Make = Callable[[Origin, Mapping[str, str]], LogDriver]
+LogDriverFactory = Callable[[LogSource, Mapping[str, str]], LogDriver]
 
 
-def text(line: LogLine) -> str:
+def line_text(line: LogLine) -> str:
     """The line without its end."""
     return line.data.decode(errors="replace").removesuffix("\n")
 
 
-def cut(lines: Sequence[LogLine]) -> Iterator[LogLine]:
+def split_long_lines(lines: Sequence[LogLine]) -> Iterator[LogLine]:
     """Lines that fit into datagrams: a long one becomes several, without a character torn apart."""
     for line in lines:
         start, data = 0, line.data
-        while len(data) - start > LONGEST + 1:  # its end does not count
-            end = start + LONGEST
-            while end > start + LONGEST - 4 and data[end] & 0xC0 == 0x80:  # within a character of UTF-8
+        while len(data) - start > MAX_DATAGRAM_LINE + 1:  # its end does not count
+            end = start + MAX_DATAGRAM_LINE
+            while end > start + MAX_DATAGRAM_LINE - 4 and data[end] & 0xC0 == 0x80:  # within a character of UTF-8
                 end -= 1
             yield LogLine(line.nanos, line.stream, data[start:end])
             start = end
         yield LogLine(line.nanos, line.stream, data[start:]) if start else line
 
 
-def number(options: Mapping[str, str], name: str, default: int) -> int:
+def int_option(options: Mapping[str, str], name: str, default: int) -> int:
     """Raises InvalidArgument."""
     try:
         return int(options.get(name) or default)
@@ -69,7 +69,7 @@ def number(options: Mapping[str, str], name: str, default: int) -> int:
         raise InvalidArgument(f"invalid log opt {name}={options[name]}: a whole number is needed") from None
 
 
-def flag(options: Mapping[str, str], name: str) -> bool:
+def bool_option(options: Mapping[str, str], name: str) -> bool:
     """False where it is not given. Raises InvalidArgument."""
     value = options.get(name, "")
     if value.lower() not in ("", "0", "f", "false", "1", "t", "true"):

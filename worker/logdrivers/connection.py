@@ -15,12 +15,12 @@ import msgspec
 
 from common.errors import InvalidArgument
 
-_CONNECTED = 10.0  # seconds
+_CONNECT_TIMEOUT = 10.0  # seconds
 # Fluentd waits as long for other Fluentd: a busy server takes and confirms late, and would get all of it again.
-_TAKEN, ANSWERED = 60.0, 190.0
+_SEND_TIMEOUT, ACK_TIMEOUT = 60.0, 190.0
 
 
-class Address(msgspec.Struct, frozen=True):
+class LogServerAddress(msgspec.Struct, frozen=True):
     """`path` for unix and unixgram, else `host` and `port`."""
 
     scheme: str
@@ -29,33 +29,33 @@ class Address(msgspec.Struct, frozen=True):
     path: str = ""
 
 
-def parse_address(text: str, schemes: Collection[str], port: int) -> Address:
+def parse_address(text: str, schemes: Collection[str], port: int) -> LogServerAddress:
     """Raises InvalidArgument, also for an account: no log server asks for one, and it would lie on the disk. `port` where the text names
     none."""
     try:
         parts = urlsplit(text if "://" in text else f"tcp://{text}")
-        found = Address(parts.scheme, parts.hostname or "", parts.port or port, parts.path)
+        found = LogServerAddress(parts.scheme, parts.hostname or "", parts.port or port, parts.path)
         if parts.username is not None:
             raise InvalidArgument(f"invalid log address {text!r}: log servers take no account")
     except ValueError:
-        found = Address("")
+        found = LogServerAddress("")
     local = found.scheme.startswith("unix")
     if found.scheme not in schemes or not (found.path if local else found.host):
-        raise InvalidArgument(f"invalid log address {text!r}: it looks like {schemes_of(schemes)}")
+        raise InvalidArgument(f"invalid log address {text!r}: it looks like {format_address_examples(schemes)}")
     return found
 
 
-def schemes_of(schemes: Collection[str]) -> str:
+def format_address_examples(schemes: Collection[str]) -> str:
     return " or ".join(f"{scheme}://{'/path' if scheme.startswith('unix') else 'host:port'}" for scheme in schemes)
 
 
-class Connection:
+class LogServerConnection:
     """`datagrams`: each `send` is a message of its own."""
 
-    def __init__(self, address: Address, tls: ssl.SSLContext | None = None) -> None:
+    def __init__(self, address: LogServerAddress, tls: ssl.SSLContext | None = None) -> None:
         self._address = address
         self._tls = tls
-        self.datagrams = address.scheme in ("udp", "unixgram")
+        self.is_datagram = address.scheme in ("udp", "unixgram")
         self._socket: socket.socket | None = None
         self._refused: set[Any] = set()  # families and addresses where nobody takes datagrams
         self._streams: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
@@ -63,15 +63,15 @@ class Connection:
     async def open(self) -> None:
         """Raises OSError."""
         self.close()
-        async with asyncio.timeout(_CONNECTED):
-            if self.datagrams:
-                self._socket = await self._datagrams()
+        async with asyncio.timeout(_CONNECT_TIMEOUT):
+            if self.is_datagram:
+                self._socket = await self._open_datagram_socket()
             elif self._address.scheme == "unix":
                 self._streams = await asyncio.open_unix_connection(self._address.path)
             else:
                 self._streams = await asyncio.open_connection(self._address.host, self._address.port, ssl=self._tls)
 
-    async def _datagrams(self) -> socket.socket:
+    async def _open_datagram_socket(self) -> socket.socket:
         loop = asyncio.get_running_loop()
         if self._address.scheme == "unixgram":
             places: list[tuple[int, Any]] = [(socket.AF_UNIX, self._address.path)]
@@ -91,7 +91,7 @@ class Connection:
 
     async def send(self, data: bytes) -> None:
         """Raises OSError."""
-        async with asyncio.timeout(_TAKEN):
+        async with asyncio.timeout(_SEND_TIMEOUT):
             if self._socket is not None:
                 await self._send_datagram(self._socket, data)
             elif self._streams is not None:

@@ -11,13 +11,13 @@ from pathlib import Path
 from worker.runtime.base import LogLine
 
 
-class LogFile:
+class FileLogDriver:
     """Of root alone. One that would be larger than `most` bytes becomes <path>.1, in place of the one before; 0: it may grow."""
 
     def __init__(self, path: Path, most: int = 0) -> None:
         self._path = path
-        self._most = most
-        self._file = -1
+        self._max_size = most
+        self._fd = -1
 
     async def open(self) -> None:
         await asyncio.to_thread(self._open)
@@ -27,34 +27,34 @@ class LogFile:
         await asyncio.to_thread(self._append, b"".join(line.data for line in lines))
 
     def close(self) -> None:
-        if self._file >= 0:
-            os.close(self._file)
-        self._file = -1
+        if self._fd >= 0:
+            os.close(self._fd)
+        self._fd = -1
 
     def _open(self) -> None:
         self.close()
         self._path.parent.mkdir(parents=True, exist_ok=True)
-        self._file = os.open(self._path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        self._fd = os.open(self._path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600)
 
     def _append(self, data: bytes) -> None:
-        if not self._is_there():
+        if not self._is_current_file():
             self._open()
-        end = os.fstat(self._file).st_size
-        if self._most and end and end + len(data) > self._most:
+        end = os.fstat(self._fd).st_size
+        if self._max_size and end and end + len(data) > self._max_size:
             self._path.replace(f"{self._path}.1")
             self._open()
             end = 0
         try:
             while data:
-                data = data[os.write(self._file, data) :]
+                data = data[os.write(self._fd, data) :]
         except OSError:
             with suppress(OSError):
-                os.ftruncate(self._file, end)
+                os.ftruncate(self._fd, end)
             raise
 
-    def _is_there(self) -> bool:
+    def _is_current_file(self) -> bool:
         """Whether the open file is still the one of that name."""
         try:
-            return self._file >= 0 and os.path.samestat(os.fstat(self._file), os.stat(self._path))
+            return self._fd >= 0 and os.path.samestat(os.fstat(self._fd), os.stat(self._path))
         except FileNotFoundError:
             return False

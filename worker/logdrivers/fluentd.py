@@ -12,8 +12,8 @@ import msgspec
 from common import trust
 from common.errors import InvalidArgument
 from common.notation.units import parse_duration
-from worker.logdrivers.base import Origin, flag, text
-from worker.logdrivers.connection import ANSWERED, Connection, parse_address
+from worker.logdrivers.base import LogSource, bool_option, line_text
+from worker.logdrivers.connection import ACK_TIMEOUT, LogServerConnection, parse_address
 from worker.runtime.base import LogLine
 
 OPTIONS = (
@@ -24,66 +24,66 @@ OPTIONS = (
 _EVENT_TIME = 0  # the extension type of a time with nanoseconds
 
 
-class Fluentd:
+class FluentdDriver:
     """Raises InvalidArgument for options that make no sense. Lines that could not be sent stay in the node's log, whatever buffers and
     retries the options name."""
 
-    def __init__(self, origin: Origin, options: Mapping[str, str]) -> None:
+    def __init__(self, origin: LogSource, options: Mapping[str, str]) -> None:
         address = options.get("fluentd-address") or "tcp://localhost:24224"
         where = parse_address(address, ("tcp", "tls", "unix"), 24224)
-        self._connection = Connection(where, trust.system() if where.scheme == "tls" else None)
-        flag(options, "fluentd-async")  # whether a start waits for the server: the engine's to heed
+        self._connection = LogServerConnection(where, trust.system_client_context() if where.scheme == "tls" else None)
+        bool_option(options, "fluentd-async")  # whether a start waits for the server: the engine's to heed
         self._tag = origin.tag
-        self._acknowledged = flag(options, "fluentd-request-ack")
-        self._patience = _seconds(options, "fluentd-read-timeout") or ANSWERED
-        self._unsure: tuple[Sequence[LogLine], str] = (
+        self._request_ack = bool_option(options, "fluentd-request-ack")
+        self._ack_timeout = _duration_option(options, "fluentd-read-timeout") or ACK_TIMEOUT
+        self._unacked: tuple[Sequence[LogLine], str] = (
             (),
             "",
         )  # lines whose arrival the server did not confirm, and their chunk's id
-        self._precise = flag(options, "fluentd-sub-second-precision")
-        self._record = {**origin.details, "container_id": origin.id, "container_name": f"/{origin.name}"}
+        self._subsecond_precision = bool_option(options, "fluentd-sub-second-precision")
+        self._common_fields = {**origin.details, "container_id": origin.id, "container_name": f"/{origin.name}"}
 
     async def open(self) -> None:
         await self._connection.open()
 
     async def send(self, lines: Sequence[LogLine]) -> None:
-        entries = [[self._time(line), self._shape(line)] for line in lines]
-        chunk = self._chunk(lines) if self._acknowledged else ""
+        entries = [[self._encode_time(line), self._build_record(line)] for line in lines]
+        chunk = self._chunk_id(lines) if self._request_ack else ""
         options: dict[str, Any] = {"size": len(entries)} | ({"chunk": chunk} if chunk else {})
         await self._connection.send(msgspec.msgpack.encode([self._tag, entries, options]))
         if chunk:
-            await self._expect(chunk)
+            await self._wait_for_ack(chunk)
 
     def close(self) -> None:
         self._connection.close()
 
-    def _chunk(self, lines: Sequence[LogLine]) -> str:
+    def _chunk_id(self, lines: Sequence[LogLine]) -> str:
         """Lines that are sent again keep their id, by which a server knows them."""
-        if self._unsure[0] != lines:
-            self._unsure = lines, base64.b64encode(os.urandom(16)).decode()
-        return self._unsure[1]
+        if self._unacked[0] != lines:
+            self._unacked = lines, base64.b64encode(os.urandom(16)).decode()
+        return self._unacked[1]
 
-    def _time(self, line: LogLine) -> Any:
+    def _encode_time(self, line: LogLine) -> Any:
         seconds, rest = divmod(line.nanos, 1_000_000_000)
-        if not self._precise:
+        if not self._subsecond_precision:
             return seconds
         return msgspec.msgpack.Ext(_EVENT_TIME, seconds.to_bytes(4, "big") + rest.to_bytes(4, "big"))
 
-    def _shape(self, line: LogLine) -> dict[str, str]:
-        return {**self._record, "source": "stdout" if line.stream == 1 else "stderr", "log": text(line)}
+    def _build_record(self, line: LogLine) -> dict[str, str]:
+        return {**self._common_fields, "source": "stdout" if line.stream == 1 else "stderr", "log": line_text(line)}
 
-    async def _expect(self, chunk: str) -> None:
-        answer = await self._connection.read(self._patience)
+    async def _wait_for_ack(self, chunk: str) -> None:
+        answer = await self._connection.read(self._ack_timeout)
         try:
             arrived = msgspec.msgpack.decode(answer) == {"ack": chunk}
         except msgspec.DecodeError:
             arrived = False
         if not arrived:
             raise ConnectionError("the log server did not say that the lines arrived")
-        self._unsure = (), ""
+        self._unacked = (), ""
 
 
-def _seconds(options: Mapping[str, str], name: str) -> float:
+def _duration_option(options: Mapping[str, str], name: str) -> float:
     """0 where it is not given. Raises InvalidArgument."""
     try:
         return parse_duration(options.get(name) or "0") / 1e9

@@ -10,8 +10,8 @@ from collections.abc import Iterator, Mapping, Sequence
 import msgspec
 
 from common.errors import InvalidArgument
-from worker.logdrivers.base import SEVERITIES, Origin, cut, number, text
-from worker.logdrivers.connection import Connection, parse_address
+from worker.logdrivers.base import SEVERITIES, LogSource, int_option, line_text, split_long_lines
+from worker.logdrivers.connection import LogServerConnection, parse_address
 from worker.runtime.base import LogLine
 
 OPTIONS = (
@@ -21,22 +21,22 @@ OPTIONS = (
     "gelf-tcp-max-reconnect",
     "gelf-tcp-reconnect-delay",
 )
-_PIECE, _PIECES = 1420, 128  # bytes that pass any network whole; as many pieces as a message may have
+_CHUNK_SIZE, _MAX_CHUNKS = 1420, 128  # bytes that pass any network whole; as many pieces as a message may have
 
 
-class Gelf:
+class GelfDriver:
     """Raises InvalidArgument for options that make no sense."""
 
-    def __init__(self, origin: Origin, options: Mapping[str, str]) -> None:
+    def __init__(self, origin: LogSource, options: Mapping[str, str]) -> None:
         if not options.get("gelf-address"):
             raise InvalidArgument("gelf: gelf-address is a required parameter: udp://host:port or tcp://host:port")
-        self._connection = Connection(parse_address(options["gelf-address"], ("udp", "tcp"), 12201))
+        self._connection = LogServerConnection(parse_address(options["gelf-address"], ("udp", "tcp"), 12201))
         self._compression = options.get("gelf-compression-type") or "gzip"
         if self._compression not in ("gzip", "zlib", "none"):
             raise InvalidArgument(f"gelf: invalid compression type {self._compression!r}: use gzip, zlib or none")
-        self._level = number(options, "gelf-compression-level", 1)
-        if not -1 <= self._level <= 9:
-            raise InvalidArgument(f"gelf: invalid compression level {self._level}: it is from -1 to 9")
+        self._compression_level = int_option(options, "gelf-compression-level", 1)
+        if not -1 <= self._compression_level <= 9:
+            raise InvalidArgument(f"gelf: invalid compression level {self._compression_level}: it is from -1 to 9")
         self._fields = {
             **{f"_{name}": value for name, value in origin.details.items()},
             "version": "1.1",
@@ -54,15 +54,15 @@ class Gelf:
         await self._connection.open()
 
     async def send(self, lines: Sequence[LogLine]) -> None:
-        for line in cut(lines) if self._connection.datagrams else lines:
+        for line in split_long_lines(lines) if self._connection.is_datagram else lines:
             if not line.data.strip():
                 continue  # a message needs a text
             level, moment = SEVERITIES[line.stream], line.nanos / 1e9
             data = msgspec.json.encode(
-                {**self._fields, "short_message": text(line), "timestamp": moment, "level": level}
+                {**self._fields, "short_message": line_text(line), "timestamp": moment, "level": level}
             )
-            if self._connection.datagrams:
-                for piece in pieces(self._compressed(data)):
+            if self._connection.is_datagram:
+                for piece in split_into_chunks(self._compress(data)):
                     await self._connection.send(piece)
             else:
                 await self._connection.send(data + b"\0")
@@ -70,19 +70,23 @@ class Gelf:
     def close(self) -> None:
         self._connection.close()
 
-    def _compressed(self, data: bytes) -> bytes:
+    def _compress(self, data: bytes) -> bytes:
         if self._compression == "none":
             return data
-        return gzip.compress(data, self._level) if self._compression == "gzip" else zlib.compress(data, self._level)
+        return (
+            gzip.compress(data, self._compression_level)
+            if self._compression == "gzip"
+            else zlib.compress(data, self._compression_level)
+        )
 
 
-def pieces(data: bytes) -> Iterator[bytes]:
+def split_into_chunks(data: bytes) -> Iterator[bytes]:
     """Datagrams of one message. One that is too long for the format is cut: what is left of it cannot be read, but does no harm."""
-    if len(data) <= _PIECE:
+    if len(data) <= _CHUNK_SIZE:
         yield data
         return
-    size = _PIECE - 12
-    parts = [data[at : at + size] for at in range(0, len(data), size)][:_PIECES]
+    size = _CHUNK_SIZE - 12
+    parts = [data[at : at + size] for at in range(0, len(data), size)][:_MAX_CHUNKS]
     id = os.urandom(8)
     for place, part in enumerate(parts):
         yield b"\x1e\x0f" + id + bytes((place, len(parts))) + part

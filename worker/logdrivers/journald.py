@@ -11,26 +11,26 @@ import socket
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 
-from worker.logdrivers.base import SEVERITIES, Origin, text
-from worker.logdrivers.connection import Address, Connection
+from worker.logdrivers.base import SEVERITIES, LogSource, line_text
+from worker.logdrivers.connection import LogServerAddress, LogServerConnection
 from worker.runtime.base import LogLine
 
 OPTIONS = ()
-SOCKET = "/run/systemd/journal/socket"
-_SEALED = fcntl.F_SEAL_SHRINK | fcntl.F_SEAL_GROW | fcntl.F_SEAL_WRITE | fcntl.F_SEAL_SEAL
-_NO_NAME = re.compile(r"[^A-Z0-9_]")
+JOURNAL_SOCKET = "/run/systemd/journal/socket"
+_SEALS = fcntl.F_SEAL_SHRINK | fcntl.F_SEAL_GROW | fcntl.F_SEAL_WRITE | fcntl.F_SEAL_SEAL
+_INVALID_FIELD_CHARS = re.compile(r"[^A-Z0-9_]")
 # What the journal takes for words about a program or a unit (systemd.journal-fields(7)), and what this driver says itself.
-_TAKEN = re.compile(
+_RESERVED_FIELDS = re.compile(
     r"MESSAGE|MESSAGE_ID|PRIORITY|ERRNO|TID|UNIT|USER_UNIT|DOCUMENTATION|(USER_)?INVOCATION_ID"
     r"|(CODE|SYSLOG|OBJECT|COREDUMP|CONTAINER|IMAGE)_.*"
 )
 
 
-class Journald:
-    def __init__(self, origin: Origin, options: Mapping[str, str], path: str = SOCKET) -> None:
+class JournaldDriver:
+    def __init__(self, origin: LogSource, options: Mapping[str, str], path: str = JOURNAL_SOCKET) -> None:
         self._path = path
-        self._connection = Connection(Address("unixgram", path=path))
-        fields = {_users(name): value for name, value in origin.details.items()}
+        self._connection = LogServerConnection(LogServerAddress("unixgram", path=path))
+        fields = {_user_field_name(name): value for name, value in origin.details.items()}
         fields |= {
             "CONTAINER_ID": origin.id[:12],
             "CONTAINER_ID_FULL": origin.id,
@@ -39,7 +39,7 @@ class Journald:
             "IMAGE_NAME": origin.image_name,
             "SYSLOG_IDENTIFIER": origin.tag,
         }
-        self._fields = b"".join(_field(name, value) for name, value in fields.items() if name)
+        self._fields = b"".join(_encode_field(name, value) for name, value in fields.items() if name)
 
     async def open(self) -> None:
         await self._connection.open()
@@ -47,24 +47,24 @@ class Journald:
     async def send(self, lines: Sequence[LogLine]) -> None:
         for line in lines:
             moment = datetime.fromtimestamp(line.nanos / 1e9, UTC).isoformat()
-            own = {"MESSAGE": text(line), "PRIORITY": str(SEVERITIES[line.stream]), "SYSLOG_TIMESTAMP": moment}
-            data = self._fields + b"".join(_field(name, value) for name, value in own.items())
+            own = {"MESSAGE": line_text(line), "PRIORITY": str(SEVERITIES[line.stream]), "SYSLOG_TIMESTAMP": moment}
+            data = self._fields + b"".join(_encode_field(name, value) for name, value in own.items())
             try:
                 await self._connection.send(data)
             except OSError as error:
                 if error.errno != errno.EMSGSIZE:
                     raise
-                self._send_file(data)
+                self._send_as_memfd(data)
 
     def close(self) -> None:
         self._connection.close()
 
-    def _send_file(self, data: bytes) -> None:
+    def _send_as_memfd(self, data: bytes) -> None:
         """What no datagram holds goes as a sealed file in memory."""
         file = os.memfd_create("log", os.MFD_ALLOW_SEALING | os.MFD_CLOEXEC)
         try:
             os.write(file, data)
-            fcntl.fcntl(file, fcntl.F_ADD_SEALS, _SEALED)
+            fcntl.fcntl(file, fcntl.F_ADD_SEALS, _SEALS)
             with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
                 rights = [(socket.SOL_SOCKET, socket.SCM_RIGHTS, array.array("i", [file]))]
                 sock.sendmsg([], rights, 0, self._path)
@@ -72,13 +72,13 @@ class Journald:
             os.close(file)
 
 
-def _users(name: str) -> str:
+def _user_field_name(name: str) -> str:
     """The field of a label or variable: a name that has a meaning gets a prefix."""
-    name = _NO_NAME.sub("_", name.upper()).lstrip("_")
-    return f"LABEL_{name}" if _TAKEN.fullmatch(name) else name
+    name = _INVALID_FIELD_CHARS.sub("_", name.upper()).lstrip("_")
+    return f"LABEL_{name}" if _RESERVED_FIELDS.fullmatch(name) else name
 
 
-def _field(name: str, value: str) -> bytes:
+def _encode_field(name: str, value: str) -> bytes:
     """ "NAME=value", or with the value's length where it has lines."""
     data = value.encode(errors="replace")
     if b"\n" in data:

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from worker.logdrivers import fluentd, gelf, journald, syslog
-from worker.logdrivers.base import Make
+from worker.logdrivers.base import LogDriverFactory
 
-DRIVERS: dict[str, tuple[Make, tuple[str, ...]]] = {
-    "syslog": (syslog.Syslog, syslog.OPTIONS),
-    "journald": (journald.Journald, journald.OPTIONS),
-    "fluentd": (fluentd.Fluentd, fluentd.OPTIONS),
-    "gelf": (gelf.Gelf, gelf.OPTIONS),
+LOG_DRIVERS: dict[str, tuple[LogDriverFactory, tuple[str, ...]]] = {
+    "syslog": (syslog.SyslogDriver, syslog.OPTIONS),
+    "journald": (journald.JournaldDriver, journald.OPTIONS),
+    "fluentd": (fluentd.FluentdDriver, fluentd.OPTIONS),
+    "gelf": (gelf.GelfDriver, gelf.OPTIONS),
 }

@@ -12,8 +12,8 @@ from pathlib import Path
 
 from common import trust
 from common.errors import InvalidArgument
-from worker.logdrivers.base import SEVERITIES, Origin, cut, text
-from worker.logdrivers.connection import Address, Connection, parse_address
+from worker.logdrivers.base import SEVERITIES, LogSource, line_text, split_long_lines
+from worker.logdrivers.connection import LogServerAddress, LogServerConnection, parse_address
 from worker.runtime.base import LogLine
 
 OPTIONS = (
@@ -21,7 +21,7 @@ OPTIONS = (
     "syslog-tls-skip-verify",
 )  # fmt: skip
 _SCHEMES = ("udp", "tcp", "tcp+tls", "unix", "unixgram")
-_LOCAL = ("/dev/log", "/var/run/syslog", "/var/run/log")
+_LOCAL_SOCKETS = ("/dev/log", "/var/run/syslog", "/var/run/log")
 _FACILITIES = (
     "kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron", "authpriv", "ftp", "", "", "", "",
     *(f"local{number}" for number in range(8)),
@@ -29,40 +29,42 @@ _FACILITIES = (
 _FORMATS = ("", "rfc3164", "rfc5424", "rfc5424micro")
 
 
-class Syslog:
+class SyslogDriver:
     """Raises InvalidArgument for options that make no sense."""
 
-    def __init__(self, origin: Origin, options: Mapping[str, str]) -> None:
-        self._origin = origin
+    def __init__(self, origin: LogSource, options: Mapping[str, str]) -> None:
+        self._source = origin
         self._format = options.get("syslog-format", "")
         if self._format not in _FORMATS:
             raise InvalidArgument(f"Invalid syslog format {self._format!r}: use {', '.join(_FORMATS[1:])}")
-        self._facility = _facility(options.get("syslog-facility") or "daemon")
+        self._facility = _parse_facility(options.get("syslog-facility") or "daemon")
         address = options.get("syslog-address", "")
         self._address = parse_address(address, _SCHEMES, 514) if address else None
-        self._tls = _tls(options) if self._address and self._address.scheme == "tcp+tls" else None
-        self._connection: Connection | None = None
+        self._tls = _tls_context(options) if self._address and self._address.scheme == "tcp+tls" else None
+        self._connection: LogServerConnection | None = None
 
     async def open(self) -> None:
-        address = self._address or Address("unixgram", path=next(filter(os.path.exists, _LOCAL), _LOCAL[0]))
-        self._connection = Connection(address, self._tls)
+        address = self._address or LogServerAddress(
+            "unixgram", path=next(filter(os.path.exists, _LOCAL_SOCKETS), _LOCAL_SOCKETS[0])
+        )
+        self._connection = LogServerConnection(address, self._tls)
         await self._connection.open()
 
     async def send(self, lines: Sequence[LogLine]) -> None:
         if self._connection is None:
             raise ConnectionError("there is no connection to the log server")
-        if self._connection.datagrams:
-            for line in cut(lines):
-                await _send_datagram(self._connection, self._message(line))
+        if self._connection.is_datagram:
+            for line in split_long_lines(lines):
+                await _send_datagram(self._connection, self._format_message(line))
         else:
-            await self._connection.send(b"".join(self._message(line) for line in lines))
+            await self._connection.send(b"".join(self._format_message(line) for line in lines))
 
     def close(self) -> None:
         if self._connection is not None:
             self._connection.close()
 
-    def _message(self, line: LogLine) -> bytes:
-        priority, origin, pid = self._facility * 8 + SEVERITIES[line.stream], self._origin, os.getpid()
+    def _format_message(self, line: LogLine) -> bytes:
+        priority, origin, pid = self._facility * 8 + SEVERITIES[line.stream], self._source, os.getpid()
         if self._format.startswith("rfc5424"):
             moment = datetime.fromtimestamp(line.nanos / 1e9, UTC)
             stamp = moment.isoformat(timespec="microseconds" if self._format == "rfc5424micro" else "seconds")
@@ -72,12 +74,12 @@ class Syslog:
             stamp = time.strftime("%b %e %H:%M:%S", time.localtime(line.nanos // 1_000_000_000))
             host = f"{origin.hostname} " if self._format else ""
             head = f"<{priority}>{stamp} {host}{origin.tag}[{pid}]: "
-        message = f"{head}{text(line)}\n".encode()
+        message = f"{head}{line_text(line)}\n".encode()
         # RFC 5425: over TLS the length goes first.
         return b"%d %s" % (len(message), message) if self._tls and self._format.startswith("rfc5424") else message
 
 
-async def _send_datagram(connection: Connection, message: bytes) -> None:
+async def _send_datagram(connection: LogServerConnection, message: bytes) -> None:
     """In one datagram: where the system takes none of that length, as with an endless tag, as much of the message as it does take."""
     while True:
         try:
@@ -88,7 +90,7 @@ async def _send_datagram(connection: Connection, message: bytes) -> None:
             message = message[: len(message) // 2]
 
 
-def _facility(name: str) -> int:
+def _parse_facility(name: str) -> int:
     if name in _FACILITIES:
         return _FACILITIES.index(name)
     if name.isdecimal() and int(name) < len(_FACILITIES):
@@ -98,10 +100,10 @@ def _facility(name: str) -> int:
     )
 
 
-def _tls(options: Mapping[str, str]) -> ssl.SSLContext:
+def _tls_context(options: Mapping[str, str]) -> ssl.SSLContext:
     files = [options.get(f"syslog-tls-{name}", "") for name in ("ca-cert", "cert", "key")]
     try:
-        context = trust.context(files[0])
+        context = trust.create_client_context(files[0])
         if files[1]:
             context.load_cert_chain(files[1], files[2] or None)
     except OSError as error:  # ssl's errors are among them

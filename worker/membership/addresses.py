@@ -12,10 +12,10 @@ import msgspec
 from common import http
 from common.errors import InvalidArgument, Unavailable
 
-PORT = 2377
-CHOSEN = "chosen"  # by the node itself, which follows when its machine has another one
-OWN = "own"  # told by the user, and this machine's
-FOREIGN = ""  # told by the user: what it belongs to leads here, or it is a name
+DEFAULT_MANAGER_PORT = 2377
+ADDRESS_AUTOMATIC = "chosen"  # by the node itself, which follows when its machine has another one
+ADDRESS_LOCAL = "own"  # told by the user, and this machine's
+ADDRESS_EXTERNAL = ""  # told by the user: what it belongs to leads here, or it is a name
 Interfaces = Mapping[str, Sequence[object]]  # name → addresses
 
 
@@ -29,7 +29,7 @@ class NodeAddresses(msgspec.Struct, frozen=True):
     kind: str = ""
 
 
-def node_addresses(
+def resolve_node_addresses(
     listen: str, advertise: str, data_path: str, interfaces: Interfaces, *, best: str = ""
 ) -> NodeAddresses:
     """What a user's wishes mean here; empty ones mean "choose". `best`: the host to choose where the choice is free.
@@ -39,17 +39,17 @@ def node_addresses(
     listening = listen_address(listen, interfaces)
     free = not advertise and _is_unspecified(listening)
     advertised = advertise_address((best if free else "") or advertise, listening, interfaces)
-    if _is_unspecified(listening) and ":" in split(advertised)[0]:
-        listening = joined("::", split(listening)[1])  # all addresses are those of IPv6 too
+    if _is_unspecified(listening) and ":" in split_host_port(advertised)[0]:
+        listening = join_host_port("::", split_host_port(listening)[1])  # all addresses are those of IPv6 too
     return NodeAddresses(
         listen=listening,
         advertise=advertised,
         data_path=host_address(data_path, interfaces, "--data-path-addr"),
-        kind=CHOSEN if free else _kind(advertised, interfaces),
+        kind=ADDRESS_AUTOMATIC if free else _classify_address(advertised, interfaces),
     )
 
 
-def towards(host: str, port: int) -> str:
+def source_address_for(host: str, port: int) -> str:
     """The address of this machine from which it would reach `host`. Raises Unavailable. Blocks: look-ups."""
     try:
         family, kind, protocol, _, remote = socket.getaddrinfo(host, port, type=socket.SOCK_DGRAM)[0]
@@ -57,14 +57,18 @@ def towards(host: str, port: int) -> str:
             probe.connect(remote)
             return str(probe.getsockname()[0])
     except OSError as error:
-        raise Unavailable(f"manager {joined(host, port)} cannot be reached: {error.strerror or error}") from None
+        raise Unavailable(
+            f"manager {join_host_port(host, port)} cannot be reached: {error.strerror or error}"
+        ) from None
 
 
-def check(where: NodeAddresses) -> None:
+def validate_addresses(where: NodeAddresses) -> None:
     """Raises InvalidArgument where this machine cannot listen there, or nobody could find the advertised address. Blocks: look-ups."""
-    if _bind(where.listen) == errno.EADDRNOTAVAIL:
-        raise InvalidArgument(f"--listen-addr: this machine does not have the address {split(where.listen)[0]}")
-    host = split(where.advertise)[0]
+    if _try_bind(where.listen) == errno.EADDRNOTAVAIL:
+        raise InvalidArgument(
+            f"--listen-addr: this machine does not have the address {split_host_port(where.listen)[0]}"
+        )
+    host = split_host_port(where.advertise)[0]
     try:
         socket.getaddrinfo(host, None)
     except (OSError, UnicodeError):
@@ -73,23 +77,23 @@ def check(where: NodeAddresses) -> None:
         ) from None
 
 
-def taken(listen: str) -> str:
+def describe_port_conflict(listen: str) -> str:
     """Why no manager can listen at HOST:PORT now, as a sentence; empty where it can."""
-    if _bind(listen) != errno.EADDRINUSE:
+    if _try_bind(listen) != errno.EADDRINUSE:
         return ""
-    return f"port {split(listen)[1]} on this machine is in use by another program: end it, or choose another port by --listen-addr"
+    return f"port {split_host_port(listen)[1]} on this machine is in use by another program: end it, or choose another port by --listen-addr"
 
 
-def _bind(listen: str) -> int:
+def _try_bind(listen: str) -> int:
     """The error number with which listening at HOST:PORT fails; 0 where it does not."""
     try:
-        http.listen(*split(listen)).close()
+        http.listen_tcp(*split_host_port(listen)).close()
     except OSError as error:
         return error.errno or 0
     return 0
 
 
-def split(text: str, port: int = PORT) -> tuple[str, int]:
+def split_host_port(text: str, port: int = DEFAULT_MANAGER_PORT) -> tuple[str, int]:
     """HOST, HOST:PORT, [IPv6]:PORT → (host, port). Raises InvalidArgument."""
     host, number = text, str(port)
     if text.startswith("["):
@@ -110,70 +114,70 @@ def _is_ip(host: str) -> bool:
         return False
 
 
-def joined(host: str, port: int) -> str:
+def join_host_port(host: str, port: int) -> str:
     """(host, port) → HOST:PORT, with brackets where it is an IPv6 address."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
-def moved(address: str, listen: str) -> str:
+def with_listen_port(address: str, listen: str) -> str:
     """HOST:PORT with the port of `listen`. Raises InvalidArgument."""
-    return joined(split(address)[0], split(listen)[1])
+    return join_host_port(split_host_port(address)[0], split_host_port(listen)[1])
 
 
 def listen_address(wish: str, interfaces: Interfaces) -> str:
     """HOST:PORT to listen on. Raises InvalidArgument."""
-    host, port = split(wish or f"0.0.0.0:{PORT}")
-    return joined(_of_interface(host, interfaces) or _numeric(host, "--listen-addr"), port)
+    host, port = split_host_port(wish or f"0.0.0.0:{DEFAULT_MANAGER_PORT}")
+    return join_host_port(_interface_address(host, interfaces) or _parse_ip(host, "--listen-addr"), port)
 
 
 def advertise_address(wish: str, listen: str, interfaces: Interfaces) -> str:
     """HOST:PORT by which others reach this node. Raises InvalidArgument where it has to be told."""
-    _, listen_port = split(listen)
+    _, listen_port = split_host_port(listen)
     if wish:
-        host, port = split(wish, listen_port)
-        host = _of_interface(host, interfaces) or host
+        host, port = split_host_port(wish, listen_port)
+        host = _interface_address(host, interfaces) or host
         if host in ("0.0.0.0", "::"):
             raise InvalidArgument(
                 f"--advertise-addr: other nodes cannot reach this node at {host}: give one address of this machine"
             )
-        return joined(host, port)
+        return join_host_port(host, port)
     if not _is_unspecified(listen):
         return listen
-    return joined(only_one(interfaces), listen_port)
+    return join_host_port(sole_host_address(interfaces), listen_port)
 
 
 def host_address(wish: str, interfaces: Interfaces, option: str) -> str:
     """An address or an interface's name → an address; "" stays "". Raises InvalidArgument."""
-    return wish and (_of_interface(wish, interfaces) or _numeric(wish, option))
+    return wish and (_interface_address(wish, interfaces) or _parse_ip(wish, option))
 
 
-def addresses_of(interfaces: Interfaces) -> set[object]:
+def all_addresses(interfaces: Interfaces) -> set[object]:
     """All addresses of the machine."""
     return {address for listed in interfaces.values() for address in listed}
 
 
-def _kind(advertise: str, interfaces: Interfaces) -> str:
-    own = {str(address) for address in addresses_of(interfaces)}
-    return OWN if split(advertise)[0] in own else FOREIGN
+def _classify_address(advertise: str, interfaces: Interfaces) -> str:
+    own = {str(address) for address in all_addresses(interfaces)}
+    return ADDRESS_LOCAL if split_host_port(advertise)[0] in own else ADDRESS_EXTERNAL
 
 
 def _is_unspecified(listen: str) -> bool:
-    return ip_address(split(listen)[0]).is_unspecified
+    return ip_address(split_host_port(listen)[0]).is_unspecified
 
 
-def _of_interface(name: str, interfaces: Interfaces) -> str:
+def _interface_address(name: str, interfaces: Interfaces) -> str:
     listed = interfaces.get(name)
     return str(listed[0]) if listed else ""
 
 
-def _numeric(host: str, option: str) -> str:
+def _parse_ip(host: str, option: str) -> str:
     try:
         return str(ip_address(host))
     except ValueError:
         raise InvalidArgument(f"{option}: {host!r} is neither an IP address nor an interface of this machine") from None
 
 
-def only_one(interfaces: Interfaces) -> str:
+def sole_host_address(interfaces: Interfaces) -> str:
     """The machine's address where there is no choice. Raises InvalidArgument."""
     found = [(str(address), name) for name, listed in interfaces.items() for address in listed]
     preferred = [pair for pair in found if ":" not in pair[0]] or found

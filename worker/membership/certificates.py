@@ -8,29 +8,29 @@ from msgspec.structs import replace
 
 from common.errors import Unavailable
 from common.identity import Identity, Keys, requests
-from common.identity.client import first
+from common.identity.client import first_available
 from common.identity.identity import new_key
-from common.identity.requests import Certified, JoinRequest
+from common.identity.requests import CertificateResponse, JoinRequest
 from worker.membership.addresses import NodeAddresses
 
 
-async def renewed(identity: Identity, managers: Iterable[str], cluster_key: str = "") -> Identity:
+async def renew_identity(identity: Identity, managers: Iterable[str], cluster_key: str = "") -> Identity:
     """The identity with a new certificate, in the role that the managers want it to have. Raises ShoalError.
 
     `cluster_key`: the digest of a key that a manager has to get with it; only some managers may have it yet.
     """
 
     async def renew(address: str) -> Identity:
-        answer, key = await requests.renewed(address, identity)
-        taken = certified(identity, answer, key)
+        answer, key = await requests.renew_node_certificate(address, identity)
+        taken = with_certificate(identity, answer, key)
         if cluster_key and taken.role == "manager" and cluster_key not in taken.known_keys:
             raise Unavailable("no manager that answers has the cluster's new key")
         return taken
 
-    return await first(managers, renew)
+    return await first_available(managers, renew)
 
 
-async def joined(
+async def join_cluster(
     remotes: Iterable[str], token: str, wish: JoinRequest, key: str, where: NodeAddresses
 ) -> tuple[Identity, str | None]:
     """A new identity, as the cluster whose manager is at one of `remotes` gives it, and the key that locks its managers.
@@ -38,16 +38,16 @@ async def joined(
     Raises ShoalError.
     """
 
-    async def join(address: str) -> tuple[str, Certified]:
+    async def join(address: str) -> tuple[str, CertificateResponse]:
         root = await requests.fetch_root(address, token)
-        return address, await requests.join(address, root, wish)
+        return address, await requests.request_join(address, root, wish)
 
-    remote, answer = await first(remotes, join)
+    remote, answer = await first_available(remotes, join)
     blank = Identity(node_id=answer.node_id, managers=[remote], keys=Keys())
-    return certified(placed(blank, where), answer, key), answer.unlock_key
+    return with_certificate(with_addresses(blank, where), answer, key), answer.unlock_key
 
 
-def placed(identity: Identity, where: NodeAddresses) -> Identity:
+def with_addresses(identity: Identity, where: NodeAddresses) -> Identity:
     return replace(
         identity,
         listen=where.listen,
@@ -57,7 +57,7 @@ def placed(identity: Identity, where: NodeAddresses) -> Identity:
     )
 
 
-def certified(identity: Identity, answer: Certified, key: str) -> Identity:
+def with_certificate(identity: Identity, answer: CertificateResponse, key: str) -> Identity:
     """`identity` with what a manager answered; `key` is the certificate's."""
     known = identity.keys or Keys()
     manages = answer.role == "manager"

@@ -11,14 +11,16 @@ import msgspec
 
 from common import caller
 from common.errors import Unavailable
-from common.identity.client import LIMIT, Limit, ManagerClient, answer_of, encoded
+from common.identity.client import DEFAULT_TIMEOUT, ManagerClient, RequestTimeout, body_arguments, read_or_raise
 from common.settings import Settings
 from worker.membership.membership import Membership
 
 T = TypeVar("T")
 SWARM_INFO_PATH = "/shoal/v1/swarm-info"
-_PATIENCE = 30.0  # seconds that a request waits for a manager that does not listen yet: a busy machine takes its time
-_RETRY = 0.05
+_MANAGER_START_TIMEOUT = (
+    30.0  # seconds that a request waits for a manager that does not listen yet: a busy machine takes its time
+)
+_RETRY_DELAY = 0.05
 
 
 def _always() -> bool:
@@ -29,19 +31,21 @@ def _never() -> bool:
     return False
 
 
-class Manager:
+class ManagerApi:
     """A client of the manager's API over its UNIX socket; one per daemon, used as an async context manager.
 
     On a node without a manager only `ask_any` finds one.
     """
 
     def __init__(self, settings: Settings, membership: Membership) -> None:
-        self._own = f"unix://{settings.manager_socket}"
+        self._local_address = f"unix://{settings.manager_socket}"
         self._membership = membership
         self._client = ManagerClient(membership.client_context)
-        self._lost = False  # it was waited for in vain: look-ups do without it at once until it answers again
+        self._is_unresponsive = (
+            False  # it was waited for in vain: look-ups do without it at once until it answers again
+        )
 
-    async def __aenter__(self) -> Manager:
+    async def __aenter__(self) -> ManagerApi:
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -52,95 +56,101 @@ class Manager:
 
         Raises Unavailable once this client is closed, because the daemon may still be handling requests during shutdown.
         """
-        headers = {**options.pop("headers", {}), **caller.headers()}
-        return self._client.request(method, self._own, path, headers=headers, **options)
+        headers = {**options.pop("headers", {}), **caller.caller_headers()}
+        return self._client.request(method, self._local_address, path, headers=headers, **options)
 
     async def get(self, path: str, default: Any, **params: str) -> Any:
         """The JSON at `path`, or `default` where there is no manager here, or it does not come, or it refuses."""
-        if not self._membership.manages:
+        if not self._membership.runs_manager:
             return default
         try:
-            return await self.patiently(
-                lambda: self._get(path, default, params), again=not self._lost, readable=_always
+            return await self.retry_while_starting(
+                lambda: self._get(path, default, params), again=not self._is_unresponsive, readable=_always
             )
         except Unavailable:
-            self._lost = True
+            self._is_unresponsive = True
             return default
 
     async def _get(self, path: str, default: Any, params: Mapping[str, str]) -> Any:
         async with self.request("GET", path, params=params) as response:
             data = await response.read()
-        self._lost = False
+        self._is_unresponsive = False
         return msgspec.json.decode(data) if response.status == 200 else default
 
-    async def ask(self, method: str, path: str, body: object = None, *, wait: bool = True, **params: str) -> bytes:
+    async def call(self, method: str, path: str, body: object = None, *, wait: bool = True, **params: str) -> bytes:
         """The answer to a request of this node itself; `body` is bytes, or becomes JSON. Raises what the manager raised, and Unavailable.
 
         `wait`: for a manager that is starting.
         """
         readable = _always if method == "GET" else _never
-        return await self.patiently(lambda: self._ask(method, path, body, params), again=wait, readable=readable)
+        return await self.retry_while_starting(
+            lambda: self._call(method, path, body, params), again=wait, readable=readable
+        )
 
-    async def _ask(self, method: str, path: str, body: object, params: Mapping[str, str]) -> bytes:
-        async with self.request(method, path, params=params, **encoded(body)) as response:
-            return await answer_of(response)
+    async def _call(self, method: str, path: str, body: object, params: Mapping[str, str]) -> bytes:
+        async with self.request(method, path, params=params, **body_arguments(body)) as response:
+            return await read_or_raise(response)
 
-    async def ask_any(self, method: str, path: str, body: msgspec.Struct, *limits: Limit, wait: bool = True) -> bytes:
+    async def call_any(
+        self, method: str, path: str, body: msgspec.Struct, *limits: RequestTimeout, wait: bool = True
+    ) -> bytes:
         """The answer of this node's manager or, where it has none, of another node's, by the `limits` of ManagerClient.ask_any.
         Raises what the manager raised."""
-        if self._membership.manages:
-            return await self.ask(method, path, body, wait=wait)
-        return await self._client.ask_any(method, self._membership.identity.managers, path, body, limits or (LIMIT,))
+        if self._membership.runs_manager:
+            return await self.call(method, path, body, wait=wait)
+        return await self._client.call_any(
+            method, self._membership.identity.managers, path, body, limits or (DEFAULT_TIMEOUT,)
+        )
 
-    def require(self) -> None:
+    def require_local_manager(self) -> None:
         """Raises Unavailable, with the reason, on a node without a manager."""
-        if refusal := self._membership.refusal():
+        if refusal := self._membership.no_manager_reason():
             raise Unavailable(refusal)
 
     @property
-    def wanted(self) -> bool:
+    def has_local_manager(self) -> bool:
         """Whether this node has a manager, or is about to."""
-        return self._membership.manages
+        return self._membership.runs_manager
 
-    async def up(self) -> None:
+    async def wait_until_up(self) -> None:
         """Return once the manager answers, also one that is only being started, or none is wanted here any more."""
-        while self._membership.manages:
+        while self._membership.runs_manager:
             try:
                 async with self.request("GET", SWARM_INFO_PATH) as response:
                     if response.status == 200:
                         return
             except (aiohttp.ClientError, OSError):
                 pass
-            await asyncio.sleep(_RETRY)
+            await asyncio.sleep(_RETRY_DELAY)
 
-    async def patiently(
+    async def retry_while_starting(
         self, attempt: Callable[[], Awaitable[T]], *, again: bool = True, readable: Callable[[], bool] = _never
     ) -> T:
         """Make the attempt, `again` until a manager that is starting listens. Raises Unavailable where none comes, also once it is
         known what keeps it away, or where this node has stopped to be a manager meanwhile. `readable`: whether the attempt only reads,
         and may be made again after a manager that another one replaces has cut it off."""
         clock = asyncio.get_running_loop().time
-        patience = clock() + _PATIENCE
+        patience = clock() + _MANAGER_START_TIMEOUT
         while True:
             try:
                 return await attempt()
             except aiohttp.ClientConnectorError as error:
-                if refusal := self._membership.refusal():
+                if refusal := self._membership.no_manager_reason():
                     raise Unavailable(refusal) from None
-                if not again or self._membership.trouble or clock() > patience:
-                    raise _unavailable(error) from None
+                if not again or self._membership.error or clock() > patience:
+                    raise _unavailable_error(error) from None
             except (aiohttp.ClientError, OSError) as error:
                 cut = isinstance(error, aiohttp.ServerDisconnectedError | OSError)
                 if not (again and cut and readable()) or clock() > patience:
-                    raise _unavailable(error) from None
-            await asyncio.sleep(_RETRY)
+                    raise _unavailable_error(error) from None
+            await asyncio.sleep(_RETRY_DELAY)
 
-    async def lines(self, path: str) -> AsyncIterator[bytes]:
+    async def stream_lines(self, path: str) -> AsyncIterator[bytes]:
         """Lines of an endless answer, until either side ends it."""
         async with self.request("GET", path) as response:
             async for line in response.content:
                 yield line
 
 
-def _unavailable(error: Exception) -> Unavailable:
+def _unavailable_error(error: Exception) -> Unavailable:
     return Unavailable(f"this node's manager does not answer ({error}): it starts again by itself, try again")

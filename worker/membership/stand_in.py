@@ -15,7 +15,7 @@ from common.durable import write_file
 from common.identity import Identity, Keys
 
 
-class StandIn(msgspec.Struct, frozen=True):
+class StandInCertificate(msgspec.Struct, frozen=True):
     """`beside` is the node's certificate for which it stands in: a new one needs another stand-in. `key` is its own. All PEM."""
 
     beside: str = ""
@@ -27,20 +27,20 @@ class StandInFile:
     def __init__(self, state: Path) -> None:
         self._path = state / "stand-in.json"
 
-    def load(self) -> StandIn:
+    def load(self) -> StandInCertificate:
         """An empty one where there is none."""
         try:
-            return msgspec.json.decode(self._path.read_bytes(), type=StandIn)
+            return msgspec.json.decode(self._path.read_bytes(), type=StandInCertificate)
         except (OSError, msgspec.DecodeError):
-            return StandIn()
+            return StandInCertificate()
 
-    def save(self, made: StandIn) -> None:
+    def save(self, made: StandInCertificate) -> None:
         write_file(self._path, msgspec.json.encode(made), durable=False)
 
     def remove(self) -> None:
         self._path.unlink(missing_ok=True)
 
-    def shown(self, identity: Identity) -> Identity:
+    def effective_identity(self, identity: Identity) -> Identity:
         """What the node proves itself by: of a locked one its stand-in, where there is one."""
         if identity.keys is not None or not identity.certificate:
             return identity

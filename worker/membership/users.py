@@ -16,187 +16,198 @@ import msgspec
 
 from common import tickets, users
 from common.errors import ShoalError, Unauthorized, Unavailable
-from common.users import Known, Shown
-from worker.membership.manager import Manager
+from common.users import CredentialDigest, UserRecord
+from worker.membership.manager import ManagerApi
 from worker.membership.membership import Membership
 
-RETRY = 0.1  # seconds between tries to hear this node's manager
-BEAT = 2.0  # seconds between looks whether it is in touch with the others
-STALE = 10.0  # seconds after which what it has said is not enough any more
-PATIENCE = 5.0  # seconds that a request waits for a manager that is starting
+RECONNECT_DELAY = 0.1  # seconds between tries to hear this node's manager
+FRESHNESS_POLL_INTERVAL = 2.0  # seconds between looks whether it is in touch with the others
+CACHE_STALE_TIMEOUT = 10.0  # seconds after which what it has said is not enough any more
+CACHE_WAIT_TIMEOUT = 5.0  # seconds that a request waits for a manager that is starting
 
-_decode = msgspec.json.Decoder(users.Told).decode
+_decode = msgspec.json.Decoder(users.UsersUpdate).decode
 
 
-class Pass(NamedTuple):
+class AuthenticatedUser(NamedTuple):
     """What a user has shown: by its digest."""
 
-    user: Known
+    user: UserRecord
     digest: bytes
 
 
-class Users:
+class UserAuthenticator:
     """`run` follows the manager; the rest answers from memory."""
 
-    def __init__(self, manager: Manager, membership: Membership) -> None:
+    def __init__(self, manager: ManagerApi, membership: Membership) -> None:
         self._manager = manager
         self._membership = membership
-        self._known: dict[str, Known] = {}  # by id
-        self._shown: dict[bytes, tuple[Known, Shown]] = {}  # by the digest of a token or a certificate
-        self._told: dict[bytes, float] = {}  # when the manager was last told of a use, on the loop's clock
-        self._used: dict[str, set[bytes]] = {}  # what it is to be told of: digests by users' ids
-        self._current = asyncio.Event()
-        self._learnt = asyncio.Event()  # set, and replaced, with all that the manager tells
-        self._heard = 0.0  # when the manager was last in touch with the others, on the loop's clock
-        self._open: dict[int, tuple[Pass, asyncio.WriteTransport]] = {}
+        self._users: dict[str, UserRecord] = {}  # by id
+        self._credentials: dict[
+            bytes, tuple[UserRecord, CredentialDigest]
+        ] = {}  # by the digest of a token or a certificate
+        self._last_report_times: dict[bytes, float] = {}  # when the manager was last told of a use, on the loop's clock
+        self._unreported_uses: dict[str, set[bytes]] = {}  # what it is to be told of: digests by users' ids
+        self._cache_current = asyncio.Event()
+        self._cache_updated = asyncio.Event()  # set, and replaced, with all that the manager tells
+        self._last_confirmed_time = 0.0  # when the manager was last in touch with the others, on the loop's clock
+        self._connections: dict[int, tuple[AuthenticatedUser, asyncio.WriteTransport]] = {}
 
-    async def by_token(self, token: str) -> Pass:
+    async def authenticate_token(self, token: str) -> AuthenticatedUser:
         """Raises Unauthorized, Unavailable."""
-        return await self._by(users.digest(token.encode()), "token")
+        return await self._authenticate(users.credential_digest(token.encode()), "token")
 
-    async def by_certificate(self, der: bytes) -> Pass:
+    async def authenticate_certificate(self, der: bytes) -> AuthenticatedUser:
         """Of a certificate that TLS has verified. Raises Unauthorized, Unavailable."""
-        return await self._by(users.digest(der), "certificate")
+        return await self._authenticate(users.credential_digest(der), "certificate")
 
-    async def by_ticket(self, key: str) -> Pass:
+    async def redeem_ticket(self, key: str) -> AuthenticatedUser:
         """Raises Unauthorized, Unavailable."""
-        if not (digest := await self._of_ticket("DELETE", key)):
+        if not (digest := await self._call_ticket_api("DELETE", key)):
             raise Unauthorized("this ticket was used, or is too old: ask for another one")
-        return await self._by(digest, "ticket's token")
+        return await self._authenticate(digest, "ticket's token")
 
-    async def ticket(self, token: str, address: str) -> str:
+    async def issue_ticket(self, token: str, address: str) -> str:
         """For one request of the token's user at the address. Raises Unauthorized, Unavailable."""
-        shown = await self.by_token(token)
-        ticket, key = tickets.new(address)
-        await self._of_ticket("PUT", key, shown.digest)
+        shown = await self.authenticate_token(token)
+        ticket, key = tickets.new_ticket(address)
+        await self._call_ticket_api("PUT", key, shown.digest)
         return ticket
 
-    async def _of_ticket(self, method: str, key: str, digest: bytes = b"") -> bytes:
-        self._manager.require()
-        return await self._manager.ask(method, tickets.PATH.format(key=key), digest, wait=False)
+    async def _call_ticket_api(self, method: str, key: str, digest: bytes = b"") -> bytes:
+        self._manager.require_local_manager()
+        return await self._manager.call(method, tickets.TICKETS_PATH.format(key=key), digest, wait=False)
 
-    async def _by(self, digest: bytes, what: str) -> Pass:
-        if refusal := self._membership.refusal():
+    async def _authenticate(self, digest: bytes, what: str) -> AuthenticatedUser:
+        if refusal := self._membership.no_manager_reason():
             raise Unavailable(f"only managers know the cluster's users. {refusal}")
         try:
-            async with asyncio.timeout(PATIENCE):
-                await self._current.wait()
+            async with asyncio.timeout(CACHE_WAIT_TIMEOUT):
+                await self._cache_current.wait()
         except TimeoutError:
             raise Unavailable(
                 "this node's manager is away, or out of touch with the others: until it is back, nobody can tell here who "
                 "the cluster's users are. Use another manager's node, or try again"
             ) from None
-        user, shown = self._shown.get(digest) or (None, None)
+        user, shown = self._credentials.get(digest) or (None, None)
         if user is None or shown is None or shown.until <= time.time():
             raise Unauthorized(
                 f"this {what} is no user's of the cluster, or has ended: an admin renews it by `shoal user renew`"
             )
-        self._use(user, shown)
-        return Pass(user, digest)
+        self._record_use(user, shown)
+        return AuthenticatedUser(user, digest)
 
-    async def page_token(self, token: str) -> str:
+    async def issue_dashboard_token(self, token: str) -> str:
         """One for a page, which ends some hours after its last use, for who has shown another one. Raises Unauthorized, Unavailable."""
-        user, digest = await self.by_token(token)
-        answer = await self._manager.ask("POST", users.PAGE, users.PageRequest(user.id, digest), wait=False)
-        made = msgspec.json.decode(answer, type=users.PageToken).token
-        await self._heard_of(made)
+        user, digest = await self.authenticate_token(token)
+        answer = await self._manager.call(
+            "POST", users.DASHBOARD_TOKEN_PATH, users.DashboardTokenRequest(user.id, digest), wait=False
+        )
+        made = msgspec.json.decode(answer, type=users.DashboardToken).token
+        await self._wait_for_token(made)
         return made or token
 
-    async def provider(self) -> bytes:
+    async def get_oidc_provider(self) -> bytes:
         """users.Provider, as JSON. Raises Unavailable."""
-        self._manager.require()
-        return await self._manager.ask("GET", users.PROVIDER)
+        self._manager.require_local_manager()
+        return await self._manager.call("GET", users.PROVIDER_PATH)
 
-    async def sign_in(self, asked: users.SignIn) -> users.SignedIn:
+    async def sign_in(self, asked: users.SignInRequest) -> users.SignInResponse:
         """By the provider's answer. Raises Unauthorized, Forbidden, Unavailable."""
-        self._manager.require()
-        answer = await self._manager.ask("POST", users.PROVIDER, asked, wait=False)
-        made = msgspec.json.decode(answer, type=users.SignedIn)
-        await self._heard_of(made.token)
+        self._manager.require_local_manager()
+        answer = await self._manager.call("POST", users.PROVIDER_PATH, asked, wait=False)
+        made = msgspec.json.decode(answer, type=users.SignInResponse)
+        await self._wait_for_token(made.token)
         return made
 
-    async def _heard_of(self, token: str) -> None:
+    async def _wait_for_token(self, token: str) -> None:
         """Whoever has a new token may use it at once."""
         with suppress(TimeoutError):
-            async with asyncio.timeout(PATIENCE):
-                while token and users.digest(token.encode()) not in self._shown:
-                    await self._learnt.wait()
+            async with asyncio.timeout(CACHE_WAIT_TIMEOUT):
+                while token and users.credential_digest(token.encode()) not in self._credentials:
+                    await self._cache_updated.wait()
 
-    async def end_page(self, token: str) -> None:
+    async def revoke_dashboard_token(self, token: str) -> None:
         """End a page's token; another one stays as it is. Raises Unauthorized, Unavailable."""
-        user, digest = await self.by_token(token)
-        await self._manager.ask("DELETE", users.PAGE, users.PageRequest(user.id, digest), wait=False)
+        user, digest = await self.authenticate_token(token)
+        await self._manager.call(
+            "DELETE", users.DASHBOARD_TOKEN_PATH, users.DashboardTokenRequest(user.id, digest), wait=False
+        )
 
-    def _use(self, user: Known, shown: Shown) -> None:
+    def _record_use(self, user: UserRecord, shown: CredentialDigest) -> None:
         """The manager is told once in a while."""
         now = asyncio.get_running_loop().time()
-        if time.time() - shown.noted > users.NOTED and now - self._told.get(shown.digest, -users.NOTED) >= users.NOTED:
-            self._used.setdefault(user.id, set()).add(shown.digest)
+        if (
+            time.time() - shown.noted > users.USE_REPORT_INTERVAL
+            and now - self._last_report_times.get(shown.digest, -users.USE_REPORT_INTERVAL) >= users.USE_REPORT_INTERVAL
+        ):
+            self._unreported_uses.setdefault(user.id, set()).add(shown.digest)
 
-    async def _tell(self) -> None:
+    async def _report_uses(self) -> None:
         """What stays open is in use, too."""
-        for passed, _ in self._open.values():
-            if known := self._shown.get(passed.digest):
-                self._use(*known)
-        if not self._used:
+        for passed, _ in self._connections.values():
+            if known := self._credentials.get(passed.digest):
+                self._record_use(*known)
+        if not self._unreported_uses:
             return
-        used, self._used = self._used, {}
+        used, self._unreported_uses = self._unreported_uses, {}
         now = asyncio.get_running_loop().time()
-        self._told = {digest: at for digest, at in self._told.items() if now - at < users.NOTED}
-        self._told |= {digest: now for digests in used.values() for digest in digests}
-        told = users.Used({id: [*digests] for id, digests in used.items()})
+        self._last_report_times = {
+            digest: at for digest, at in self._last_report_times.items() if now - at < users.USE_REPORT_INTERVAL
+        }
+        self._last_report_times |= {digest: now for digests in used.values() for digest in digests}
+        told = users.CredentialUseReport({id: [*digests] for id, digests in used.items()})
         with suppress(ShoalError):
-            await self._manager.ask("POST", users.USED, told, wait=False)
+            await self._manager.call("POST", users.CREDENTIAL_USE_PATH, told, wait=False)
 
     @contextmanager
-    def listed(self, shown: Pass, transport: asyncio.WriteTransport | None) -> Iterator[None]:
+    def track_connection(self, shown: AuthenticatedUser, transport: asyncio.WriteTransport | None) -> Iterator[None]:
         """What the user has open is cut as soon as he may not have it any more."""
         if transport is None:
             yield
             return
         key = id(place := (shown, transport))
-        self._open[key] = place
+        self._connections[key] = place
         try:
             yield
         finally:
-            del self._open[key]
+            del self._connections[key]
 
     async def run(self) -> None:
         """Follow the manager, for ever."""
         clock = asyncio.get_running_loop().time
         while True:
-            manages = self._membership.manages
+            manages = self._membership.runs_manager
             if manages:
                 with suppress(aiohttp.ClientError, OSError, ShoalError, TimeoutError, msgspec.DecodeError):
-                    async with asyncio.timeout(STALE) as limit, self._looking(limit):
-                        async for line in self._manager.lines(users.PATH):
-                            self._learn(_decode(line))
-            self._current.clear()
-            if clock() - self._heard >= STALE:
-                self._cut(lambda shown: False)
-            await asyncio.sleep(RETRY if manages else BEAT)
+                    async with asyncio.timeout(CACHE_STALE_TIMEOUT) as limit, self._monitor_freshness(limit):
+                        async for line in self._manager.stream_lines(users.USERS_PATH):
+                            self._apply_update(_decode(line))
+            self._cache_current.clear()
+            if clock() - self._last_confirmed_time >= CACHE_STALE_TIMEOUT:
+                self._abort_connections_unless(lambda shown: False)
+            await asyncio.sleep(RECONNECT_DELAY if manages else FRESHNESS_POLL_INTERVAL)
 
     @asynccontextmanager
-    async def _looking(self, limit: asyncio.Timeout) -> AsyncIterator[None]:
+    async def _monitor_freshness(self, limit: asyncio.Timeout) -> AsyncIterator[None]:
         """Put the limit off as long as the manager is in touch with the others, for which it is asked only where there are users."""
 
-        async def look() -> None:
+        async def poll_freshness() -> None:
             while True:
-                await asyncio.sleep(BEAT)
+                await asyncio.sleep(FRESHNESS_POLL_INTERVAL)
                 with suppress(ShoalError):
-                    if self._known:
-                        await self._manager.ask("GET", users.CURRENT)
-                    if self._current.is_set() and not limit.expired():
-                        self._heard = asyncio.get_running_loop().time()
-                        limit.reschedule(self._heard + STALE)
-                self._cut(self._may_stay)
+                    if self._users:
+                        await self._manager.call("GET", users.USERS_SYNC_PATH)
+                    if self._cache_current.is_set() and not limit.expired():
+                        self._last_confirmed_time = asyncio.get_running_loop().time()
+                        limit.reschedule(self._last_confirmed_time + CACHE_STALE_TIMEOUT)
+                self._abort_connections_unless(self._is_still_valid)
 
-        async def tell() -> None:
+        async def report_periodically() -> None:
             while True:
-                await asyncio.sleep(BEAT)
-                await self._tell()
+                await asyncio.sleep(FRESHNESS_POLL_INTERVAL)
+                await self._report_uses()
 
-        tasks = [asyncio.create_task(work()) for work in (look, tell)]
+        tasks = [asyncio.create_task(work()) for work in (poll_freshness, report_periodically)]
         try:
             yield
         finally:
@@ -204,35 +215,35 @@ class Users:
                 task.cancel()
             await asyncio.wait(tasks)
 
-    def _learn(self, told: users.Told) -> None:
-        for id in [*self._known] if told.all else (*told.gone, *(user.id for user in told.users)):
-            if known := self._known.pop(id, None):
+    def _apply_update(self, told: users.UsersUpdate) -> None:
+        for id in [*self._users] if told.all else (*told.gone, *(user.id for user in told.users)):
+            if known := self._users.pop(id, None):
                 for shown in known.shown:
-                    self._shown.pop(shown.digest, None)
+                    self._credentials.pop(shown.digest, None)
         for user in told.users:
-            self._known[user.id] = user
-            self._shown |= {shown.digest: (user, shown) for shown in user.shown}
-        self._cut(self._may_stay)
-        self._learnt.set()
-        self._learnt = asyncio.Event()
+            self._users[user.id] = user
+            self._credentials |= {shown.digest: (user, shown) for shown in user.shown}
+        self._abort_connections_unless(self._is_still_valid)
+        self._cache_updated.set()
+        self._cache_updated = asyncio.Event()
         if told.all:
-            self._heard = asyncio.get_running_loop().time()
-            self._current.set()
+            self._last_confirmed_time = asyncio.get_running_loop().time()
+            self._cache_current.set()
 
-    def _may_stay(self, passed: Pass) -> bool:
-        user, shown = self._shown.get(passed.digest) or (None, None)
+    def _is_still_valid(self, passed: AuthenticatedUser) -> bool:
+        user, shown = self._credentials.get(passed.digest) or (None, None)
         return (
             user is not None
             and shown is not None
-            and _rights(user) == _rights(passed.user)
+            and _permissions(user) == _permissions(passed.user)
             and shown.until > time.time()
         )
 
-    def _cut(self, may_stay: Callable[[Pass], bool]) -> None:
-        for shown, transport in self._open.values():
+    def _abort_connections_unless(self, may_stay: Callable[[AuthenticatedUser], bool]) -> None:
+        for shown, transport in self._connections.values():
             if not may_stay(shown):
                 transport.abort()
 
 
-def _rights(user: Known) -> tuple[str, tuple[str, ...]]:
+def _permissions(user: UserRecord) -> tuple[str, tuple[str, ...]]:
     return user.role, user.stacks

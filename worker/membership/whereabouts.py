@@ -16,16 +16,25 @@ from msgspec.structs import replace
 
 from common.errors import InvalidArgument, Unavailable
 from common.identity import Identity
-from common.identity.tls import SERVER_NAME, peer
-from common.nearby import is_for_containers
-from worker.membership.addresses import CHOSEN, FOREIGN, Interfaces, addresses_of, joined, only_one, split, towards
+from common.identity.tls import SERVER_NAME, peer_from_certificate
+from common.nearby import is_container_interface
+from worker.membership.addresses import (
+    ADDRESS_AUTOMATIC,
+    ADDRESS_EXTERNAL,
+    Interfaces,
+    all_addresses,
+    join_host_port,
+    sole_host_address,
+    source_address_for,
+    split_host_port,
+)
 from worker.network.kernel import rtnl
-from worker.network.kernel.netlink import Socket
+from worker.network.kernel.netlink import NetlinkSocket
 
-ANSWER = 2.0  # seconds that a manager at the node's address may take to show its certificate
+PROBE_TIMEOUT = 2.0  # seconds that a manager at the node's address may take to show its certificate
 
 
-class Finding(msgspec.Struct, frozen=True):
+class AddressCheckResult(msgspec.Struct, frozen=True):
     """The identity as it should be. `trouble`: what is wrong, for a user. `double`: another machine is this manager."""
 
     identity: Identity
@@ -33,54 +42,60 @@ class Finding(msgspec.Struct, frozen=True):
     double: bool = False
 
 
-async def look(
+async def check_advertised_address(
     identity: Identity,
     interfaces: Interfaces,
     holder: Callable[[str], Awaitable[str]],
     source: Callable[[Sequence[str]], Awaitable[str]],
-) -> Finding:
+) -> AddressCheckResult:
     """`holder` tells which manager answers at host:port, by its node id; `source` from which address this machine reaches managers;
     both "" for none."""
-    host, port = split(identity.advertise)
+    host, port = split_host_port(identity.advertise)
     if not _is_missing(host, interfaces):
-        return Finding(identity)
+        return AddressCheckResult(identity)
     manages = identity.role == "manager"
     if manages and await holder(identity.advertise) == identity.node_id:
-        return Finding(identity, _double(identity), double=True)
-    if identity.address_kind == FOREIGN:
-        return Finding(identity)
+        return AddressCheckResult(identity, _clone_message(identity), double=True)
+    if identity.address_kind == ADDRESS_EXTERNAL:
+        return AddressCheckResult(identity)
     if not manages:
         own = await source(identity.managers)
-        return Finding(_moved(identity, joined(own, port)) if own else identity)
-    if identity.address_kind != CHOSEN:
-        return Finding(identity, _lost(host, "it was set by --advertise-addr, so no other one is chosen"))
+        return AddressCheckResult(_with_advertise_address(identity, join_host_port(own, port)) if own else identity)
+    if identity.address_kind != ADDRESS_AUTOMATIC:
+        return AddressCheckResult(
+            identity, _lost_address_message(host, "it was set by --advertise-addr, so no other one is chosen")
+        )
     try:
-        return Finding(_moved(identity, joined(only_one(_like(host, interfaces)), port)))
+        return AddressCheckResult(
+            _with_advertise_address(
+                identity, join_host_port(sole_host_address(_same_ip_version(host, interfaces)), port)
+            )
+        )
     except InvalidArgument as error:
-        return Finding(identity, _lost(host, error.message))
+        return AddressCheckResult(identity, _lost_address_message(host, error.message))
 
 
-async def holder(address: str, context: ssl.SSLContext) -> str:
+async def probe_manager_id(address: str, context: ssl.SSLContext) -> str:
     """Which manager listens at host:port, by its verified certificate; "" where none does."""
-    host, port = split(address)
+    host, port = split_host_port(address)
     with suppress(OSError, TimeoutError):
-        async with asyncio.timeout(ANSWER):
+        async with asyncio.timeout(PROBE_TIMEOUT):
             _, writer = await asyncio.open_connection(host, port, ssl=context, server_hostname=SERVER_NAME)
-        found = peer(writer.get_extra_info("ssl_object").getpeercert())
+        found = peer_from_certificate(writer.get_extra_info("ssl_object").getpeercert())
         writer.transport.abort()
         return found.node_id if found else ""
     return ""
 
 
-async def source(managers: Sequence[str]) -> str:
+async def find_source_address(managers: Sequence[str]) -> str:
     """This machine's address towards the first manager to which there is a way; "" where there is none."""
     for address in managers:
         with suppress(Unavailable):
-            return await asyncio.to_thread(towards, *split(address))
+            return await asyncio.to_thread(source_address_for, *split_host_port(address))
     return ""
 
 
-def _like(host: str, interfaces: Interfaces) -> Interfaces:
+def _same_ip_version(host: str, interfaces: Interfaces) -> Interfaces:
     """Addresses of the same IP version: a machine may be without its IPv4 address for a moment, and reachable by IPv6 to few."""
     return {name: [a for a in listed if (":" in str(a)) == (":" in host)] for name, listed in interfaces.items()}
 
@@ -91,38 +106,38 @@ def _is_missing(host: str, interfaces: Interfaces) -> bool:
         address = ip_address(host)
     except ValueError:
         return False
-    return not address.is_loopback and address not in addresses_of(interfaces)
+    return not address.is_loopback and address not in all_addresses(interfaces)
 
 
-def _moved(identity: Identity, advertise: str) -> Identity:
+def _with_advertise_address(identity: Identity, advertise: str) -> Identity:
     managers = [advertise if address == identity.advertise else address for address in identity.managers]
     return replace(identity, advertise=advertise, managers=managers)
 
 
-def _double(identity: Identity) -> str:
+def _clone_message(identity: Identity) -> str:
     return (
         f"another machine is node {identity.node_id} too, and its manager runs at {identity.advertise}: this one is a copy. "
         '"docker swarm leave --force" on one of them, then let it join again'
     )
 
 
-def _lost(host: str, why: str) -> str:
+def _lost_address_message(host: str, why: str) -> str:
     return (
         f"the address {host}, at which the other nodes look for this manager, is not on this machine any more: {why}. Give it "
         "back, or let the node leave and join again with another --advertise-addr"
     )
 
 
-def own_addresses(bridge: str) -> dict[str, list[rtnl.Address]]:
+def list_host_addresses(bridge: str) -> dict[str, list[rtnl.Address]]:
     """Interface name → its global addresses, IPv4 first; none of bridges made for containers. Blocks briefly.
 
     `bridge`: the name of the default bridge.
     """
     found: dict[str, list[rtnl.Address]] = {}
-    with Socket() as sock:
+    with NetlinkSocket() as sock:
         names = rtnl.link_names(sock)
-        for index, address in rtnl.addresses(sock):
+        for index, address in rtnl.list_addresses(sock):
             name = names.get(index, "")
-            if name and name != bridge and not is_for_containers(name) and not address.is_loopback:
+            if name and name != bridge and not is_container_interface(name) and not address.is_loopback:
                 found.setdefault(name, []).append(address)
     return {name: sorted(listed, key=lambda address: address.version) for name, listed in found.items()}

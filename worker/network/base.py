@@ -15,9 +15,9 @@ import msgspec
 from common.doctor import Difference
 from common.model import Network, NetworkInspect, NetworkSpec, WireGuard
 from common.model.container import EndpointSettings, PortBinding
-from common.places import GuestPlace
+from common.places import AttachResponse
 from common.wire import Peer, ServiceEndpoint
-from worker.web.plan import Needs
+from worker.web.plan import ProxyInputs
 
 
 class Attachment(msgspec.Struct, frozen=True, kw_only=True):
@@ -81,14 +81,14 @@ class Sandbox(msgspec.Struct, frozen=True, kw_only=True):
     ports: dict[str, list[PortBinding] | None] = {}  # "80/tcp" → bindings, as NetworkSettings.Ports
 
 
-class Here(msgspec.Struct, frozen=True):
+class LocalNodeInfo(msgspec.Struct, frozen=True):
     """Which node this is, and the address at which it takes in the cluster's networks: empty where there are no other nodes."""
 
     node_id: str = ""
     data_path: str = ""
 
 
-class Named(msgspec.Struct, frozen=True):
+class NetworkRef(msgspec.Struct, frozen=True):
     """What a network is called by."""
 
     id: str
@@ -105,7 +105,7 @@ class Networks(Protocol):
 
     def inspect(self, network: str) -> NetworkInspect: ...
 
-    def named(self, network: str) -> Named:
+    def lookup(self, network: str) -> NetworkRef:
         """Its id and name, without a look at all its containers. Raises NotFound."""
 
     def list(self) -> Sequence[NetworkInspect]: ...
@@ -143,48 +143,48 @@ class ClusterNetworks(Protocol):
     """What the session adds: networks, service addresses and published ports that the control plane decided."""
 
     @property
-    def shows_clients(self) -> bool:
+    def preserves_client_ip(self) -> bool:
         """Whether tasks here see the clients of published ports as they are, by whatever node they came in."""
 
     @property
-    def taken_ports(self) -> Sequence[str]:
+    def conflicting_ports(self) -> Sequence[str]:
         """Published ports of services that other programs of this host have: "22/tcp"."""
 
     @property
-    def own_subnets(self) -> Sequence[str]:
+    def local_subnets(self) -> Sequence[str]:
         """Of this node's own networks."""
 
-    async def ensure(self, network: Network, *, patient: bool = False) -> None:
+    async def ensure_network(self, network: Network, *, patient: bool = False) -> None:
         """Make the overlay network known here, and realise it when the first sandbox needs it. `patient`: where a removed network has its
         subnet, wait for that one's end."""
 
-    async def forget_idle(self, needed: Callable[[], Collection[str]]) -> None:
+    async def remove_unused(self, needed: Callable[[], Collection[str]]) -> None:
         """Forget the networks that no sandbox is on and whose ids are not `needed`."""
 
-    def described(self) -> WireGuard | None:
+    def wireguard_info(self) -> WireGuard | None:
         """How this node takes in what is encrypted, for its description; None where there are no other nodes."""
 
-    def told(self, description: WireGuard | None) -> None:
+    def record_keys_sent(self, description: WireGuard | None) -> None:
         """The managers were sent this."""
 
-    def rotate(self, asked: int) -> None:
+    def rotate_keys(self, asked: int) -> None:
         """How often users have asked for new keys by now."""
 
-    def guests(self) -> Sequence[str]:
+    def attached_containers(self) -> Sequence[str]:
         """Ids of users' containers that hold, or are asking for, places on the cluster's networks."""
 
-    async def reach(self, peers: Sequence[Peer]) -> None:
+    async def set_peers(self, peers: Sequence[Peer]) -> None:
         """The full set of what is on other nodes, and of this node's own addresses: the kernel's entries become exactly so."""
 
     @property
-    def web_trouble(self) -> str:
+    def proxy_error(self) -> str:
         """Why this node does not lead to web addresses; "" where it does, or need not."""
 
     @property
-    def raw_refusals(self) -> Mapping[str, str]:
+    def raw_config_errors(self) -> Mapping[str, str]:
         """Why HAProxy does not take the raw lines of web addresses, by address."""
 
-    async def program(self, endpoints: Sequence[ServiceEndpoint], web: Needs | None = None) -> None:
+    async def set_endpoints(self, endpoints: Sequence[ServiceEndpoint], web: ProxyInputs | None = None) -> None:
         """The full set of service endpoints: VIPs, published ports, web addresses and DNS names become exactly so. `web`: what managers
         say for web addresses beside them, None while none was heard."""
 
@@ -192,11 +192,11 @@ class ClusterNetworks(Protocol):
 class ControlPlane(Protocol):
     """What the network asks of the control plane itself: places of users' containers on the cluster's networks."""
 
-    def here(self) -> Here: ...
+    def local_node(self) -> LocalNodeInfo: ...
 
     async def attach(
         self, container_id: str, network: str, addresses: Sequence[str], names: Sequence[str]
-    ) -> GuestPlace:
+    ) -> AttachResponse:
         """A place on the network (name or id), the same again for one who has it; `addresses` are wishes, `names` answer there.
 
         Raises NotFound, Forbidden (not attachable, address in use), InvalidArgument, Conflict (no address is free),

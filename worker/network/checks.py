@@ -16,10 +16,10 @@ import msgspec
 
 from common.doctor import Difference
 
-SET = ""  # the word about a thing of which nothing but its being there counts
+PRESENT = ""  # the word about a thing of which nothing but its being there counts
 
 
-class Table(msgspec.Struct, frozen=True):
+class NftTable(msgspec.Struct, frozen=True):
     """An nftables table that should be what `script` makes where there is none. `place`: in whose namespace it is, for sentences."""
 
     name: str
@@ -37,7 +37,7 @@ class Check(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     name: str
-    wanted: Callable[[], Facts | Table | None]
+    wanted: Callable[[], Facts | NftTable | None]
     repair: Callable[[], Awaitable[None]]
     read: Callable[[], Facts] = dict
     ask: Callable[[], Awaitable[Facts | None]] | None = None
@@ -46,33 +46,33 @@ class Check(msgspec.Struct, frozen=True, kw_only=True):
     automatic: bool = True
 
 
-Source = Callable[[], Iterable[Check]]  # the checks of one part of the network, as it is now
+CheckSource = Callable[[], Iterable[Check]]  # the checks of one part of the network, as it is now
 
 
-class Thing(msgspec.Struct, frozen=True, order=True):
+class Resource(msgspec.Struct, frozen=True, order=True):
     """`network` is a name, empty for what belongs to the whole node; `what` names the thing as a sentence's subject."""
 
     network: str
     what: str
 
 
-Facts = Mapping[Thing, str]
+Facts = Mapping[Resource, str]
 
 
-def compare(wanted: Facts, found: Facts) -> dict[Thing, str]:
+def diff_facts(wanted: Facts, found: Facts) -> dict[Resource, str]:
     """A sentence about each thing that differs."""
     return {
-        thing: _sentence(thing.what, wanted.get(thing), found.get(thing))
+        thing: _describe_difference(thing.what, wanted.get(thing), found.get(thing))
         for thing in sorted(wanted.keys() | found.keys())
         if wanted.get(thing) != found.get(thing)
     }
 
 
-def difference(thing: Thing, text: str, *, repaired: bool = False) -> Difference:
+def make_difference(thing: Resource, text: str, *, repaired: bool = False) -> Difference:
     return Difference(thing=thing.what, network=thing.network, text=text, repaired=repaired)
 
 
-def _sentence(what: str, wanted: str | None, found: str | None) -> str:
+def _describe_difference(what: str, wanted: str | None, found: str | None) -> str:
     if found is None:
         return f"{what} is missing" + (f": it should be {wanted}" if wanted else "")
     if wanted is None:

@@ -6,11 +6,11 @@ import subprocess
 import sys
 from pathlib import Path
 
-PATIENCE = 10.0  # seconds that one may take to begin
-_PACKAGES = str(Path(__file__).resolve().parents[2])
+START_TIMEOUT = 10.0  # seconds that one may take to begin
+_SOURCE_ROOT = str(Path(__file__).resolve().parents[2])
 
 
-def start_beside(module: str, argument: str, errors: Path, stdin: int = subprocess.DEVNULL) -> None:
+def start_detached(module: str, argument: str, errors: Path, stdin: int = subprocess.DEVNULL) -> None:
     """Run `python -m MODULE ARGUMENT`, which leaves the process that starts here at once. It has the standard library and our own
     modules, nothing else; what it says goes to the file `errors`. Blocks. Raises OSError, subprocess.SubprocessError."""
     with errors.open("wb") as file:
@@ -20,7 +20,7 @@ def start_beside(module: str, argument: str, errors: Path, stdin: int = subproce
             stdout=file,
             stderr=file,
             cwd="/",
-            env={"PYTHONPATH": _PACKAGES, "PYTHONHASHSEED": "random", "PYTHONDONTWRITEBYTECODE": "1"},
-            timeout=PATIENCE,
+            env={"PYTHONPATH": _SOURCE_ROOT, "PYTHONHASHSEED": "random", "PYTHONDONTWRITEBYTECODE": "1"},
+            timeout=START_TIMEOUT,
             check=True,
         )

@@ -14,11 +14,11 @@ from common.parse import parse_json
 HookName = Literal["prestart", "createRuntime", "createContainer", "startContainer", "poststart", "poststop"]
 
 
-class _Part(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
+class _CdiStruct(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     """What is not here of a file is named among the notes."""
 
 
-class DeviceNode(_Part, frozen=True, kw_only=True):
+class DeviceNode(_CdiStruct, frozen=True, kw_only=True):
     """The host's node says what the file leaves out of type and numbers. Permissions: some of "rwm", or "none"."""
 
     path: str
@@ -32,14 +32,14 @@ class DeviceNode(_Part, frozen=True, kw_only=True):
     gid: int | None = None
 
 
-class CdiMount(_Part, frozen=True, kw_only=True):
+class CdiMount(_CdiStruct, frozen=True, kw_only=True):
     host_path: str
     container_path: str
     options: list[str] = []
     type: str = ""
 
 
-class Hook(_Part, frozen=True, kw_only=True):
+class CdiHook(_CdiStruct, frozen=True, kw_only=True):
     hook_name: HookName
     path: str
     args: list[str] = []
@@ -47,42 +47,42 @@ class Hook(_Part, frozen=True, kw_only=True):
     timeout: int | None = None
 
 
-class Edits(_Part, frozen=True, kw_only=True):
+class ContainerEdits(_CdiStruct, frozen=True, kw_only=True):
     env: list[str] = []
     device_nodes: list[DeviceNode] = []
     mounts: list[CdiMount] = []
-    hooks: list[Hook] = []
+    hooks: list[CdiHook] = []
     additional_gids: list[int] = []
     intel_rdt: dict[str, Any] = {}
 
 
-class Device(_Part, frozen=True, kw_only=True):
+class CdiDevice(_CdiStruct, frozen=True, kw_only=True):
     name: str
-    container_edits: Edits = Edits()
+    container_edits: ContainerEdits = ContainerEdits()
     annotations: dict[str, str] = {}
 
 
-class CdiFile(_Part, frozen=True, kw_only=True):
+class CdiFile(_CdiStruct, frozen=True, kw_only=True):
     cdi_version: str = ""
     kind: str
-    devices: list[Device] = []
-    container_edits: Edits = Edits()
+    devices: list[CdiDevice] = []
+    container_edits: ContainerEdits = ContainerEdits()
     annotations: dict[str, str] = {}
 
 
-class Discovered(msgspec.Struct, frozen=True):
+class CdiDevices(msgspec.Struct, frozen=True):
     """What each device of this machine needs, by its full name. `notes` are sentences about what does not count, and why."""
 
-    devices: dict[str, list[Edits]] = {}
+    devices: dict[str, list[ContainerEdits]] = {}
     notes: list[str] = []
 
 
-def discovered(folders: Iterable[str]) -> Discovered:
+def discover_cdi_devices(folders: Iterable[str]) -> CdiDevices:
     """Later folders win. Of two files in one folder with the same device nobody can say which is right: neither counts."""
-    found, origins, doubted = Discovered(), dict[str, Path](), set[str]()
+    found, origins, doubted = CdiDevices(), dict[str, Path](), set[str]()
     for folder in dict.fromkeys(folders):
         for path in sorted(Path(folder).glob("*.*")):
-            if path.suffix not in (".json", ".yaml", ".yml") or (file := _read(path, found.notes)) is None:
+            if path.suffix not in (".json", ".yaml", ".yml") or (file := _read_spec(path, found.notes)) is None:
                 continue
             for device in file.devices:
                 name = f"{file.kind}={device.name}"
@@ -96,7 +96,7 @@ def discovered(folders: Iterable[str]) -> Discovered:
     return found
 
 
-def _read(path: Path, notes: list[str]) -> CdiFile | None:
+def _read_spec(path: Path, notes: list[str]) -> CdiFile | None:
     unknown: list[str] = []
     try:
         data = msgspec.json.encode(msgspec.yaml.decode(path.read_bytes()))

@@ -9,8 +9,8 @@ from collections.abc import AsyncGenerator, Mapping
 
 import msgspec
 
-KEEP = 1024  # events, as Docker keeps for `since`
-BACKLOG = 4096  # events that a slow subscriber may lag behind before it is cut off
+HISTORY_SIZE = 1024  # events, as Docker keeps for `since`
+MAX_BACKLOG = 4096  # events that a slow subscriber may lag behind before it is cut off
 
 
 class Actor(msgspec.Struct, frozen=True):
@@ -33,7 +33,7 @@ class EventBus:
     """Fan-out to any number of subscribers; publishing never waits."""
 
     def __init__(self) -> None:
-        self._recent: deque[EngineEvent] = deque(maxlen=KEEP)
+        self._recent: deque[EngineEvent] = deque(maxlen=HISTORY_SIZE)
         self._subscribers: set[asyncio.Queue[EngineEvent | None]] = set()
 
     def publish(
@@ -61,7 +61,7 @@ class EventBus:
 
     async def subscribe(self, *, since_nano: int | None = None) -> AsyncGenerator[EngineEvent, None]:
         """Events from `since_nano` on (None: from now), until the caller stops or lags behind too far."""
-        queue: asyncio.Queue[EngineEvent | None] = asyncio.Queue(BACKLOG)
+        queue: asyncio.Queue[EngineEvent | None] = asyncio.Queue(MAX_BACKLOG)
         past = [e for e in self._recent if e.time_nano >= since_nano] if since_nano is not None else []
         self._subscribers.add(queue)
         try:

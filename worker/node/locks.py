@@ -6,7 +6,7 @@ import asyncio
 from weakref import WeakValueDictionary
 
 
-class Locks:
+class KeyedLocks:
     """`async with locks["name"]: …`; a lock exists while somebody holds it or waits for it."""
 
     def __init__(self) -> None:

@@ -14,12 +14,12 @@ if TYPE_CHECKING:
     from worker.build.builder import LocalBuilder
     from worker.distribution.distribution import Distribution
     from worker.engine.containers import Containers
-    from worker.engine.lifecycle.execs import Execs
+    from worker.engine.lifecycle.execs import ExecManager
     from worker.images.store import LocalImages
     from worker.network.assembly.networks import LocalNetworks
     from worker.registry.registry import Registry
     from worker.runtime.conmon import ConmonRuntime
-    from worker.sharing.sharing import Sharing
+    from worker.sharing.sharing import BlobSharing
     from worker.volumes.local import LocalVolumes
 
 
@@ -34,8 +34,8 @@ class Engine:
     volumes: LocalVolumes
     networks: LocalNetworks
     containers: Containers
-    execs: Execs
-    sharing: Sharing
+    execs: ExecManager
+    sharing: BlobSharing
     registry: Registry
     builder: LocalBuilder
     distribute: Callable[[], Distribution]

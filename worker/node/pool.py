@@ -8,22 +8,22 @@ from contextlib import asynccontextmanager
 import aiohttp
 
 
-class Pool:
+class LazySessionPool:
     """`make` makes the session."""
 
     def __init__(self, make: Callable[[], aiohttp.ClientSession]) -> None:
-        self._make = make
+        self._session_factory = make
         self._session: aiohttp.ClientSession | None = None
-        self._users = 0
+        self._user_count = 0
 
     @asynccontextmanager
     async def use(self) -> AsyncIterator[None]:
-        self._users += 1
+        self._user_count += 1
         try:
             yield
         finally:
-            self._users -= 1
-            if not self._users and self._session is not None:
+            self._user_count -= 1
+            if not self._user_count and self._session is not None:
                 session, self._session = self._session, None
                 await session.close()
 
@@ -31,5 +31,5 @@ class Pool:
     def session(self) -> aiohttp.ClientSession:
         """Inside `use()`."""
         if self._session is None:
-            self._session = self._make()
+            self._session = self._session_factory()
         return self._session

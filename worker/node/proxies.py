@@ -9,30 +9,30 @@ from collections.abc import Iterator
 from yarl import URL
 
 
-def proxy(target: URL) -> URL | None:
+def proxy_for_url(target: URL) -> URL | None:
     """None where it is reached without one, as loopback addresses always are."""
-    found = _setting(f"{target.scheme}_proxy")
+    found = _getenv(f"{target.scheme}_proxy")
     if not found or target.host is None or _is_exempt(target.host.rstrip("."), target.port):
         return None
     return URL(found if "://" in found else f"http://{found}")
 
 
-def _setting(name: str) -> str:
+def _getenv(name: str) -> str:
     return os.environ.get(name.upper()) or os.environ.get(name) or ""
 
 
 def _is_exempt(host: str, port: int | None) -> bool:
-    address = _address(host)
+    address = _parse_ip(host)
     if host == "localhost" or (address is not None and address.is_loopback):
         return True
-    return any(_covers(entry, host, address, port) for entry in _entries())
+    return any(_matches_entry(entry, host, address, port) for entry in _no_proxy_entries())
 
 
-def _entries() -> Iterator[str]:
-    return filter(None, (entry.strip().lower() for entry in _setting("no_proxy").split(",")))
+def _no_proxy_entries() -> Iterator[str]:
+    return filter(None, (entry.strip().lower() for entry in _getenv("no_proxy").split(",")))
 
 
-def _covers(
+def _matches_entry(
     entry: str, host: str, address: ipaddress.IPv4Address | ipaddress.IPv6Address | None, port: int | None
 ) -> bool:
     """`*`, a network, an address or a name; the last two with a port where only that is meant. A name covers those below it, too;
@@ -44,16 +44,16 @@ def _covers(
             return address is not None and address in ipaddress.ip_network(entry, strict=False)
         except ValueError:
             return False
-    name, its_port = _split(entry)
+    name, its_port = _split_host_port(entry)
     if its_port and its_port != str(port):
         return False
-    if _address(name) is not None:
-        return address == _address(name)
+    if _parse_ip(name) is not None:
+        return address == _parse_ip(name)
     name = name.removeprefix("*")
     return host.endswith(name) if name.startswith(".") else host == name or host.endswith(f".{name}")
 
 
-def _split(entry: str) -> tuple[str, str]:
+def _split_host_port(entry: str) -> tuple[str, str]:
     """(name or address, port or "")."""
     if entry.startswith("["):
         name, _, rest = entry[1:].partition("]")
@@ -62,7 +62,7 @@ def _split(entry: str) -> tuple[str, str]:
     return (entry, "") if ":" in port else (name, port)
 
 
-def _address(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
+def _parse_ip(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
     try:
         return ipaddress.ip_address(text)
     except ValueError:

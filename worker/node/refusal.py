@@ -9,26 +9,26 @@ import msgspec
 from common.errors import Forbidden, InvalidArgument, NotFound, ShoalError, TooLarge, Unauthorized, Unavailable
 from common.reference import Reference
 
-_BY_STATUS = {401: "UNAUTHORIZED", 403: "DENIED", 429: "TOOMANYREQUESTS"}
-_MESSAGES = {
+_CODE_BY_STATUS = {401: "UNAUTHORIZED", 403: "DENIED", 429: "TOOMANYREQUESTS"}
+_DEFAULT_MESSAGES = {
     "UNAUTHORIZED": "authentication required",
     "DENIED": "requested access to the resource is denied",
     "TOOMANYREQUESTS": "the registry wants fewer requests: try again later",
 }
 
 
-class Refusal(Exception):
+class RegistryError(Exception):
     """A registry's answer that is no success. `code` is one of the distribution specification's, or empty."""
 
     def __init__(self, status: int, body: bytes, url: str, *, scope_lacks: bool = False) -> None:
         self.status = status
         self.url = url
         self.retry_after = ""
-        self.code, message = _first(body)
+        self.code, message = _parse_first_error(body)
         if scope_lacks and self.code in ("", "UNAUTHORIZED"):
             self.code, message = "DENIED", ""
-        self.code = self.code or _BY_STATUS.get(status, "")
-        self.message = message or _MESSAGES.get(self.code, f"the registry answered {status} at {url}")
+        self.code = self.code or _CODE_BY_STATUS.get(status, "")
+        self.message = message or _DEFAULT_MESSAGES.get(self.code, f"the registry answered {status} at {url}")
         super().__init__(self.text)
 
     @property
@@ -37,7 +37,7 @@ class Refusal(Exception):
         return f"{self.code.lower().replace('_', ' ')}: {self.message}" if self.code else self.message
 
 
-def _first(body: bytes) -> tuple[str, str]:
+def _parse_first_error(body: bytes) -> tuple[str, str]:
     try:
         found: Any = msgspec.json.decode(body)
         error = found["errors"][0]
@@ -50,7 +50,7 @@ class PullDenied(NotFound):
     """The registry may have the image for another account."""
 
 
-def pull_error(refusal: Refusal, reference: Reference) -> ShoalError:
+def pull_error(refusal: RegistryError, reference: Reference) -> ShoalError:
     """For who wanted to read `reference`. Never 401: Docker's client would ask for an account on its own."""
     about = ("image", reference.familiar)
     if refusal.code in ("DENIED", "UNAUTHORIZED"):
@@ -64,10 +64,10 @@ def pull_error(refusal: Refusal, reference: Reference) -> ShoalError:
     if refusal.status == 404:
         text = refusal.text if refusal.code else "manifest unknown: manifest unknown"
         return NotFound(f"manifest for {reference.familiar} not found: {text}", about)
-    return plain_error(refusal)
+    return translate_registry_error(refusal)
 
 
-def plain_error(refusal: Refusal) -> ShoalError:
+def translate_registry_error(refusal: RegistryError) -> ShoalError:
     """For everybody else: the registry's own words."""
     if refusal.status == 429 or refusal.status >= 500:
         return Unavailable(refusal.text)

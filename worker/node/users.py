@@ -12,51 +12,54 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from common.durable import private_folder
+from common.durable import ensure_private_dir
 from common.errors import Conflict, Unsupported
 from common.model.container import HostConfig
 from common.settings import Settings
-from common.subids import COUNT, Subids, subids
+from common.subids import SUBID_COUNT, Subids, resolve_subids
 from worker.runtime import syscalls
 from worker.runtime.syscalls import MNT_DETACH, MS_BIND, UMOUNT_NOFOLLOW, mount, unmount
 
-_WAITS = ("sh", "-c", "echo; exec cat")  # says when it is there, and ends with its standard input
+_HOLDER_COMMAND = ("sh", "-c", "echo; exec cat")  # says when it is there, and ends with its standard input
 
 
-class Users:
+class UserNamespace:
     """`start_up()` before anything else. Without the setting containers share the machine's users."""
 
     def __init__(self, settings: Settings) -> None:
         self._root = settings.root
-        self._folder = settings.state / "users"
-        self.ids: Subids | None = subids(settings.userns_remap)
+        self._directory = settings.state / "users"
+        self.ids: Subids | None = resolve_subids(settings.userns_remap)
 
     @property
-    def namespace(self) -> Path:
+    def namespace_path(self) -> Path:
         """The user namespace, pinned. Its name tells the ids, so that one of other settings is another one."""
         assert self.ids is not None
-        return self._folder / f"{self.ids.uid}.{self.ids.gid}"
+        return self._directory / f"{self.ids.uid}.{self.ids.gid}"
 
     def start_up(self) -> None:
         """Raises Unsupported where the kernel or the file system cannot translate ids."""
         if self.ids is None:
             return
-        for above in self._folder.parents:
+        for above in self._directory.parents:
             if not above.stat().st_mode & 0o001:
                 raise Unsupported(
                     f"userns-remap needs a --state that all users may walk to, which {above} does not let them"
                 )
-        private_folder(self._folder)
-        for left in (*self._folder.glob("layers-*/*"), *self._folder.glob("layers-*")):  # of a start that was killed
-            _remove(left)
+        ensure_private_dir(self._directory)
+        for left in (
+            *self._directory.glob("layers-*/*"),
+            *self._directory.glob("layers-*"),
+        ):  # of a start that was killed
+            _remove_mount_point(left)
         if not self._is_pinned():
-            self.namespace.touch()
-            with _process("unshare", "--user") as pid:
+            self.namespace_path.touch()
+            with _namespace_holder("unshare", "--user") as pid:
                 for kind, begin in zip(("uid", "gid"), self.ids, strict=True):
-                    Path(f"/proc/{pid}/{kind}_map").write_text(f"0 {begin} {COUNT}\n")
-                mount(f"/proc/{pid}/ns/user", str(self.namespace), flags=MS_BIND)
+                    Path(f"/proc/{pid}/{kind}_map").write_text(f"0 {begin} {SUBID_COUNT}\n")
+                mount(f"/proc/{pid}/ns/user", str(self.namespace_path), flags=MS_BIND)
         try:
-            os.close(self.translated(self._root))
+            os.close(self.open_idmapped_mount(self._root))
         except OSError as error:
             raise Unsupported(
                 f"userns-remap needs mounts that translate ids, which {self._root} cannot have here ({error.strerror}): "
@@ -64,33 +67,33 @@ class Users:
             ) from None
 
     def _is_pinned(self) -> bool:
-        return self.namespace.exists() and self.namespace.stat().st_dev != self._folder.stat().st_dev
+        return self.namespace_path.exists() and self.namespace_path.stat().st_dev != self._directory.stat().st_dev
 
-    def are_others(self, host: HostConfig) -> bool:
+    def is_remapped(self, host: HostConfig) -> bool:
         """Whether the container's users are others than the machine's."""
         return self.ids is not None and host.userns_mode != "host"
 
-    def translated(self, path: Path | str, *, recursive: bool = False) -> int:
+    def open_idmapped_mount(self, path: Path | str, *, recursive: bool = False) -> int:
         """A mount of `path`, not yet in any place, in which the ids of the disk are those of containers. Raises OSError."""
-        namespace = os.open(self.namespace, os.O_RDONLY | os.O_CLOEXEC)
+        namespace = os.open(self.namespace_path, os.O_RDONLY | os.O_CLOEXEC)
         try:
-            return syscalls.translated_mount(str(path), namespace, recursive=recursive)
+            return syscalls.open_idmapped_mount(str(path), namespace, recursive=recursive)
         finally:
             os.close(namespace)
 
 
-def _remove(point: Path) -> None:
+def _remove_mount_point(point: Path) -> None:
     """Unmount what is there, then remove the mount point: never anything in what was mounted."""
     with suppress(OSError):  # nothing is mounted there
         unmount(str(point), MNT_DETACH | UMOUNT_NOFOLLOW)
     point.rmdir()  # which a mount point refuses
 
 
-def namespace_of(users: Users | None) -> str:
-    return "" if users is None else str(users.namespace)
+def user_namespace_path(users: UserNamespace | None) -> str:
+    return "" if users is None else str(users.namespace_path)
 
 
-def on_machine(pid: int, user: Mapping[str, int]) -> tuple[int, int]:
+def map_to_host_ids(pid: int, user: Mapping[str, int]) -> tuple[int, int]:
     """The ids that `user` (uid and gid, in OCI's words) of the process's user namespace has on the machine. Raises Conflict where the
     process has just ended."""
     try:
@@ -101,16 +104,16 @@ def on_machine(pid: int, user: Mapping[str, int]) -> tuple[int, int]:
     return uid, gid
 
 
-def make_network(users: str, path: Path) -> None:
+def create_owned_netns(users: str, path: Path) -> None:
     """Pin a network namespace at `path` that belongs to the user namespace `users`: only so may those see it in /sys."""
-    with _process("nsenter", f"--user={users}", "--", "unshare", "--net") as pid:
+    with _namespace_holder("nsenter", f"--user={users}", "--", "unshare", "--net") as pid:
         mount(f"/proc/{pid}/ns/net", str(path), flags=MS_BIND)
 
 
 @contextmanager
-def _process(*command: str) -> Iterator[int]:
+def _namespace_holder(*command: str) -> Iterator[int]:
     """The pid of a process that lives in what the command makes, as long as the block lasts."""
-    with subprocess.Popen([*command, "--", *_WAITS], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+    with subprocess.Popen([*command, "--", *_HOLDER_COMMAND], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
         assert process.stdin is not None
         assert process.stdout is not None
         if process.stdout.readline() != b"\n":

@@ -12,51 +12,53 @@ from yarl import URL
 
 from common import trust
 from common.errors import InvalidArgument, NotFound
-from common.nearby import is_own
-from common.reasons import reason
-from worker.node.proxies import proxy
+from common.nearby import is_local_address
+from common.reasons import describe_request_error
+from worker.node.proxies import proxy_for_url
 
-REDIRECTS = (301, 302, 303, 307, 308)
+REDIRECT_STATUSES = (301, 302, 303, 307, 308)
 _TIMEOUT = ClientTimeout(total=None, sock_connect=30, sock_read=60)
-_HOPS = 10
+_MAX_REDIRECTS = 10
 
 
 @asynccontextmanager
-async def fetch(url: str, failed: str) -> AsyncIterator[ClientResponse]:
+async def fetch_url(url: str, failed: str) -> AsyncIterator[ClientResponse]:
     """The answer to a GET, to be read inside the block. Raises InvalidArgument, NotFound; `failed` begins that sentence."""
     try:
-        async with _answer(url) as response:
+        async with _follow_redirects(url) as response:
             if response.status != 200:
                 kind = NotFound if response.status == 404 else InvalidArgument
                 raise kind(f"{failed}: the server answered {response.status}")
             yield response
     except (ClientError, TimeoutError) as error:
-        raise InvalidArgument(f"{failed}: {reason(error)}") from None
+        raise InvalidArgument(f"{failed}: {describe_request_error(error)}") from None
 
 
 @asynccontextmanager
-async def _answer(url: str) -> AsyncIterator[ClientResponse]:
+async def _follow_redirects(url: str) -> AsyncIterator[ClientResponse]:
     """What comes after its redirects; each address is reached by its own proxy. Raises ClientError, TimeoutError.
 
     Only who gives the address may mean this machine's own servers: another machine's redirect does not lead to them.
     """
-    names, target = _Names(), URL(url)
-    async with ClientSession(timeout=_TIMEOUT, connector=TCPConnector(ssl=trust.system(), resolver=names)) as session:
-        outside = not await names.mean_this_machine(target)
-        for _ in range(_HOPS):
-            async with session.get(target, proxy=proxy(target), allow_redirects=False) as response:
+    names, target = _GuardedResolver(), URL(url)
+    async with ClientSession(
+        timeout=_TIMEOUT, connector=TCPConnector(ssl=trust.system_client_context(), resolver=names)
+    ) as session:
+        outside = not await names.resolves_to_local(target)
+        for _ in range(_MAX_REDIRECTS):
+            async with session.get(target, proxy=proxy_for_url(target), allow_redirects=False) as response:
                 place = response.headers.get("Location", "")
-                if response.status not in REDIRECTS or not place:
+                if response.status not in REDIRECT_STATUSES or not place:
                     yield response
                     return
                 target = response.url.join(URL(place))
             if outside:
-                _check(target.host or "")
-                names.checked = proxy(target) is None  # else the name that is looked up is the proxy's
-        raise ClientError(f"it redirects more than {_HOPS} times")
+                _reject_local_address(target.host or "")
+                names.checked = proxy_for_url(target) is None  # else the name that is looked up is the proxy's
+        raise ClientError(f"it redirects more than {_MAX_REDIRECTS} times")
 
 
-class _Names(ThreadedResolver):
+class _GuardedResolver(ThreadedResolver):
     """Looks names up; with `checked` none may be this machine's."""
 
     checked = False
@@ -67,20 +69,20 @@ class _Names(ThreadedResolver):
         found = await super().resolve(host, port, family)
         if self.checked:
             for one in found:
-                _check(one["host"])
+                _reject_local_address(one["host"])
         return found
 
-    async def mean_this_machine(self, target: URL) -> bool:
+    async def resolves_to_local(self, target: URL) -> bool:
         try:
             found = await self.resolve(target.host or "", target.port or 0, socket.AF_UNSPEC)
         except OSError:  # a proxy may know it
             return False
-        return any(is_own(one["host"]) for one in found)
+        return any(is_local_address(one["host"]) for one in found)
 
 
-def _check(host: str) -> None:
+def _reject_local_address(host: str) -> None:
     """Raises ClientError."""
-    if is_own(host):
+    if is_local_address(host):
         raise ClientError(
             f"it redirects to {host}, which is this machine's own: give that address itself if you mean it"
         )

@@ -11,53 +11,59 @@ from pathlib import Path
 
 from common import caller
 from common.errors import InvalidArgument, ShoalError
-from common.limits import READER_MEMORY
+from common.limits import MAX_COMPOSE_READER_MEMORY
 from common.model import Deployment
 from common.parse import parse_object
-from worker.images.jobs import child_environment, result
-from worker.node.locks import Locks
+from worker.images.jobs import child_environment, parse_job_result
+from worker.node.locks import KeyedLocks
 from worker.node.node import Engine
 
-NAME = "compose.yaml"
-_LIMIT = 60  # seconds for reading the file
-_turns = Locks()
+COMPOSE_FILE_NAME = "compose.yaml"
+_LOAD_TIMEOUT = 60  # seconds for reading the file
+_caller_locks = KeyedLocks()
 
 
-async def of_text(engine: Engine, stack: str, text: str) -> Deployment:
+async def load_compose_text(engine: Engine, stack: str, text: str) -> Deployment:
     """What a file with this text, and none beside it, describes. Raises InvalidArgument with all that is wrong."""
     async with engine.builder.workspace() as folder:
-        (folder / NAME).write_text(text, encoding="utf-8")
-        return await read(folder, NAME, stack)
+        (folder / COMPOSE_FILE_NAME).write_text(text, encoding="utf-8")
+        return await load_compose_file(folder, COMPOSE_FILE_NAME, stack)
 
 
-async def read(folder: Path, path: str, stack: str) -> Deployment:
+async def load_compose_file(folder: Path, path: str, stack: str) -> Deployment:
     """The project in the file at `path` below the folder, of which alone it can name others. Raises InvalidArgument.
 
     It takes a process with its memory: whoever asks for many waits for one after the other.
     """
-    async with _turns[caller.present().name or stack]:
-        return await _read(folder, path, stack)
+    async with _caller_locks[caller.current().name or stack]:
+        return await _load_in_child(folder, path, stack)
 
 
-async def _read(folder: Path, path: str, stack: str) -> Deployment:
-    job = {"parent": os.getpid(), "folder": str(folder), "path": path, "stack": stack, "memory": READER_MEMORY}
+async def _load_in_child(folder: Path, path: str, stack: str) -> Deployment:
+    job = {
+        "parent": os.getpid(),
+        "folder": str(folder),
+        "path": path,
+        "stack": stack,
+        "memory": MAX_COMPOSE_READER_MEMORY,
+    }
     process = await asyncio.create_subprocess_exec(
         sys.executable, "-m", "worker.projects.reading", json.dumps(job),
         stdin=DEVNULL, stdout=PIPE, env=child_environment(), cwd="/",
     )  # fmt: skip
     try:
-        async with asyncio.timeout(_LIMIT):
+        async with asyncio.timeout(_LOAD_TIMEOUT):
             answer, _ = await process.communicate()
     except TimeoutError:
-        raise InvalidArgument(f"reading {path} takes longer than {_LIMIT} seconds") from None
+        raise InvalidArgument(f"reading {path} takes longer than {_LOAD_TIMEOUT} seconds") from None
     finally:
         if process.returncode is None:
             process.kill()
             await process.wait()
     if (process.returncode or 0) < 0:  # msgspec does not outlive that its memory ends
         raise InvalidArgument(
-            f"reading {path} failed, probably because it takes more than {READER_MEMORY >> 20} MiB of memory"
+            f"reading {path} failed, probably because it takes more than {MAX_COMPOSE_READER_MEMORY >> 20} MiB of memory"
         )
     if process.returncode:
         raise ShoalError(f"the process that reads {path} has failed: see the daemon's log")
-    return parse_object(result(answer), Deployment)
+    return parse_object(parse_job_result(answer), Deployment)

@@ -23,87 +23,94 @@ import yaml
 
 import common.masking
 from common import textfiles
-from common.compose.faults import Fault
-from common.compose.project import translated
-from common.composefile.contents import contents
-from common.composefile.dotenv import read_variables
-from common.composefile.folders import relative_folder
-from common.composefile.load import Compose, load
-from common.composefile.normalize import active, as_before, normalized
+from common.compose.faults import ComposeError
+from common.compose.project import translate_project
+from common.composefile.contents import read_contents
+from common.composefile.dotenv import read_dotenv
+from common.composefile.folders import first_relative_source
+from common.composefile.load import Compose, load_compose
+from common.composefile.normalize import apply_profiles, legacy_services, normalize_project
 from common.errors import InvalidArgument
 from common.model import Deployment
 from worker.runtime.syscalls import die_with_parent
 
-_NOBODY = 65534
-_LATER = (csv, difflib, ipaddress, yaml, common.masking, textfiles)  # what functions import once they need it
-_ENCODINGS = ("utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be", "idna", "punycode")
+_UNPRIVILEGED_ID = 65534
+_PRELOADED_MODULES = (
+    csv,
+    difflib,
+    ipaddress,
+    yaml,
+    common.masking,
+    textfiles,
+)  # what functions import once they need it
+_PRELOADED_ENCODINGS = ("utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be", "idna", "punycode")
 
 
 def read_project(path: str, stack: str) -> Deployment:
     """What `shoal up` would send, without its images' digests. Raises InvalidArgument with each fault's place in the file."""
     beside = os.path.join(os.path.dirname(path), ".env")
-    env = read_variables(beside, {}) if os.path.isfile(beside) else {}
-    compose = load([path], {**env, "COMPOSE_PROJECT_NAME": stack}, as_project=True)
+    env = read_dotenv(beside, {}) if os.path.isfile(beside) else {}
+    compose = load_compose([path], {**env, "COMPOSE_PROJECT_NAME": stack}, as_project=True)
     try:
-        compose, inactive = active(compose, env.get("COMPOSE_PROFILES", ""))
+        compose, inactive = apply_profiles(compose, env.get("COMPOSE_PROFILES", ""))
         if not compose["services"]:
-            raise Fault(
+            raise ComposeError(
                 "services", "each has a profile, and COMPOSE_PROFILES in the .env beside the file names none of them"
             )
-        _refuse([fault for name in compose["services"] for fault in _elsewhere(name, compose)], compose)
-        sections, files = normalized(compose), contents(compose)
-    except Fault as fault:
-        _refuse([fault], compose)
+        _raise_errors([fault for name in compose["services"] for fault in _local_only_errors(name, compose)], compose)
+        sections, files = normalize_project(compose), read_contents(compose)
+    except ComposeError as fault:
+        _raise_errors([fault], compose)
         raise
     services, before = (
-        {name: _without(service, "profiles") for name, service in found.items()}
-        for found in (sections["services"], as_before(compose, sections))
+        {name: _without_key(service, "profiles") for name, service in found.items()}
+        for found in (sections["services"], legacy_services(compose, sections))
     )
     project = {section: dict(entries) for section, entries in sections.items()} | {"services": services}
-    _refuse(translated(stack, project).faults, compose)
+    _raise_errors(translate_project(stack, project).faults, compose)
     held = {f"{section}.{name}": data for section, found in files.items() for name, data in found.items()}
-    return Deployment(project=project, contents=held, before=before, inactive=inactive, notes=compose.notes)
+    return Deployment(project=project, contents=held, before=before, inactive=inactive, notes=compose.warnings)
 
 
-def _refuse(faults: Sequence[Fault], compose: Compose) -> None:
+def _raise_errors(faults: Sequence[ComposeError], compose: Compose) -> None:
     """Raises InvalidArgument where there are any."""
     if faults:
-        raise InvalidArgument("\n".join(map(compose.sentence, faults)))
+        raise InvalidArgument("\n".join(map(compose.format_error, faults)))
 
 
-def _elsewhere(name: str, compose: Compose) -> Iterator[Fault]:
+def _local_only_errors(name: str, compose: Compose) -> Iterator[ComposeError]:
     """What only a machine with the files can do."""
     if compose["services"][name].get("build"):
-        yield Fault(
+        yield ComposeError(
             f"services.{name}.build",
             "the cluster builds no images itself: `shoal up` does, or build and push the image elsewhere, and name it by image",
         )
-    if folder := relative_folder(name, compose):
-        yield Fault(
+    if folder := first_relative_source(name, compose):
+        yield ComposeError(
             f"services.{name}.volumes",
             f"{folder} is a folder beside the file, which no node has: use configs, or a volume",
         )
 
 
-def _without(service: dict[str, Any], key: str) -> dict[str, Any]:
+def _without_key(service: dict[str, Any], key: str) -> dict[str, Any]:
     return {name: value for name, value in service.items() if name != key}
 
 
 def _confine(folder: str) -> None:
     """From here on there is nothing but the folder. No module may be loaded any more, Python's or the C library's: it would be
     the repository's."""
-    for name in _ENCODINGS:
+    for name in _PRELOADED_ENCODINGS:
         codecs.lookup(name)
     sys.modules["pwd"] = None  # type: ignore[assignment]  # by which "~name" is looked up
     sys.meta_path.clear()
     os.chroot(folder)
     os.chdir("/")
     os.setgroups([])
-    os.setresgid(_NOBODY, _NOBODY, _NOBODY)
-    os.setresuid(_NOBODY, _NOBODY, _NOBODY)
+    os.setresgid(_UNPRIVILEGED_ID, _UNPRIVILEGED_ID, _UNPRIVILEGED_ID)
+    os.setresuid(_UNPRIVILEGED_ID, _UNPRIVILEGED_ID, _UNPRIVILEGED_ID)
 
 
-def _refusal(message: str) -> bytes:
+def _encode_error(message: str) -> bytes:
     return msgspec.json.encode({"error": InvalidArgument.code, "message": message})
 
 
@@ -118,9 +125,9 @@ def main() -> int:
     try:
         answer = b'{"ok":' + msgspec.json.encode(read_project(job["path"].lstrip("/"), job["stack"])) + b"}"
     except InvalidArgument as error:
-        answer = _refusal(error.message)
+        answer = _encode_error(error.message)
     except MemoryError:
-        answer = _refusal(
+        answer = _encode_error(
             f"reading {job['path']} takes more than {job['memory'] >> 20} MiB of memory: make the file smaller"
         )
     sys.stdout.buffer.write(answer)

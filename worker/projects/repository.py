@@ -11,45 +11,50 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from common.errors import InvalidArgument
-from common.gitsource import GitSource, bare_environment, needs_key
-from common.repository import Found, Wanted
-from worker.build.gitclone import fetch, tip, with_token
-from worker.distribution.credentials import CONFIG
+from common.gitsource import GitSource, isolated_git_environment, uses_ssh
+from common.repository import FetchProjectRequest, FetchProjectResponse
+from worker.build.gitclone import auth_token_env, fetch_repository, resolve_remote_commit
+from worker.distribution.credentials import CONFIG_HEADER
 from worker.node.node import Engine
-from worker.projects.file import read
-from worker.projects.images import completed
+from worker.projects.file import load_compose_file
+from worker.projects.images import pin_deployment_images
 
 
-async def find(engine: Engine, wanted: Wanted) -> Found:
+async def fetch_deployment(engine: Engine, wanted: FetchProjectRequest) -> FetchProjectResponse:
     """Raises InvalidArgument, Unsupported."""
     async with engine.builder.workspace() as folder:
-        found = await look(wanted, folder)
+        found = await fetch_project(wanted, folder)
     if found.deployment is None:
         return found
     return replace(
-        found, deployment=await completed(engine, found.deployment, {CONFIG: wanted.accounts}, wanted.cluster)
+        found,
+        deployment=await pin_deployment_images(
+            engine, found.deployment, {CONFIG_HEADER: wanted.accounts}, wanted.cluster
+        ),
     )
 
 
-async def look(wanted: Wanted, folder: Path) -> Found:
+async def fetch_project(wanted: FetchProjectRequest, folder: Path) -> FetchProjectResponse:
     """The same without the images' digests. `folder` is an empty one."""
     follow = wanted.follow
     source = GitSource(follow.url, f"refs/heads/{follow.branch}" if follow.branch else "", submodules=False)
     hosts = folder / "hosts"
     hosts.write_text(wanted.hosts)
-    with _opened(source, wanted.key, hosts) as environment:
-        if (commit := await tip(source, folder, environment)) == wanted.known:
-            return Found(commit=commit, hosts=hosts.read_text())
-        place = await fetch(source, folder, environment)
+    with _git_environment(source, wanted.key, hosts) as environment:
+        if (commit := await resolve_remote_commit(source, folder, environment)) == wanted.known:
+            return FetchProjectResponse(commit=commit, hosts=hosts.read_text())
+        place = await fetch_repository(source, folder, environment)
     commit = (place / ".git" / "HEAD").read_text().strip()  # there may be a newer one by now
-    return Found(commit=commit, deployment=await read(place, follow.path, wanted.stack), hosts=hosts.read_text())
+    return FetchProjectResponse(
+        commit=commit, deployment=await load_compose_file(place, follow.path, wanted.stack), hosts=hosts.read_text()
+    )
 
 
 @contextmanager
-def _opened(source: GitSource, key: bytes, hosts: Path) -> Iterator[Mapping[str, str]]:
+def _git_environment(source: GitSource, key: bytes, hosts: Path) -> Iterator[Mapping[str, str]]:
     """The environment in which git may fetch the source. An SSH key is a file in memory, without a name."""
-    if not needs_key(source):
-        yield bare_environment() | (with_token(source, key) if key else {})
+    if not uses_ssh(source):
+        yield isolated_git_environment() | (auth_token_env(source, key) if key else {})
         return
     if not key:
         raise InvalidArgument(f"{source.url} needs an SSH key: keep one in a secret of the cluster, and name that")
@@ -62,7 +67,7 @@ def _opened(source: GitSource, key: bytes, hosts: Path) -> Iterator[Mapping[str,
             *("StrictHostKeyChecking=accept-new", f"UserKnownHostsFile={hosts}", "LogLevel=ERROR"),
         )
         ssh = shlex.join(["ssh", "-F", "/dev/null", *(word for option in options for word in ("-o", option))])
-        yield bare_environment() | {"GIT_SSH_COMMAND": ssh, "GIT_ALLOW_PROTOCOL": "ssh"}
+        yield isolated_git_environment() | {"GIT_SSH_COMMAND": ssh, "GIT_ALLOW_PROTOCOL": "ssh"}
     except InvalidArgument as error:
         if "Host key verification failed" not in error.message:
             raise

@@ -23,88 +23,92 @@ from common.caller import ADMIN, DEPLOY, VIEW, Caller
 from common.errors import Unauthorized, Unavailable
 from common.textfiles import read_text, settings_lines
 from common.users import is_token
-from worker.membership.users import Pass, Users
-from worker.registry.refusals import Refused
+from worker.membership.users import AuthenticatedUser, UserAuthenticator
+from worker.registry.refusals import RegistryError
 
-ASKER: web.RequestKey[Caller] = web.RequestKey("asker", Caller)
-_REMEMBERED = 300.0  # seconds for which a password that was right is not computed again: that takes its time by design
-_SCRATCH = 1 << 15  # bytes of libcrypt's struct crypt_data
-_NOBODY = "$2y$05$abcdefghijklmnopqrstuuJ1qOv1m7c1v0rJm8mVYtGm0wR0m0m0m"  # computed where there is no such account
+CALLER_KEY: web.RequestKey[Caller] = web.RequestKey("asker", Caller)
+_AUTH_CACHE_TTL = (
+    300.0  # seconds for which a password that was right is not computed again: that takes its time by design
+)
+_CRYPT_DATA_SIZE = 1 << 15  # bytes of libcrypt's struct crypt_data
+_UNKNOWN_USER_HASH = (
+    "$2y$05$abcdefghijklmnopqrstuuJ1qOv1m7c1v0rJm8mVYtGm0wR0m0m0m"  # computed where there is no such account
+)
 
 
-class Accounts:
+class RegistryAuthenticator:
     """The file is read again when it changes; "" for none."""
 
-    def __init__(self, file: str, users: Users | None = None) -> None:
+    def __init__(self, file: str, users: UserAuthenticator | None = None) -> None:
         self._file = Path(file) if file else None
         self._users = users
-        self._read = 0.0
+        self._loaded_mtime = 0.0
         self._hashes: dict[str, str] = {}
-        self._known: dict[bytes, float] = {}  # digest of an account's header → until when it is taken
+        self._auth_cache: dict[bytes, float] = {}  # digest of an account's header → until when it is taken
         self._salt = os.urandom(16)
 
     @web.middleware
-    async def check(self, request: web.Request, handler: http.Handler) -> web.StreamResponse:
+    async def authenticate(self, request: web.Request, handler: http.Handler) -> web.StreamResponse:
         """Raises Refused for who has no account, Unavailable."""
         given = request.headers.get("Authorization", "")
-        name, password = _account(given) or ("", "")
+        name, password = _parse_basic_auth(given) or ("", "")
         if self._users is not None and is_token(password):
             return await self._serve_user(self._users, name, password, request, handler)
-        if not await self._is_good(given):
-            raise _unknown("an account of this registry is needed here: docker login")
-        request[ASKER] = Caller(name, address=request.remote or "")
+        if not await self._is_valid_header(given):
+            raise _unauthorized_error("an account of this registry is needed here: docker login")
+        request[CALLER_KEY] = Caller(name, address=request.remote or "")
         return await handler(request)
 
     async def _serve_user(
-        self, users: Users, name: str, token: str, request: web.Request, handler: http.Handler
+        self, users: UserAuthenticator, name: str, token: str, request: web.Request, handler: http.Handler
     ) -> web.StreamResponse:
         try:
-            shown = await member(users, name, token)
+            shown = await authenticate_user(users, name, token)
         except Unauthorized as error:
-            raise _unknown(error.message) from None
+            raise _unauthorized_error(error.message) from None
         asker = Caller(name, shown.user.role, shown.user.stacks, request.remote or "")
-        check_repository(asker, request)
-        request[ASKER] = asker
-        with users.listed(shown, request.transport):
+        check_repository_access(asker, request)
+        request[CALLER_KEY] = asker
+        with users.track_connection(shown, request.transport):
             return await handler(request)
 
-    async def _is_good(self, header: str) -> bool:
-        self._look()
+    async def _is_valid_header(self, header: str) -> bool:
+        self._reload_if_changed()
         key = hashlib.blake2b(header.encode(), key=self._salt).digest()
-        if self._known.get(key, 0.0) > time.monotonic():
+        if self._auth_cache.get(key, 0.0) > time.monotonic():
             return True
-        account = _account(header)
+        account = _parse_basic_auth(header)
         if account is None:
             return False
         name, password = account
-        kept = self._hashes.get(name, _NOBODY)
+        kept = self._hashes.get(name, _UNKNOWN_USER_HASH)
         if not hmac.compare_digest(await asyncio.to_thread(crypt, password, kept), kept) or name not in self._hashes:
             return False
-        self._known = {k: until for k, until in self._known.items() if until > time.monotonic()}
-        self._known[key] = time.monotonic() + _REMEMBERED
+        self._auth_cache = {k: until for k, until in self._auth_cache.items() if until > time.monotonic()}
+        self._auth_cache[key] = time.monotonic() + _AUTH_CACHE_TTL
         return True
 
-    def _look(self) -> None:
+    def _reload_if_changed(self) -> None:
         if self._file is None:
             return
         try:
             changed = self._file.stat().st_mtime
-            if changed != self._read:
+            if changed != self._loaded_mtime:
                 lines = (line.strip().partition(":") for _, line in settings_lines(read_text(self._file)))
                 self._hashes = {name: kept for name, colon, kept in lines if colon}
-                self._read, self._known = changed, {}
+                self._loaded_mtime, self._auth_cache = changed, {}
         except OSError as error:
             raise Unavailable(f"the registry's accounts in {self._file} cannot be read: {error.strerror}") from None
         except ValueError as error:
             raise Unavailable(f"the registry's accounts in {self._file} cannot be read: {error}") from None
 
 
-def _unknown(sentence: str) -> Refused:
+def _unauthorized_error(sentence: str) -> RegistryError:
     challenge = {"WWW-Authenticate": 'Basic realm="registry", charset="UTF-8"'}
-    return Refused("UNAUTHORIZED", sentence, headers=challenge)
+    return RegistryError("UNAUTHORIZED", sentence, headers=challenge)
 
 
-def _account(header: str) -> tuple[str, str] | None:
+def _parse_basic_auth(header: str) -> tuple[str, str] | None:
     kind, _, text = header.partition(" ")
     try:
         name, colon, password = base64.b64decode(text, validate=True).decode().partition(":")
@@ -117,7 +121,7 @@ def crypt(password: str, kept: str) -> str:
     """crypt(3) with the salt and the method of a kept hash; what equals no hash where that is none. Blocks for a while."""
     if not kept.startswith("$"):
         return "*"  # the oldest method takes any text for a salt
-    scratch = ctypes.create_string_buffer(_SCRATCH)
+    scratch = ctypes.create_string_buffer(_CRYPT_DATA_SIZE)
     found = _libcrypt().crypt_r(password.encode(), kept.encode(), scratch)
     return found.decode() if found and not found.startswith(b"*") else "*"
 
@@ -130,29 +134,29 @@ def _libcrypt() -> ctypes.CDLL:
     return library
 
 
-async def member(users: Users, name: str, token: str) -> Pass:
+async def authenticate_user(users: UserAuthenticator, name: str, token: str) -> AuthenticatedUser:
     """Raises Unauthorized, Unavailable."""
-    shown = await users.by_token(token)
+    shown = await users.authenticate_token(token)
     if shown.user.name != name:
         raise Unauthorized(f"this token is not that of user {name}")
     return shown
 
 
-def check_repository(asker: Caller, request: web.Request) -> None:
+def check_repository_access(asker: Caller, request: web.Request) -> None:
     """Raises Refused. Whose a repository is that two stacks could call theirs, managers say (manager/state/seen.py)."""
     repository = request.match_info.get("name", "")
     if asker.role == ADMIN or (asker.role == VIEW and request.method in ("GET", "HEAD")):
         return
-    if asker.role == DEPLOY and (not repository or is_named_by(repository, asker.stacks)):
+    if asker.role == DEPLOY and (not repository or belongs_to_stacks(repository, asker.stacks)):
         return
     rights = {
         DEPLOY: f"its stacks' repositories only: STACK, STACK/NAME and STACK-NAME of {', '.join(asker.stacks)}",
         VIEW: "pulling only",
     }
     may = rights.get(asker.role, "nothing in the registry")
-    raise Refused("DENIED", f"user {asker.name} has the role {asker.role}, which is for {may}")
+    raise RegistryError("DENIED", f"user {asker.name} has the role {asker.role}, which is for {may}")
 
 
-def is_named_by(repository: str, stacks: Collection[str]) -> bool:
+def belongs_to_stacks(repository: str, stacks: Collection[str]) -> bool:
     first = repository.partition("/")[0]
     return any(first == name or first.startswith((f"{name}-", f"{name}_")) for name in map(str.lower, stacks))

@@ -6,17 +6,17 @@ from aiohttp import web
 
 from common.registry import Blob
 from worker.registry import names
-from worker.registry.caches import Caches
-from worker.registry.content import Content
-from worker.registry.directory import Directory
-from worker.registry.refusals import Refused, unknown
-from worker.registry.sending import send_arriving, send_file
+from worker.registry.caches import PullThroughCache
+from worker.registry.content import RegistryContent
+from worker.registry.directory import RegistryMetadata
+from worker.registry.refusals import RegistryError, missing_content_error
+from worker.registry.sending import send_download, send_file
 
-_SMALL = 1 << 20  # bytes of a blob that is sent only when all of it is here
+_STREAMING_THRESHOLD = 1 << 20  # bytes of a blob that is sent only when all of it is here
 
 
-class Blobs:
-    def __init__(self, directory: Directory, content: Content, caches: Caches) -> None:
+class BlobEndpoints:
+    def __init__(self, directory: RegistryMetadata, content: RegistryContent, caches: PullThroughCache) -> None:
         self._directory = directory
         self._content = content
         self._caches = caches
@@ -27,42 +27,42 @@ class Blobs:
 
     async def get(self, request: web.Request) -> web.StreamResponse:
         """HEAD too."""
-        repository, digest = _named(request)
+        repository, digest = _repository_and_digest(request)
         blob = await self._find(repository, digest)
         headers = {"Content-Type": "application/octet-stream", "Docker-Content-Digest": digest}
-        if request.method == "HEAD" and blob.stored not in self._content:
-            return _head(blob, headers)
+        if request.method == "HEAD" and blob.content_digest not in self._content:
+            return _head_response(blob, headers)
         cached = self._caches.find(repository)
-        upstream = self._caches.blob(cached) if cached else None
-        if blob.size > _SMALL and blob.stored not in self._content:
-            async with self._content.arriving(blob.stored, blob.size, upstream) as arrival:
-                return await send_arriving(request, arrival, blob.size, digest, headers)
-        async with self._content.here(blob.stored, blob.size, upstream) as path:
+        upstream = self._caches.blob_upstream(cached) if cached else None
+        if blob.size > _STREAMING_THRESHOLD and blob.content_digest not in self._content:
+            async with self._content.stream_download(blob.content_digest, blob.size, upstream) as arrival:
+                return await send_download(request, arrival, blob.size, digest, headers)
+        async with self._content.local_file(blob.content_digest, blob.size, upstream) as path:
             return await send_file(request, path, digest, headers)
 
     async def _find(self, repository: str, digest: str) -> Blob:
-        found = await self._directory.blob(repository, digest)
+        found = await self._directory.find_blob(repository, digest)
         if found.blob is None:
-            raise unknown("blob", repository, digest, known=found.known)
+            raise missing_content_error("blob", repository, digest, known=found.known)
         return found.blob
 
     async def remove(self, request: web.Request) -> web.Response:
-        repository, digest = _named(request)
+        repository, digest = _repository_and_digest(request)
         told = await self._directory.delete(repository, digest, blob=True)
         if told.users:
-            raise Refused(
+            raise RegistryError(
                 "UNSUPPORTED",
                 f"{digest} is part of manifests in {repository}, remove these first: {', '.join(told.users[:5])}",
             )
         if not told.done:
-            raise unknown("blob", repository, digest, known=told.known)
+            raise missing_content_error("blob", repository, digest, known=told.known)
         return web.Response(status=202)
 
 
-def _named(request: web.Request) -> tuple[str, str]:
-    return names.asked(request), names.digest(request.match_info["digest"])
+def _repository_and_digest(request: web.Request) -> tuple[str, str]:
+    return names.requested_repository(request), names.validate_digest(request.match_info["digest"])
 
 
-def _head(blob: Blob, headers: dict[str, str]) -> web.Response:
+def _head_response(blob: Blob, headers: dict[str, str]) -> web.Response:
     told = {"ETag": f'"{blob.digest}"', "Accept-Ranges": "bytes", "Content-Length": str(blob.size)}
     return web.Response(headers={**headers, **told})

@@ -19,67 +19,67 @@ from common.errors import NotFound, ShoalError, Unavailable
 from common.reference import DEFAULT_DOMAIN, Reference
 from common.registry import Manifest, PutManifest
 from common.settings import Settings
-from worker.distribution.credentials import NOBODY, Credentials
-from worker.distribution.endpoints import Endpoint, endpoints, is_insecure
-from worker.distribution.repository import Attempts, Found, Repository, open_repository
-from worker.distribution.transport import FAILURES, Transport
-from worker.node.locks import Locks
-from worker.node.refusal import Refusal
+from worker.distribution.credentials import ANONYMOUS, Credentials
+from worker.distribution.endpoints import RegistryEndpoint, is_insecure, registry_endpoints
+from worker.distribution.repository import FetchedManifest, RepositoryClient, RetryState, open_repository
+from worker.distribution.transport import NETWORK_ERRORS, RegistryTransport
+from worker.node.locks import KeyedLocks
+from worker.node.refusal import RegistryError
 from worker.registry import manifest, names
-from worker.registry.content import Content, Holders
-from worker.registry.directory import Directory
-from worker.sharing.body import Body
-from worker.sharing.part import Stream
+from worker.registry.content import RegistryContent, ReplicaUpstream
+from worker.registry.directory import RegistryMetadata
+from worker.sharing.body import BatchedBodyReader
+from worker.sharing.part import BlobStream
 
-FRESH = 60.0  # seconds for which a tag is not asked for again
-AWAY = (Unavailable, *FAILURES)
+TAG_TTL = 60.0  # seconds for which a tag is not asked for again
+UNREACHABLE_ERRORS = (Unavailable, *NETWORK_ERRORS)
 
 log = structlog.get_logger()
 
 
-class Upstream(NamedTuple):
+class CachedRegistry(NamedTuple):
     """A registry that is cached. Without `endpoint` it is where its name says."""
 
     name: str
-    endpoint: Endpoint | None = None
-    credentials: Credentials = NOBODY
+    endpoint: RegistryEndpoint | None = None
+    credentials: Credentials = ANONYMOUS
 
     @classmethod
-    def parse(cls, text: str, insecure: Sequence[str]) -> Upstream:
+    def parse(cls, text: str, insecure: Sequence[str]) -> CachedRegistry:
         """NAME, or NAME=URL, with an account in the URL where one is needed."""
         name, _, url = text.partition("=")
         if not url:
             return cls(name)
         parsed = URL(url)
-        account = Credentials(username=parsed.user or "", password=parsed.password or "") if parsed.user else NOBODY
+        account = Credentials(username=parsed.user or "", password=parsed.password or "") if parsed.user else ANONYMOUS
         bare = str(parsed.with_user(None)).rstrip("/")
-        endpoint = Endpoint(bare, True)
-        return cls(name, Endpoint(bare, not is_insecure(endpoint.host, insecure)), account)
+        endpoint = RegistryEndpoint(bare, True)
+        return cls(name, RegistryEndpoint(bare, not is_insecure(endpoint.host, insecure)), account)
 
 
-class Cached(NamedTuple):
+class CachedRepository(NamedTuple):
     """A repository of the own registry, and the one that it stands for."""
 
     repository: str
-    upstream: Upstream
+    upstream: CachedRegistry
     reference: Reference
 
 
-class Caches:
+class PullThroughCache:
     """`run()` keeps what was fetched, until cancelled."""
 
-    def __init__(self, settings: Settings, directory: Directory, content: Content) -> None:
+    def __init__(self, settings: Settings, directory: RegistryMetadata, content: RegistryContent) -> None:
         self._settings = settings
         self._upstreams = {
-            u.name: u for u in (Upstream.parse(t, settings.insecure_registries) for t in settings.registry_caches)
+            u.name: u for u in (CachedRegistry.parse(t, settings.insecure_registries) for t in settings.registry_caches)
         }
-        self._transport = Transport(settings, named=True)
+        self._transport = RegistryTransport(settings, named=True)
         self._directory = directory
         self._content = content
-        self._locks = Locks()
-        self._fetched: asyncio.Queue[tuple[str, str]] = asyncio.Queue()
+        self._locks = KeyedLocks()
+        self._fetched_queue: asyncio.Queue[tuple[str, str]] = asyncio.Queue()
 
-    def find(self, repository: str) -> Cached | None:
+    def find(self, repository: str) -> CachedRepository | None:
         """None for a repository of the cluster's own."""
         first, slash, path = repository.partition("/")
         upstream = self._upstreams.get(first) if slash else None
@@ -87,25 +87,25 @@ class Caches:
             return None
         if first == DEFAULT_DOMAIN and "/" not in path:
             path = f"library/{path}"
-        return Cached(repository, upstream, Reference(first, path))
+        return CachedRepository(repository, upstream, Reference(first, path))
 
     # -- manifests
 
-    async def manifest(self, cached: Cached, reference: str, known: Manifest | None) -> Manifest | None:
+    async def get_manifest(self, cached: CachedRepository, reference: str, known: Manifest | None) -> Manifest | None:
         """What the upstream has, or had when it was last asked; None where it has nothing. Raises Unavailable."""
-        if known is not None and (names.is_digest(reference) or _age(known) < FRESH):
+        if known is not None and (names.is_digest(reference) or _age(known) < TAG_TTL):
             return known
         async with self._locks[f"{cached.repository} {reference}"]:
-            known = (await self._directory.manifest(cached.repository, reference)).manifest
-            if known is not None and _age(known) < FRESH:
+            known = (await self._directory.find_manifest(cached.repository, reference)).manifest
+            if known is not None and _age(known) < TAG_TTL:
                 return known
             try:
-                return await self._ask(cached, reference, known)
-            except Refusal as refusal:
+                return await self._refresh_manifest(cached, reference, known)
+            except RegistryError as refusal:
                 if refusal.status in (401, 403, 404):
                     return None
                 reason = refusal.text
-            except AWAY as error:
+            except UNREACHABLE_ERRORS as error:
                 reason = str(error) or type(error).__name__
         if known is None:
             raise Unavailable(
@@ -114,17 +114,17 @@ class Caches:
         log.info("a cached registry does not answer", registry=cached.upstream.name, reason=reason)
         return known
 
-    async def _ask(self, cached: Cached, reference: str, known: Manifest | None) -> Manifest:
-        async with self._open(cached) as repository:
-            if known is not None and await repository.manifest_digest(reference) == known.digest:
-                data = await self._content.read(known.stored, known.size)
-                found = Found(data, known.media_type, known.digest)
+    async def _refresh_manifest(self, cached: CachedRepository, reference: str, known: Manifest | None) -> Manifest:
+        async with self._open_upstream(cached) as repository:
+            if known is not None and await repository.resolve_digest(reference) == known.digest:
+                data = await self._content.read(known.content_digest, known.size)
+                found = FetchedManifest(data, known.media_type, known.digest)
             else:
-                found = await repository.manifest(reference)
-        return await self._put(cached, reference, found)
+                found = await repository.fetch_manifest(reference)
+        return await self._store_manifest(cached, reference, found)
 
-    async def _put(self, cached: Cached, reference: str, found: Found) -> Manifest:
-        named = manifest.read(found.data, found.media_type)
+    async def _store_manifest(self, cached: CachedRepository, reference: str, found: FetchedManifest) -> Manifest:
+        named = manifest.parse_manifest_info(found.data, found.media_type)
         kept = Manifest(
             digest=found.digest,
             size=len(found.data),
@@ -138,7 +138,7 @@ class Caches:
                 repository=cached.repository,
                 tags=[] if names.is_digest(reference) else [reference],
                 manifest=kept,
-                blobs=[blob for blob in named.blobs if names.is_stored(blob.digest)],
+                blobs=[blob for blob in named.blobs if names.is_sha256(blob.digest)],
                 children=named.children,
                 subject=named.subject,
                 lacking=True,
@@ -148,79 +148,79 @@ class Caches:
 
     # -- blobs
 
-    def blob(self, cached: Cached) -> CachedBlob:
+    def blob_upstream(self, cached: CachedRepository) -> CacheUpstream:
         """Where one blob of the repository comes from."""
-        return CachedBlob(self, cached, self._content.holders())
+        return CacheUpstream(self, cached, self._content.replica_upstream())
 
-    def fetched(self, cached: Cached, digest: str) -> None:
+    def record_fetched(self, cached: CachedRepository, digest: str) -> None:
         """The upstream gave all of it: it is to stay."""
-        self._fetched.put_nowait((cached.repository, digest))
+        self._fetched_queue.put_nowait((cached.repository, digest))
 
     async def run(self) -> None:
         while True:
-            repository, digest = await self._fetched.get()
+            repository, digest = await self._fetched_queue.get()
             try:
-                await self._keep(repository, digest)
+                await self._retain_blob(repository, digest)
             except (ShoalError, OSError) as error:
                 log.warning("a blob of another registry is not kept", digest=digest, reason=str(error))
 
-    async def _keep(self, repository: str, digest: str) -> None:
-        await self._content.peers.settled(digest)
-        found = (await self._directory.blob(repository, digest)).blob
+    async def _retain_blob(self, repository: str, digest: str) -> None:
+        await self._content.peers.wait_for_download(digest)
+        found = (await self._directory.find_blob(repository, digest)).blob
         if found is not None and digest in self._content:
-            await self._content.keep(digest, found.size)
+            await self._content.retain(digest, found.size)
             await self._directory.put_blob(repository, found)
 
     @asynccontextmanager
-    async def _open(self, cached: Cached) -> AsyncIterator[Repository]:
+    async def _open_upstream(self, cached: CachedRepository) -> AsyncIterator[RepositoryClient]:
         upstream, reference = cached.upstream, cached.reference
-        places = [upstream.endpoint] if upstream.endpoint else endpoints(reference.domain, self._settings)
+        places = [upstream.endpoint] if upstream.endpoint else registry_endpoints(reference.domain, self._settings)
         async with open_repository(self._transport, reference, upstream.credentials, places=places) as repository:
             yield repository
 
     @asynccontextmanager
-    async def stream(self, cached: Cached, digest: str, offset: int) -> AsyncIterator[Stream]:
+    async def stream_blob(self, cached: CachedRepository, digest: str, offset: int) -> AsyncIterator[BlobStream]:
         """A blob of the upstream from `offset` on."""
         headers = {"Range": f"bytes={offset}-"} if offset else {}
         async with (
-            self._open(cached) as repository,
-            await repository.send("GET", f"{repository.base}/blobs/{digest}", headers=headers) as answer,
+            self._open_upstream(cached) as repository,
+            await repository.send("GET", f"{repository.base_url}/blobs/{digest}", headers=headers) as answer,
         ):
-            yield Stream(offset if answer.status == 206 else 0, Body(answer))
-        self.fetched(cached, digest)
+            yield BlobStream(offset if answer.status == 206 else 0, BatchedBodyReader(answer))
+        self.record_fetched(cached, digest)
 
 
-class CachedBlob:
+class CacheUpstream:
     """An Upstream (worker/sharing/supply.py) of one blob: nodes that keep it, else the registry that is cached."""
 
-    def __init__(self, caches: Caches, cached: Cached, holders: Holders) -> None:
+    def __init__(self, caches: PullThroughCache, cached: CachedRepository, holders: ReplicaUpstream) -> None:
         self._caches = caches
         self._cached = cached
         self._holders = holders
-        self._attempts = Attempts(cached.upstream.name)
-        self._kept = True
+        self._attempts = RetryState(cached.upstream.name)
+        self._use_replicas = True
 
     @asynccontextmanager
-    async def open(self, digest: str, offset: int) -> AsyncIterator[Stream]:
-        if self._kept:
+    async def open(self, digest: str, offset: int) -> AsyncIterator[BlobStream]:
+        if self._use_replicas:
             async with self._holders.open(digest, offset) as stream:
                 yield stream
         else:
-            async with self._caches.stream(self._cached, digest, offset) as stream:
+            async with self._caches.stream_blob(self._cached, digest, offset) as stream:
                 yield stream
 
-    async def failed(self, error: Exception, *, progressed: bool) -> None:
-        if self._kept:
+    async def handle_failure(self, error: Exception, *, progressed: bool) -> None:
+        if self._use_replicas:
             try:
-                await self._holders.failed(error, progressed=progressed)
+                await self._holders.handle_failure(error, progressed=progressed)
             except NotFound:
-                self._kept = False
+                self._use_replicas = False
             return
         if progressed:
-            self._attempts.progressed()
-        await self._attempts.failed(error)
+            self._attempts.record_progress()
+        await self._attempts.wait_or_raise(error)
 
 
 def _age(known: Manifest) -> float:
     """Seconds since it was last put."""
-    return (datetime.now(UTC) - known.at).total_seconds() if known.at else FRESH
+    return (datetime.now(UTC) - known.at).total_seconds() if known.at else TAG_TTL

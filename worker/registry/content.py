@@ -9,138 +9,145 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from common.errors import NotFound, Unavailable
-from worker.images.parts import Parts
-from worker.registry.base import Peers
-from worker.registry.directory import Directory
-from worker.registry.holdings import Holdings
-from worker.sharing.part import CHUNK, Part, Stream
-from worker.sharing.supply import Upstream, Want
+from worker.images.parts import ImageComponents
+from worker.registry.base import PeerBlobs
+from worker.registry.directory import RegistryMetadata
+from worker.registry.holdings import RetainedBlobs
+from worker.sharing.part import SEND_CHUNK_SIZE, BlobStream, PartialBlob
+from worker.sharing.supply import BlobRequest, Upstream
 
-ROUNDS = 4  # in which each node that keeps a blob is tried once
-PAUSE = 0.3  # seconds between them
-LOOK = 0.01  # seconds between looks whether a blob has begun to come
+MAX_RETRY_ROUNDS = 4  # in which each node that keeps a blob is tried once
+RETRY_DELAY = 0.3  # seconds between them
+DOWNLOAD_POLL_INTERVAL = 0.01  # seconds between looks whether a blob has begun to come
 
 
-class Content:
-    def __init__(self, parts: Parts, holdings: Holdings, peers: Peers, directory: Directory) -> None:
-        self._parts = parts
-        self._holdings = holdings
+class RegistryContent:
+    def __init__(
+        self, parts: ImageComponents, holdings: RetainedBlobs, peers: PeerBlobs, directory: RegistryMetadata
+    ) -> None:
+        self._components = parts
+        self._retained = holdings
         self.peers = peers
         self._directory = directory
 
     def __contains__(self, digest: str) -> bool:
-        return digest in self._parts.blobs
+        return digest in self._components.blobs
 
     async def adopt(self, file: Path, digest: str) -> None:
         """Take in a file whose content was verified. Raises NoSpace."""
-        await asyncio.to_thread(self._holdings.add, digest)
+        await asyncio.to_thread(self._retained.add, digest)
         if digest not in self:
-            with self._parts.pins.hold() as hold:
-                await self._parts.blobs.adopt(hold, file, digest)
-        self.peers.tell()
+            with self._components.pins.pin_scope() as hold:
+                await self._components.blobs.adopt(hold, file, digest)
+        self.peers.announce_blobs()
 
     async def put(self, digest: str, data: bytes) -> None:
         """A manifest's bytes, which are those that the digest names. Raises NoSpace."""
-        await asyncio.to_thread(self._holdings.add, digest)
-        with self._parts.pins.hold() as hold:
-            await self._parts.blobs.put(hold, data)
-        self.peers.tell()
+        await asyncio.to_thread(self._retained.add, digest)
+        with self._components.pins.pin_scope() as hold:
+            await self._components.blobs.put(hold, data)
+        self.peers.announce_blobs()
 
     async def read(self, digest: str, size: int, upstream: Upstream | None = None) -> bytes:
         """All of a manifest. Raises Unavailable where nobody who has it can be reached."""
-        async with self.here(digest, size, upstream) as path:
+        async with self.local_file(digest, size, upstream) as path:
             return await asyncio.to_thread(path.read_bytes)
 
     @asynccontextmanager
-    async def arriving(self, digest: str, size: int, upstream: Upstream | None = None) -> AsyncIterator[Arrival]:
+    async def stream_download(
+        self, digest: str, size: int, upstream: Upstream | None = None
+    ) -> AsyncIterator[DownloadReader]:
         """The blob while it is fetched. Leaving the context before its end gives that up."""
         fetching = asyncio.ensure_future(self._fetch(digest, size, upstream))
         try:
-            yield Arrival(digest, self.peers, fetching)
+            yield DownloadReader(digest, self.peers, fetching)
         finally:
             fetching.cancel()
             await asyncio.wait([fetching])
 
     async def _fetch(self, digest: str, size: int, upstream: Upstream | None) -> Path:
-        async with self.here(digest, size, upstream) as path:
+        async with self.local_file(digest, size, upstream) as path:
             return path
 
     @asynccontextmanager
-    async def here(self, digest: str, size: int, upstream: Upstream | None = None) -> AsyncIterator[Path]:
+    async def local_file(self, digest: str, size: int, upstream: Upstream | None = None) -> AsyncIterator[Path]:
         """The blob's file, which stays while the context is open. Raises Unavailable."""
-        with self._parts.pins.hold() as hold:
+        with self._components.pins.pin_scope() as hold:
             hold.add(digest)
             if digest not in self:
                 try:
-                    await self.peers.bring(
-                        hold, Want(digest, proved=True, public=True, cached=True), size, upstream or self.holders()
+                    await self.peers.ensure_blob(
+                        hold,
+                        BlobRequest(digest, proved=True, public=True, cached=True),
+                        size,
+                        upstream or self.replica_upstream(),
                     )
                 except NotFound as error:
                     raise Unavailable(f"{error.message}: no node that has it can be reached, try again later") from None
-            yield self._parts.blobs.path(digest)
+            yield self._components.blobs.path(digest)
 
-    def holders(self) -> Holders:
+    def replica_upstream(self) -> ReplicaUpstream:
         """Whoever keeps some blob, as its upstream."""
-        return Holders(self._directory, self.peers)
+        return ReplicaUpstream(self._directory, self.peers)
 
-    async def keep(self, digest: str, size: int) -> None:
+    async def retain(self, digest: str, size: int) -> None:
         """Have it here, and go on having it. Raises Unavailable."""
-        async with self.here(digest, size):
-            await asyncio.to_thread(self._holdings.add, digest)
+        async with self.local_file(digest, size):
+            await asyncio.to_thread(self._retained.add, digest)
 
 
-class Holders:
+class ReplicaUpstream:
     """Nodes that keep a blob of the registry, as its Upstream (worker/sharing/supply.py) of last resort: the managers have them in the
     store, which forgets nothing, while who holds what by chance (worker/sharing) is known from memory only."""
 
-    def __init__(self, directory: Directory, peers: Peers) -> None:
+    def __init__(self, directory: RegistryMetadata, peers: PeerBlobs) -> None:
         self._directory = directory
         self._peers = peers
-        self._failed: set[str] = set()
-        self._tried = ""
+        self._failed_nodes: set[str] = set()
+        self._current_node = ""
         self._rounds = 0
 
     @asynccontextmanager
-    async def open(self, digest: str, offset: int) -> AsyncIterator[Stream]:
-        sources = await self._directory.sources(digest)
-        source = next((source for source in sources if source.node_id not in self._failed), None)
-        self._tried = source.node_id if source is not None else ""
+    async def open(self, digest: str, offset: int) -> AsyncIterator[BlobStream]:
+        sources = await self._directory.find_sources(digest)
+        source = next((source for source in sources if source.node_id not in self._failed_nodes), None)
+        self._current_node = source.node_id if source is not None else ""
         if source is None:
             raise NotFound(f"no node that keeps {digest} can be reached")
         async with self._peers.open(source, digest, offset) as stream:
             yield stream
 
-    async def failed(self, error: Exception, *, progressed: bool) -> None:
+    async def handle_failure(self, error: Exception, *, progressed: bool) -> None:
         if progressed:
             self._rounds = 0
-        if self._tried:
-            self._failed.add(self._tried)
+        if self._current_node:
+            self._failed_nodes.add(self._current_node)
             return
         self._rounds += 1
-        if not self._failed or self._rounds >= ROUNDS:
+        if not self._failed_nodes or self._rounds >= MAX_RETRY_ROUNDS:
             raise error
-        self._failed.clear()
-        await asyncio.sleep(PAUSE)
+        self._failed_nodes.clear()
+        await asyncio.sleep(RETRY_DELAY)
 
 
-class Arrival:
+class DownloadReader:
     """A blob that is fetched for a client who gets it while it comes in. It is verified at its end: the last piece waits for that.
 
     `fetching` ends when the blob is in the content store.
     """
 
-    def __init__(self, digest: str, peers: Peers, fetching: asyncio.Future[Path]) -> None:
+    def __init__(self, digest: str, peers: PeerBlobs, fetching: asyncio.Future[Path]) -> None:
         self._digest = digest
         self._peers = peers
-        self._fetching = fetching
+        self._download = fetching
 
-    async def pieces(self, wanted: range) -> AsyncGenerator[bytes, None]:
+    async def read_range(self, wanted: range) -> AsyncGenerator[bytes, None]:
         """Raises what the fetching raises, and Unavailable where what came has turned out to be wrong."""
         position, kept = wanted.start, b""
-        part = await self._part()
+        part = await self._wait_for_partial_blob()
         if part is not None:
             try:
-                async for chunk in part.follow(position):
+                async for chunk in part.read_from(position):
                     chunk = chunk[: wanted.stop - position]
                     position += len(chunk)
                     if kept:
@@ -152,27 +159,27 @@ class Arrival:
                 raise Unavailable(
                     f"the received content of {self._digest} was damaged, and is fetched again: try again"
                 ) from None
-        path = await self._fetching
+        path = await self._download
         if kept:
             yield kept
         if position < wanted.stop:
-            async for data in _read(path, range(position, wanted.stop)):
+            async for data in _read_file_range(path, range(position, wanted.stop)):
                 yield data
 
-    async def _part(self) -> Part | None:
+    async def _wait_for_partial_blob(self) -> PartialBlob | None:
         """None where it is here already."""
-        while not self._fetching.done():
-            if (part := self._peers.arriving(self._digest)) is not None:
+        while not self._download.done():
+            if (part := self._peers.active_download(self._digest)) is not None:
                 return part
-            await asyncio.wait([self._fetching], timeout=LOOK)
+            await asyncio.wait([self._download], timeout=DOWNLOAD_POLL_INTERVAL)
         return None
 
 
-async def _read(path: Path, wanted: range) -> AsyncGenerator[bytes, None]:
+async def _read_file_range(path: Path, wanted: range) -> AsyncGenerator[bytes, None]:
     with path.open("rb") as file:
         file.seek(wanted.start)
         left = len(wanted)
         while left:
-            data = await asyncio.to_thread(file.read, min(CHUNK, left))
+            data = await asyncio.to_thread(file.read, min(SEND_CHUNK_SIZE, left))
             left -= len(data)
             yield data

@@ -9,48 +9,50 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from common.durable import sync_folder
-from worker.images.layout import disk_errors
+from common.durable import sync_directory
+from worker.images.layout import translate_disk_full
 
 
-class Holdings:
+class RetainedBlobs:
     def __init__(self, root: Path) -> None:
-        self._folder = root / "registry" / "held"
-        self._since: dict[str, float] | None = None  # digest → Unix time of its note
+        self._marker_dir = root / "registry" / "held"
+        self._marker_times: dict[str, float] | None = None  # digest → Unix time of its note
 
     def __contains__(self, digest: str) -> bool:
-        return digest in self._notes()
+        return digest in self._markers()
 
     def __iter__(self) -> Iterator[str]:
-        return iter([*self._notes()])
+        return iter([*self._markers()])
 
-    def names(self) -> list[str]:
-        return [*self._notes()]
+    def digests(self) -> list[str]:
+        return [*self._markers()]
 
     def age(self, digest: str) -> float:
         """Seconds since its note was last written."""
-        return time.time() - self._notes().get(digest, 0.0)
+        return time.time() - self._markers().get(digest, 0.0)
 
     def add(self, digest: str) -> None:
         """Blocks. Durable when this returns."""
-        with disk_errors("the registry"):
-            file = self._file(digest)
-            new = digest not in self._notes()
+        with translate_disk_full("the registry"):
+            file = self._marker_path(digest)
+            new = digest not in self._markers()
             file.touch()
             if new:
-                sync_folder(self._folder)
-        self._notes()[digest] = time.time()
+                sync_directory(self._marker_dir)
+        self._markers()[digest] = time.time()
 
-    def drop(self, digest: str) -> None:
+    def remove(self, digest: str) -> None:
         """Idempotent. Blocks."""
-        self._notes().pop(digest, None)
-        self._file(digest).unlink(missing_ok=True)
+        self._markers().pop(digest, None)
+        self._marker_path(digest).unlink(missing_ok=True)
 
-    def _file(self, digest: str) -> Path:
-        return self._folder / digest.replace(":", "-")
+    def _marker_path(self, digest: str) -> Path:
+        return self._marker_dir / digest.replace(":", "-")
 
-    def _notes(self) -> dict[str, float]:
-        if self._since is None:
-            self._folder.mkdir(parents=True, exist_ok=True, mode=0o700)
-            self._since = {file.name.replace("-", ":"): file.stat().st_mtime for file in self._folder.iterdir()}
-        return self._since
+    def _markers(self) -> dict[str, float]:
+        if self._marker_times is None:
+            self._marker_dir.mkdir(parents=True, exist_ok=True, mode=0o700)
+            self._marker_times = {
+                file.name.replace("-", ":"): file.stat().st_mtime for file in self._marker_dir.iterdir()
+            }
+        return self._marker_times

@@ -9,37 +9,39 @@ import structlog
 
 from common.backoff import Backoff
 from common.errors import ShoalError
-from common.wire import Hold
-from common.within import within
-from worker.images.parts import Parts
-from worker.registry.content import Content
-from worker.registry.directory import Directory
-from worker.registry.holdings import Holdings
+from common.wire import BlobAssignment
+from common.within import wait_event
+from worker.images.parts import ImageComponents
+from worker.registry.content import RegistryContent
+from worker.registry.directory import RegistryMetadata
+from worker.registry.holdings import RetainedBlobs
 
-AT_A_TIME = 4
-RETRY = (0.25, 30.0)  # seconds: first and longest pause after a failure
-FRESH = 600.0  # seconds in which what was taken in is to become wanted
-LOOK = 60.0
+MAX_CONCURRENT_FETCHES = 4
+RETRY_BACKOFF = (0.25, 30.0)  # seconds: first and longest pause after a failure
+GRACE_PERIOD = 600.0  # seconds in which what was taken in is to become wanted
+RESYNC_INTERVAL = 60.0
 
 log = structlog.get_logger()
 
 
-class Keeper:
-    def __init__(self, directory: Directory, content: Content, holdings: Holdings, parts: Parts) -> None:
+class BlobReplicator:
+    def __init__(
+        self, directory: RegistryMetadata, content: RegistryContent, holdings: RetainedBlobs, parts: ImageComponents
+    ) -> None:
         self._directory = directory
         self._content = content
-        self._holdings = holdings
-        self._parts = parts
-        self._wanted: Mapping[str, Hold] | None = None  # None until a manager has said
+        self._retained = holdings
+        self._components = parts
+        self._desired: Mapping[str, BlobAssignment] | None = None  # None until a manager has said
         self._changed = asyncio.Event()
-        self._busy: set[str] = set()
-        self._sure: set[str] = set()  # what was looked for and found a while ago
-        self._slots = asyncio.Semaphore(AT_A_TIME)
-        self.fresh = FRESH
+        self._in_progress: set[str] = set()
+        self._confirmed: set[str] = set()  # what was looked for and found a while ago
+        self._slots = asyncio.Semaphore(MAX_CONCURRENT_FETCHES)
+        self.grace_period = GRACE_PERIOD
 
-    def want(self, holds: Mapping[str, Hold]) -> None:
-        if holds != self._wanted:
-            self._wanted = holds
+    def set_desired(self, holds: Mapping[str, BlobAssignment]) -> None:
+        if holds != self._desired:
+            self._desired = holds
             self._changed.set()
 
     async def run(self) -> None:
@@ -47,46 +49,46 @@ class Keeper:
         async with asyncio.TaskGroup() as group:
             while True:
                 self._changed.clear()
-                for hold in (self._wanted or {}).values():
-                    if not (hold.held and self._has(hold)) and hold.digest not in self._busy:
-                        self._busy.add(hold.digest)
-                        group.create_task(self._see_to(hold.digest), name=f"copy of {hold.digest}")
-                await self._let_go()
-                if not await within(LOOK, self._changed):
-                    self._sure.clear()
+                for hold in (self._desired or {}).values():
+                    if not (hold.held and self._is_stored(hold)) and hold.digest not in self._in_progress:
+                        self._in_progress.add(hold.digest)
+                        group.create_task(self._replicate(hold.digest), name=f"copy of {hold.digest}")
+                await self._release_unassigned()
+                if not await wait_event(RESYNC_INTERVAL, self._changed):
+                    self._confirmed.clear()
 
-    def _has(self, hold: Hold) -> bool:
+    def _is_stored(self, hold: BlobAssignment) -> bool:
         digest = hold.digest
-        if digest not in self._sure and digest in self._holdings and digest in self._content:
-            self._sure.add(digest)
-        return digest in self._sure
+        if digest not in self._confirmed and digest in self._retained and digest in self._content:
+            self._confirmed.add(digest)
+        return digest in self._confirmed
 
-    async def _see_to(self, digest: str) -> None:
+    async def _replicate(self, digest: str) -> None:
         """Have it here, and the managers know, however often that takes; or until it is not wanted any more."""
-        backoff = Backoff(*RETRY)
+        backoff = Backoff(*RETRY_BACKOFF)
         try:
-            while (hold := (self._wanted or {}).get(digest)) is not None:
+            while (hold := (self._desired or {}).get(digest)) is not None:
                 try:
                     async with self._slots:
-                        await self._content.keep(digest, hold.size)
-                    await self._directory.held([digest])
+                        await self._content.retain(digest, hold.size)
+                    await self._directory.report_held([digest])
                     break
                 except (ShoalError, OSError) as error:
                     log.warning(
                         "a blob of the registry is to be kept here and is not yet", digest=digest, reason=str(error)
                     )
-                await asyncio.sleep(backoff.grow())
+                await asyncio.sleep(backoff.next_delay())
         finally:
-            self._busy.discard(digest)
+            self._in_progress.discard(digest)
 
-    async def _let_go(self) -> None:
+    async def _release_unassigned(self) -> None:
         """What no manager wants here any more, and nobody has put in just now."""
-        wanted = self._wanted
+        wanted = self._desired
         if wanted is None:
             return
-        gone = [name for name in self._holdings if name not in wanted and self._holdings.age(name) > self.fresh]
-        self._sure.difference_update(gone)
+        gone = [name for name in self._retained if name not in wanted and self._retained.age(name) > self.grace_period]
+        self._confirmed.difference_update(gone)
         for digest in gone:
-            await asyncio.to_thread(self._holdings.drop, digest)
+            await asyncio.to_thread(self._retained.remove, digest)
         if gone:
-            await self._parts.garbage.collect()
+            await self._components.garbage.collect()

@@ -9,16 +9,16 @@ from urllib.parse import urlencode
 from aiohttp import web
 
 from common import http
-from common.registry import FindReferrers, Manifest, Names, Page
+from common.registry import FindReferrers, ListRequest, Manifest, NameList
 from worker.images.config import INDEX_TYPE
 from worker.registry import manifest, names
-from worker.registry.content import Content
-from worker.registry.directory import Directory
-from worker.registry.refusals import Refused
+from worker.registry.content import RegistryContent
+from worker.registry.directory import RegistryMetadata
+from worker.registry.refusals import RegistryError
 
 
-class Listings:
-    def __init__(self, directory: Directory, content: Content) -> None:
+class ListingEndpoints:
+    def __init__(self, directory: RegistryMetadata, content: RegistryContent) -> None:
         self._directory = directory
         self._content = content
 
@@ -31,61 +31,63 @@ class Listings:
         ]
 
     async def version(self, _: web.Request) -> web.Response:
-        return http.answer({})
+        return http.json_response({})
 
     async def repositories(self, request: web.Request) -> web.Response:
-        found = await self._directory.names(_page(request, ""))
-        return _listed(request, {"repositories": found.names}, found)
+        found = await self._directory.list_names(_parse_page(request, ""))
+        return _paginated_response(request, {"repositories": found.names}, found)
 
     async def tags(self, request: web.Request) -> web.Response:
-        repository = names.repository(request.match_info["name"])
-        found = await self._directory.names(_page(request, repository))
+        repository = names.validate_repository(request.match_info["name"])
+        found = await self._directory.list_names(_parse_page(request, repository))
         if not found.known:
-            raise Refused("NAME_UNKNOWN", f"there is no repository {repository}")
-        return _listed(request, {"name": repository, "tags": found.names}, found)
+            raise RegistryError("NAME_UNKNOWN", f"there is no repository {repository}")
+        return _paginated_response(request, {"name": repository, "tags": found.names}, found)
 
     async def referrers(self, request: web.Request) -> web.Response:
         """Never 404: clients would take that for a registry that knows no referrers."""
-        repository = names.repository(request.match_info["name"])
-        subject, kind = names.digest(request.match_info["digest"]), request.query.get("artifactType", "")
-        found = await self._directory.referrers(
+        repository = names.validate_repository(request.match_info["name"])
+        subject, kind = names.validate_digest(request.match_info["digest"]), request.query.get("artifactType", "")
+        found = await self._directory.find_referrers(
             FindReferrers(
                 repository=repository, subject=subject, artifact_type=kind, last=request.query.get("last", "")
             )
         )
-        shown = await asyncio.gather(*map(self._describe, found.manifests))
-        answer = http.answer({"schemaVersion": 2, "mediaType": INDEX_TYPE, "manifests": shown})
+        shown = await asyncio.gather(*map(self._descriptor, found.manifests))
+        answer = http.json_response({"schemaVersion": 2, "mediaType": INDEX_TYPE, "manifests": shown})
         answer.content_type = INDEX_TYPE
         if kind:
             answer.headers["OCI-Filters-Applied"] = "artifactType"
         if found.more:
             query = {"last": found.manifests[-1].digest} | ({"artifactType": kind} if kind else {})
-            answer.headers["Link"] = _next(request, query)
+            answer.headers["Link"] = _next_link(request, query)
         return answer
 
-    async def _describe(self, found: Manifest) -> dict[str, Any]:
-        data = await self._content.read(found.stored, found.size)
+    async def _descriptor(self, found: Manifest) -> dict[str, Any]:
+        data = await self._content.read(found.content_digest, found.size)
         shown: dict[str, Any] = {"mediaType": found.media_type, "digest": found.digest, "size": found.size}
         if found.artifact_type:
             shown["artifactType"] = found.artifact_type
-        if annotations := manifest.read(data, found.media_type).annotations:
+        if annotations := manifest.parse_manifest_info(data, found.media_type).annotations:
             shown["annotations"] = annotations
         return shown
 
 
-def _page(request: web.Request, repository: str) -> Page:
+def _parse_page(request: web.Request, repository: str) -> ListRequest:
     text = request.query.get("n")
     if text is not None and not text.isdecimal():
-        raise Refused("UNSUPPORTED", f"the parameter n is a number, 0 or more, not {text!r}", status=400)
-    return Page(repository=repository, last=request.query.get("last", ""), limit=None if text is None else int(text))
+        raise RegistryError("UNSUPPORTED", f"the parameter n is a number, 0 or more, not {text!r}", status=400)
+    return ListRequest(
+        repository=repository, last=request.query.get("last", ""), limit=None if text is None else int(text)
+    )
 
 
-def _listed(request: web.Request, shown: dict[str, Any], found: Names) -> web.Response:
-    answer = http.answer(shown)
+def _paginated_response(request: web.Request, shown: dict[str, Any], found: NameList) -> web.Response:
+    answer = http.json_response(shown)
     if found.more:
-        answer.headers["Link"] = _next(request, {"n": request.query["n"], "last": found.names[-1]})
+        answer.headers["Link"] = _next_link(request, {"n": request.query["n"], "last": found.names[-1]})
     return answer
 
 
-def _next(request: web.Request, query: dict[str, str]) -> str:
+def _next_link(request: web.Request, query: dict[str, str]) -> str:
     return f'<{request.path}?{urlencode(query)}>; rel="next"'

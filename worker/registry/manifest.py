@@ -8,13 +8,18 @@ import msgspec
 
 from common.model.registry import MAX_REFERENCES
 from common.registry import Blob
-from worker.distribution.media import BYTES, INDEXES, MANIFESTS
+from worker.distribution.media import INDEX_TYPES, MANIFEST_TYPES, OCTET_STREAM
 from worker.images.config import without_nulls
 from worker.registry.names import is_digest
-from worker.registry.refusals import Refused
+from worker.registry.refusals import RegistryError
 
-_VAGUE = ("", BYTES, "application/json", "text/plain")  # what clients send that do not say what it is
-_ELSEWHERE = (".foreign.", ".nondistributable.")  # layers that are not to be pushed
+_GENERIC_CONTENT_TYPES = (
+    "",
+    OCTET_STREAM,
+    "application/json",
+    "text/plain",
+)  # what clients send that do not say what it is
+_FOREIGN_LAYER_MARKERS = (".foreign.", ".nondistributable.")  # layers that are not to be pushed
 
 
 class Descriptor(msgspec.Struct, frozen=True, rename="camel", kw_only=True):
@@ -35,7 +40,7 @@ class _Document(msgspec.Struct, frozen=True, rename="camel", kw_only=True):
     annotations: dict[str, str] | None = None
 
 
-class Named(msgspec.Struct, frozen=True, kw_only=True):
+class ManifestInfo(msgspec.Struct, frozen=True, kw_only=True):
     """`subject` is a digest or empty; `artifact_type` as a list of referrers tells it."""
 
     media_type: str
@@ -46,54 +51,54 @@ class Named(msgspec.Struct, frozen=True, kw_only=True):
     annotations: dict[str, str] = {}
 
 
-def read(data: bytes, content_type: str) -> Named:
+def parse_manifest_info(data: bytes, content_type: str) -> ManifestInfo:
     """`content_type` is what the client said that it is. Raises Refused where it is no manifest of a known kind."""
     try:
         document = msgspec.convert(without_nulls(msgspec.json.decode(data)), _Document)
     except msgspec.MsgspecError as error:
-        raise Refused("MANIFEST_INVALID", f"the manifest cannot be read: {error}") from None
+        raise RegistryError("MANIFEST_INVALID", f"the manifest cannot be read: {error}") from None
     media_type = _media_type(document, content_type.partition(";")[0].strip())
     if document.schema_version != 2:
-        raise Refused(
+        raise RegistryError(
             "MANIFEST_INVALID", f"the manifest's schemaVersion is {document.schema_version}: only 2 is supported"
         )
-    named = _index(document, media_type) if media_type in INDEXES else _image(document, media_type)
-    _check(named)
+    named = _parse_index(document, media_type) if media_type in INDEX_TYPES else _parse_image(document, media_type)
+    _validate_references(named)
     return named
 
 
 def _media_type(document: _Document, told: str) -> str:
-    if told in _VAGUE:
+    if told in _GENERIC_CONTENT_TYPES:
         told = document.media_type
-    if told not in (*MANIFESTS, *INDEXES):
-        raise Refused(
+    if told not in (*MANIFEST_TYPES, *INDEX_TYPES):
+        raise RegistryError(
             "MANIFEST_INVALID",
-            f"{told or 'no media type'!r} is none that manifests have here: {', '.join(MANIFESTS + INDEXES)}",
+            f"{told or 'no media type'!r} is none that manifests have here: {', '.join(MANIFEST_TYPES + INDEX_TYPES)}",
         )
     if document.media_type not in ("", told):
-        raise Refused(
+        raise RegistryError(
             "MANIFEST_INVALID", f"the manifest says that it is {document.media_type!r}, its Content-Type {told!r}"
         )
     return told
 
 
-def _index(document: _Document, media_type: str) -> Named:
+def _parse_index(document: _Document, media_type: str) -> ManifestInfo:
     if document.manifests is None or document.layers is not None or document.config is not None:
-        raise Refused("MANIFEST_INVALID", "an index has 'manifests', and neither 'config' nor 'layers'")
-    return Named(
+        raise RegistryError("MANIFEST_INVALID", "an index has 'manifests', and neither 'config' nor 'layers'")
+    return ManifestInfo(
         media_type=media_type,
         artifact_type=document.artifact_type or "",
-        children=_once(entry.digest for entry in document.manifests),
+        children=_unique(entry.digest for entry in document.manifests),
         subject=document.subject.digest if document.subject else "",
         annotations=document.annotations or {},
     )
 
 
-def _image(document: _Document, media_type: str) -> Named:
+def _parse_image(document: _Document, media_type: str) -> ManifestInfo:
     if document.config is None or document.layers is None or document.manifests is not None:
-        raise Refused("MANIFEST_INVALID", "an image's manifest has 'config' and 'layers', and no 'manifests'")
-    blobs = [document.config, *(layer for layer in document.layers if not _is_elsewhere(layer))]
-    return Named(
+        raise RegistryError("MANIFEST_INVALID", "an image's manifest has 'config' and 'layers', and no 'manifests'")
+    blobs = [document.config, *(layer for layer in document.layers if not _is_foreign_layer(layer))]
+    return ManifestInfo(
         media_type=media_type,
         artifact_type=document.artifact_type or document.config.media_type,
         blobs=[*{blob.digest: Blob(digest=blob.digest, size=blob.size) for blob in blobs}.values()],
@@ -102,24 +107,24 @@ def _image(document: _Document, media_type: str) -> Named:
     )
 
 
-def _is_elsewhere(layer: Descriptor) -> bool:
-    return bool(layer.urls) and any(mark in layer.media_type for mark in _ELSEWHERE)
+def _is_foreign_layer(layer: Descriptor) -> bool:
+    return bool(layer.urls) and any(mark in layer.media_type for mark in _FOREIGN_LAYER_MARKERS)
 
 
-def _once(digests: Iterable[str]) -> list[str]:
+def _unique(digests: Iterable[str]) -> list[str]:
     return [*dict.fromkeys(digests)]
 
 
-def _check(named: Named) -> None:
+def _validate_references(named: ManifestInfo) -> None:
     digests = [*(blob.digest for blob in named.blobs), *named.children, *filter(None, [named.subject])]
     wrong = [digest for digest in digests if not is_digest(digest)]
     if wrong or any(blob.size < 0 for blob in named.blobs):
-        raise Refused(
+        raise RegistryError(
             "MANIFEST_INVALID",
             "the manifest names something by what is no sha256 or sha512 digest, or of no size",
             *wrong,
         )
     if len(digests) > MAX_REFERENCES:
-        raise Refused(
+        raise RegistryError(
             "MANIFEST_INVALID", f"the manifest names {len(digests)} things: at most {MAX_REFERENCES} are possible"
         )

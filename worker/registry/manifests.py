@@ -13,17 +13,17 @@ from common.model.registry import MAX_MANIFEST
 from common.registry import Manifest, PutManifest
 from worker.images.config import digest_of
 from worker.registry import manifest, names
-from worker.registry.caches import Caches
-from worker.registry.content import Content
-from worker.registry.directory import Directory
-from worker.registry.refusals import Refused, unknown
-from worker.registry.sending import is_known
+from worker.registry.caches import PullThroughCache
+from worker.registry.content import RegistryContent
+from worker.registry.directory import RegistryMetadata
+from worker.registry.refusals import RegistryError, missing_content_error
+from worker.registry.sending import is_not_modified
 
-SPREAD = 10.0  # seconds that a push waits until its blobs are on other nodes too
+REPLICATION_TIMEOUT = 10.0  # seconds that a push waits until its blobs are on other nodes too
 
 
-class Manifests:
-    def __init__(self, directory: Directory, content: Content, caches: Caches) -> None:
+class ManifestEndpoints:
+    def __init__(self, directory: RegistryMetadata, content: RegistryContent, caches: PullThroughCache) -> None:
         self._directory = directory
         self._caches = caches
         self._content = content
@@ -34,36 +34,36 @@ class Manifests:
 
     async def get(self, request: web.Request) -> web.Response:
         """HEAD too."""
-        repository, reference = _named(request)
-        found = await self._directory.manifest(repository, reference)
+        repository, reference = _repository_and_reference(request)
+        found = await self._directory.find_manifest(repository, reference)
         cached, wanted = self._caches.find(repository), found.manifest
         if cached is not None:
-            wanted = await self._caches.manifest(cached, reference, wanted)
+            wanted = await self._caches.get_manifest(cached, reference, wanted)
         if wanted is None:
-            raise unknown("manifest", repository, reference, known=found.known)
-        return await self._answer(request, wanted)
+            raise missing_content_error("manifest", repository, reference, known=found.known)
+        return await self._manifest_response(request, wanted)
 
-    async def _answer(self, request: web.Request, found: Manifest) -> web.Response:
+    async def _manifest_response(self, request: web.Request, found: Manifest) -> web.Response:
         headers = {"Docker-Content-Digest": found.digest, "ETag": f'"{found.digest}"'}
-        if is_known(request, found.digest):
+        if is_not_modified(request, found.digest):
             return web.Response(status=304, headers=headers)
         headers["Content-Type"] = found.media_type
         if request.method == "HEAD":
             return web.Response(headers={**headers, "Content-Length": str(found.size)})
-        return web.Response(body=await self._content.read(found.stored, found.size), headers=headers)
+        return web.Response(body=await self._content.read(found.content_digest, found.size), headers=headers)
 
     async def put(self, request: web.Request) -> web.Response:
-        repository, reference = _named(request)
+        repository, reference = _repository_and_reference(request)
         if self._caches.find(repository) is not None:
-            raise Refused("DENIED", f"{repository} is a cache of another registry: push to that one")
-        data = await http.large_body(request, MAX_MANIFEST)
-        named = manifest.read(data, request.headers.get("Content-Type", ""))
+            raise RegistryError("DENIED", f"{repository} is a cache of another registry: push to that one")
+        data = await http.read_large_body(request, MAX_MANIFEST)
+        named = manifest.parse_manifest_info(data, request.headers.get("Content-Type", ""))
         by_digest = names.is_digest(reference)
-        tags = _tags(request) if by_digest else [reference]
+        tags = _requested_tags(request) if by_digest else [reference]
         content = digest_of(data)
-        digest = names.digest_like(reference, data) if by_digest else content
+        digest = names.digest_with_same_algorithm(reference, data) if by_digest else content
         if by_digest and digest != reference:
-            raise Refused("DIGEST_INVALID", f"the manifest's digest is {digest}, not {reference}")
+            raise RegistryError("DIGEST_INVALID", f"the manifest's digest is {digest}, not {reference}")
         await self._content.put(content, data)
         missing = await self._directory.put_manifest(
             PutManifest(
@@ -83,34 +83,36 @@ class Manifests:
             )
         )
         if missing:
-            raise Refused(
+            raise RegistryError(
                 "MANIFEST_BLOB_UNKNOWN", f"the manifest names blobs that {repository} does not have", *missing
             )
-        await self._spread([content, *(blob.digest for blob in named.blobs if names.is_stored(blob.digest))])
-        return _created(repository, digest, named.subject, tags if by_digest else [])
+        await self._wait_for_replication(
+            [content, *(blob.digest for blob in named.blobs if names.is_sha256(blob.digest))]
+        )
+        return _created_response(repository, digest, named.subject, tags if by_digest else [])
 
-    async def _spread(self, digests: list[str]) -> None:
+    async def _wait_for_replication(self, digests: list[str]) -> None:
         """Wait, but not for long, until all of it would outlive this node."""
         backoff = Backoff(0.02, 0.5, 1.5)
         with suppress(TimeoutError):
-            async with asyncio.timeout(SPREAD):
-                while digests := [*await self._directory.waiting(digests)]:  # noqa: ASYNC110 (managers tell by no event)
-                    await asyncio.sleep(backoff.grow())
+            async with asyncio.timeout(REPLICATION_TIMEOUT):
+                while digests := [*await self._directory.under_replicated(digests)]:  # noqa: ASYNC110 (managers tell by no event)
+                    await asyncio.sleep(backoff.next_delay())
 
     async def remove(self, request: web.Request) -> web.Response:
-        repository, reference = _named(request)
+        repository, reference = _repository_and_reference(request)
         told = await self._directory.delete(repository, reference)
         if not told.done:
-            raise unknown("manifest", repository, reference, known=told.known)
+            raise missing_content_error("manifest", repository, reference, known=told.known)
         return web.Response(status=202)
 
 
-def _tags(request: web.Request) -> list[str]:
+def _requested_tags(request: web.Request) -> list[str]:
     """Those that a manifest which is pushed by its digest gets. Raises Refused."""
-    return [*dict.fromkeys(map(names.tag, request.query.getall("tag", [])))]
+    return [*dict.fromkeys(map(names.validate_tag, request.query.getall("tag", [])))]
 
 
-def _created(repository: str, digest: str, subject: str, tags: list[str]) -> web.Response:
+def _created_response(repository: str, digest: str, subject: str, tags: list[str]) -> web.Response:
     headers = {"Location": f"/v2/{repository}/manifests/{digest}", "Docker-Content-Digest": digest}
     if subject:
         headers["OCI-Subject"] = subject
@@ -119,5 +121,5 @@ def _created(repository: str, digest: str, subject: str, tags: list[str]) -> web
     return web.Response(status=201, headers=headers)
 
 
-def _named(request: web.Request) -> tuple[str, str]:
-    return names.asked(request), names.reference(request.match_info["reference"])
+def _repository_and_reference(request: web.Request) -> tuple[str, str]:
+    return names.requested_repository(request), names.validate_reference(request.match_info["reference"])

@@ -10,17 +10,19 @@ from aiohttp import web
 from common.errors import NoSpace
 from common.registry import Blob
 from worker.registry import names
-from worker.registry.caches import Caches
-from worker.registry.content import Content
-from worker.registry.directory import Directory
-from worker.registry.refusals import Refused
-from worker.registry.uploads import Upload, Uploads
+from worker.registry.caches import PullThroughCache
+from worker.registry.content import RegistryContent
+from worker.registry.directory import RegistryMetadata
+from worker.registry.refusals import RegistryError
+from worker.registry.uploads import BlobUpload, UploadStore
 
 _CONTENT_RANGE = re.compile(r"([0-9]+)-([0-9]+)")
 
 
-class Pushing:
-    def __init__(self, directory: Directory, content: Content, uploads: Uploads, caches: Caches) -> None:
+class UploadEndpoints:
+    def __init__(
+        self, directory: RegistryMetadata, content: RegistryContent, uploads: UploadStore, caches: PullThroughCache
+    ) -> None:
         self._directory = directory
         self._content = content
         self._uploads = uploads
@@ -30,112 +32,116 @@ class Pushing:
         """To be added before those of blobs, whose names match these paths too."""
         upload = "/v2/{name:.+}/blobs/uploads/{id}"
         return [
-            web.post("/v2/{name:.+}/blobs/uploads/", self.begin),
-            web.post("/v2/{name:.+}/blobs/uploads", self.begin),
+            web.post("/v2/{name:.+}/blobs/uploads/", self.start_upload),
+            web.post("/v2/{name:.+}/blobs/uploads", self.start_upload),
             web.get(upload, self.status, allow_head=False),
             web.patch(upload, self.append),
             web.put(upload, self.finish),
             web.delete(upload, self.cancel),
         ]
 
-    def _to_push(self, request: web.Request) -> str:
+    def _writable_repository(self, request: web.Request) -> str:
         """A repository that images are pushed to: another registry's are not."""
-        repository = names.repository(request.match_info["name"])
+        repository = names.validate_repository(request.match_info["name"])
         if self._caches.find(repository) is not None:
-            raise Refused("DENIED", f"{repository} is a cache of another registry: push to that one")
+            raise RegistryError("DENIED", f"{repository} is a cache of another registry: push to that one")
         return repository
 
-    async def begin(self, request: web.Request) -> web.Response:
-        repository = self._to_push(request)
+    async def start_upload(self, request: web.Request) -> web.Response:
+        repository = self._writable_repository(request)
         if mount := request.query.get("mount"):
             source = request.query.get("from", "")
-            blob = await self._directory.mount(repository, names.digest(mount), source and names.repository(source))
+            blob = await self._directory.mount(
+                repository, names.validate_digest(mount), source and names.validate_repository(source)
+            )
             if blob is not None:
-                return _created(repository, blob.digest)
+                return _created_response(repository, blob.digest)
         digest = request.query.get("digest", "")
         if not digest:
-            return _accepted(await asyncio.to_thread(self._uploads.begin, repository))
-        names.digest(digest)
-        upload = await asyncio.to_thread(self._uploads.begin, repository)
-        async with upload.alone():
+            return _upload_status_response(await asyncio.to_thread(self._uploads.create, repository))
+        names.validate_digest(digest)
+        upload = await asyncio.to_thread(self._uploads.create, repository)
+        async with upload.exclusive():
             try:
                 await upload.append(request.content.iter_any(), request.content_length)
-                return await self._keep(upload, digest)
+                return await self._commit(upload, digest)
             finally:
-                await self._uploads.end(upload)
+                await self._uploads.delete(upload)
 
     async def status(self, request: web.Request) -> web.Response:
         upload = self._find_upload(request)
-        async with upload.alone():
-            return _accepted(upload, 204)
+        async with upload.exclusive():
+            return _upload_status_response(upload, 204)
 
     async def append(self, request: web.Request) -> web.Response:
         upload = self._find_upload(request)
-        async with upload.alone():
+        async with upload.exclusive():
             await self._append(request, upload)
-        return _accepted(upload)
+        return _upload_status_response(upload)
 
     async def finish(self, request: web.Request) -> web.Response:
         upload = self._find_upload(request)
-        digest = names.digest(request.query.get("digest", ""))
-        async with upload.alone():
+        digest = names.validate_digest(request.query.get("digest", ""))
+        async with upload.exclusive():
             if request.body_exists:
                 await self._append(request, upload)
-            return await self._keep(upload, digest)
+            return await self._commit(upload, digest)
 
     async def cancel(self, request: web.Request) -> web.Response:
         upload = self._find_upload(request)
-        async with upload.alone():
-            await self._uploads.end(upload)
+        async with upload.exclusive():
+            await self._uploads.delete(upload)
         return web.Response(status=204)
 
-    def _find_upload(self, request: web.Request) -> Upload:
-        return self._uploads.find(names.repository(request.match_info["name"]), request.match_info["id"])
+    def _find_upload(self, request: web.Request) -> BlobUpload:
+        return self._uploads.find(names.validate_repository(request.match_info["name"]), request.match_info["id"])
 
-    async def _append(self, request: web.Request, upload: Upload) -> None:
+    async def _append(self, request: web.Request, upload: BlobUpload) -> None:
         limit = request.content_length
         if text := request.headers.get("Content-Range"):
             limit = _check_range(text, request, upload)
         try:
             await upload.append(request.content.iter_any(), limit)
         except NoSpace:
-            await self._uploads.end(upload)
+            await self._uploads.delete(upload)
             raise
 
-    async def _keep(self, upload: Upload, digest: str) -> web.Response:
+    async def _commit(self, upload: BlobUpload, digest: str) -> web.Response:
         """What came is whole, the client says. Another digest ends the upload, too."""
         try:
             if (found := await upload.digest(digest.partition(":")[0])) != digest:
-                raise Refused("DIGEST_INVALID", f"{upload.size} bytes came, whose digest is {found}, not {digest}")
+                raise RegistryError(
+                    "DIGEST_INVALID", f"{upload.size} bytes came, whose digest is {found}, not {digest}"
+                )
             blob = Blob(digest=digest, size=upload.size, content=await upload.digest())
-            await self._content.adopt(upload.data, blob.stored)
+            await self._content.adopt(upload.data_path, blob.content_digest)
         finally:
-            await self._uploads.end(upload)
+            await self._uploads.delete(upload)
         await self._directory.put_blob(upload.repository, blob)
-        return _created(upload.repository, digest)
+        return _created_response(upload.repository, digest)
 
 
-def _check_range(text: str, request: web.Request, upload: Upload) -> int:
+def _check_range(text: str, request: web.Request, upload: BlobUpload) -> int:
     """How many bytes are to come. Raises Refused where they do not follow on what is here."""
     match = _CONTENT_RANGE.fullmatch(text)
     if match is None:
-        raise Refused("BLOB_UPLOAD_INVALID", f"invalid Content-Range {text!r}: it looks like 0-1023")
+        raise RegistryError("BLOB_UPLOAD_INVALID", f"invalid Content-Range {text!r}: it looks like 0-1023")
     first, last = int(match[1]), int(match[2])
     if first != upload.size:
-        raise Refused(
+        raise RegistryError(
             "BLOB_UPLOAD_INVALID",
             f"the bytes from {first} on cannot follow the {upload.size} that came before",
             status=416,
-            headers=_whereabouts(upload),
+            headers=_upload_headers(upload),
         )
     if last < first or request.content_length not in (None, last - first + 1):
-        raise Refused(
+        raise RegistryError(
             "SIZE_INVALID", f"the range {text} and the Content-Length {request.content_length} contradict each other"
         )
     return last - first + 1
 
 
-def _whereabouts(upload: Upload) -> dict[str, str]:
+def _upload_headers(upload: BlobUpload) -> dict[str, str]:
     return {
         "Location": f"/v2/{upload.repository}/blobs/uploads/{upload.id}",
         "Range": f"0-{max(upload.size - 1, 0)}",
@@ -143,10 +149,10 @@ def _whereabouts(upload: Upload) -> dict[str, str]:
     }
 
 
-def _accepted(upload: Upload, status: int = 202) -> web.Response:
-    return web.Response(status=status, headers=_whereabouts(upload))
+def _upload_status_response(upload: BlobUpload, status: int = 202) -> web.Response:
+    return web.Response(status=status, headers=_upload_headers(upload))
 
 
-def _created(repository: str, digest: str) -> web.Response:
+def _created_response(repository: str, digest: str) -> web.Response:
     headers = {"Location": f"/v2/{repository}/blobs/{digest}", "Docker-Content-Digest": digest}
     return web.Response(status=201, headers=headers)

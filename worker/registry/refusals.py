@@ -9,7 +9,7 @@ from aiohttp import web
 from common import http
 from common.errors import NoSpace, ShoalError, TooLarge
 
-STATUS = {
+STATUS_BY_CODE = {
     "BLOB_UNKNOWN": 404,
     "BLOB_UPLOAD_INVALID": 400,
     "BLOB_UPLOAD_UNKNOWN": 404,
@@ -25,59 +25,61 @@ STATUS = {
     "UNSUPPORTED": 405,
     "TOOMANYREQUESTS": 429,
 }
-_CODES = {400: "UNSUPPORTED", 401: "UNAUTHORIZED", 403: "DENIED", 404: "NAME_UNKNOWN", 405: "UNSUPPORTED"}
-_CODES |= {413: "SIZE_INVALID", 429: "TOOMANYREQUESTS"}
+_CODE_BY_STATUS = {400: "UNSUPPORTED", 401: "UNAUTHORIZED", 403: "DENIED", 404: "NAME_UNKNOWN", 405: "UNSUPPORTED"}
+_CODE_BY_STATUS |= {413: "SIZE_INVALID", 429: "TOOMANYREQUESTS"}
 
 
-class Refused(ShoalError):
+class RegistryError(ShoalError):
     """`code` is one of STATUS, `details` what it is about, one error each."""
 
     def __init__(
         self, code: str, message: str, *details: str, status: int = 0, headers: Mapping[str, str] | None = None
     ) -> None:
         super().__init__(message)
-        self.refusal = code
-        self.answer = status or STATUS[code]
+        self.registry_code = code
+        self.http_status = status or STATUS_BY_CODE[code]
         self.details = details
         self.headers = headers or {}
 
 
-def unknown(kind: str, repository: str, name: str, *, known: bool) -> Refused:
+def missing_content_error(kind: str, repository: str, name: str, *, known: bool) -> RegistryError:
     """What a repository lacks, a "blob" or a "manifest"; `known`: the repository is."""
     if not known:
-        return Refused("NAME_UNKNOWN", f"there is no repository {repository}")
-    return Refused(f"{kind.upper()}_UNKNOWN", f"there is no {kind} {name} in {repository}", name)
+        return RegistryError("NAME_UNKNOWN", f"there is no repository {repository}")
+    return RegistryError(f"{kind.upper()}_UNKNOWN", f"there is no {kind} {name} in {repository}", name)
 
 
 @web.middleware
-async def refusals(request: web.Request, handler: http.Handler) -> web.StreamResponse:
+async def registry_error_middleware(request: web.Request, handler: http.Handler) -> web.StreamResponse:
     """Turn refusals into answers. What nobody foresaw, and what comes too late to be said, is common.http's."""
     try:
         return await handler(request)
     except (ShoalError, web.HTTPException) as error:
-        if http.has_begun(request):
+        if http.has_response_started(request):
             raise
-        return _told(request, error)
+        return _response_for_error(request, error)
 
 
-def _told(request: web.Request, error: ShoalError | web.HTTPException) -> web.Response:
+def _response_for_error(request: web.Request, error: ShoalError | web.HTTPException) -> web.Response:
     match error:
-        case Refused():
-            return _answer(error.answer, error.refusal, error.message, error.details, error.headers)
+        case RegistryError():
+            return _error_response(error.http_status, error.registry_code, error.message, error.details, error.headers)
         case NoSpace() | TooLarge():
-            return _answer(error.status, "SIZE_INVALID", error.message)
+            return _error_response(error.status, "SIZE_INVALID", error.message)
         case ShoalError():
-            return _answer(error.status, _CODES.get(error.status, error.code.upper()), error.message)
-    return _answer(
-        error.status, _CODES.get(error.status, "UNSUPPORTED"), f"{request.method} {request.path}: {error.reason}"
+            return _error_response(error.status, _CODE_BY_STATUS.get(error.status, error.code.upper()), error.message)
+    return _error_response(
+        error.status,
+        _CODE_BY_STATUS.get(error.status, "UNSUPPORTED"),
+        f"{request.method} {request.path}: {error.reason}",
     )
 
 
-def _answer(
+def _error_response(
     status: int, code: str, message: str, details: Sequence[str] = (), headers: Mapping[str, str] | None = None
 ) -> web.Response:
     errors = [{"code": code, "message": message, "detail": detail} for detail in details]
-    answer = http.answer({"errors": errors or [{"code": code, "message": message}]}, status)
+    answer = http.json_response({"errors": errors or [{"code": code, "message": message}]}, status)
     answer.headers.update(headers or {})
     if status >= 500:  # Docker's clients show nothing of such an answer but its reason
         answer.set_status(status, message.splitlines()[0])

@@ -11,31 +11,31 @@ from pathlib import Path
 
 from aiohttp import web
 
-from worker.registry.content import Arrival
+from worker.registry.content import DownloadReader
 
-_PIECE = 256 << 10  # bytes that are encrypted at a time: small ones cost ten times as much
-_READ = 1 << 20
-_BUFFER = 4 << 20  # bytes on their way to a client, who is on loopback: fewer rounds of the loop
+_TLS_CHUNK_SIZE = 256 << 10  # bytes that are encrypted at a time: small ones cost ten times as much
+_READ_SIZE = 1 << 20
+_SEND_BUFFER_SIZE = 4 << 20  # bytes on their way to a client, who is on loopback: fewer rounds of the loop
 
 
 async def send_file(request: web.Request, path: Path, tag: str, headers: Mapping[str, str]) -> web.StreamResponse:
     """`tag` names the file's content for ever. Raises FileNotFoundError."""
     with path.open("rb") as file:
-        response, part = _begin(request, os.fstat(file.fileno()).st_size, tag, headers)
+        response, part = _build_response(request, os.fstat(file.fileno()).st_size, tag, headers)
         if part and request.method != "HEAD":
             await response.prepare(request)
-            await _send(request, response, file.fileno(), part.start, part.stop)
+            await _send_range(request, response, file.fileno(), part.start, part.stop)
             await response.write_eof()
         return response
 
 
-async def send_arriving(
-    request: web.Request, arrival: Arrival, size: int, tag: str, headers: Mapping[str, str]
+async def send_download(
+    request: web.Request, arrival: DownloadReader, size: int, tag: str, headers: Mapping[str, str]
 ) -> web.StreamResponse:
     """The same of what is on its way. Its last piece goes out when all of it turned out to be right."""
-    response, part = _begin(request, size, tag, headers)
+    response, part = _build_response(request, size, tag, headers)
     if part and request.method != "HEAD":
-        async with aclosing(arrival.pieces(part)) as pieces:
+        async with aclosing(arrival.read_range(part)) as pieces:
             first = await anext(pieces)  # what fails before there is anything can still be said
             await response.prepare(request)
             await response.write(first)
@@ -45,16 +45,18 @@ async def send_arriving(
     return response
 
 
-def _begin(request: web.Request, size: int, tag: str, headers: Mapping[str, str]) -> tuple[web.StreamResponse, range]:
+def _build_response(
+    request: web.Request, size: int, tag: str, headers: Mapping[str, str]
+) -> tuple[web.StreamResponse, range]:
     """The answer's head, and what is to be sent: nothing where the head is all."""
     headers = {**headers, "ETag": f'"{tag}"', "Accept-Ranges": "bytes"}
-    if is_known(request, tag):
+    if is_not_modified(request, tag):
         return web.Response(status=304, headers={"ETag": f'"{tag}"'}), range(0)
-    part = _range(request, size, tag)
+    part = _requested_range(request, size, tag)
     if part is None:
         return web.Response(status=416, headers={"Content-Range": f"bytes */{size}"}), range(0)
     status = 200
-    if _asks_range(request, tag):
+    if _should_honor_range(request, tag):
         status, headers["Content-Range"] = 206, f"bytes {part.start}-{part.stop - 1}/{size}"
     headers["Content-Length"] = str(len(part))
     if not part or request.method == "HEAD":
@@ -62,21 +64,21 @@ def _begin(request: web.Request, size: int, tag: str, headers: Mapping[str, str]
     return web.StreamResponse(status=status, headers=headers), part
 
 
-def is_known(request: web.Request, tag: str) -> bool:
+def is_not_modified(request: web.Request, tag: str) -> bool:
     """Whether the client has it already."""
     return any(known.value in (tag, "*") for known in request.if_none_match or ())
 
 
-def _asks_range(request: web.Request, tag: str) -> bool:
+def _should_honor_range(request: web.Request, tag: str) -> bool:
     """A client that means another content by its range wants all of this one; several ranges are more than is offered."""
     text = request.headers.get("Range", "")
     condition = request.headers.get("If-Range")
     return text.startswith("bytes=") and "," not in text and condition in (None, f'"{tag}"')
 
 
-def _range(request: web.Request, size: int, tag: str) -> range | None:
+def _requested_range(request: web.Request, size: int, tag: str) -> range | None:
     """None where there is no such part."""
-    if not _asks_range(request, tag):
+    if not _should_honor_range(request, tag):
         return range(size)
     try:
         asked = request.http_range
@@ -89,19 +91,19 @@ def _range(request: web.Request, size: int, tag: str) -> range | None:
     return range(begin, end) if begin < end else None
 
 
-async def _send(request: web.Request, response: web.StreamResponse, file: int, begin: int, end: int) -> None:
+async def _send_range(request: web.Request, response: web.StreamResponse, file: int, begin: int, end: int) -> None:
     transport = request.transport
     if transport is None:
         raise ConnectionResetError("the client went away")
     if transport.get_extra_info("ssl_object") is None:
-        transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _BUFFER)
+        transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _SEND_BUFFER_SIZE)
         with os.fdopen(os.dup(file), "rb") as source:
             await asyncio.get_running_loop().sendfile(transport, source, begin, end - begin)
         return
     while begin < end:
-        data = memoryview(await asyncio.to_thread(os.pread, file, min(_READ, end - begin), begin))
+        data = memoryview(await asyncio.to_thread(os.pread, file, min(_READ_SIZE, end - begin), begin))
         if not data:
             raise ConnectionResetError("the file ended early")
         begin += len(data)
-        for at in range(0, len(data), _PIECE):
-            await response.write(data[at : at + _PIECE])
+        for at in range(0, len(data), _TLS_CHUNK_SIZE):
+            await response.write(data[at : at + _TLS_CHUNK_SIZE])

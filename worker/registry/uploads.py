@@ -16,43 +16,43 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
-from worker.images.layout import disk_errors
-from worker.registry.refusals import Refused
-from worker.sharing.part import to_its_end
+from worker.images.layout import translate_disk_full
+from worker.registry.refusals import RegistryError
+from worker.sharing.part import run_in_thread_shielded
 
-_PIECE = 1 << 20  # bytes that are written at a time
-_PATIENCE = 10.0  # seconds that a request waits for the one before it
-_LIFE = 24 * 3600.0  # seconds
+_CHUNK_SIZE = 1 << 20  # bytes that are written at a time
+_LOCK_TIMEOUT = 10.0  # seconds that a request waits for the one before it
+_UPLOAD_TTL = 24 * 3600.0  # seconds
 
 
-class Upload:
+class BlobUpload:
     """`size` bytes of it are here, as far as nobody works on it."""
 
     def __init__(self, folder: Path, repository: str, known: Any = None) -> None:
         self.id = folder.name
-        self.folder = folder
+        self.directory = folder
         self.repository = repository
-        self.data = folder / "data"
-        self.size = self.data.stat().st_size
-        self.over = False
+        self.data_path = folder / "data"
+        self.size = self.data_path.stat().st_size
+        self.closed = False
         self._lock = asyncio.Lock()
         self._sha256 = known  # of all of it; None where that was not followed from the beginning
 
     @asynccontextmanager
-    async def alone(self) -> AsyncIterator[None]:
+    async def exclusive(self) -> AsyncIterator[None]:
         """For the one request that works on it: one whose client went away may still be writing what came. Raises Refused."""
         try:
-            async with asyncio.timeout(_PATIENCE):
+            async with asyncio.timeout(_LOCK_TIMEOUT):
                 await self._lock.acquire()
         except TimeoutError:
-            raise Refused(
+            raise RegistryError(
                 "BLOB_UPLOAD_INVALID",
                 f"another request is writing to the upload {self.id}: try again later",
                 status=409,
             ) from None
         try:
-            if self.over:
-                raise unknown(self.id)
+            if self.closed:
+                raise unknown_upload_error(self.id)
             yield
         finally:
             self._lock.release()
@@ -60,25 +60,25 @@ class Upload:
     async def append(self, pieces: AsyncIterator[bytes], limit: int | None = None) -> None:
         """Raises NoSpace; Refused where more than `limit` bytes come, of which none counts."""
         begin, pending, length = self.size, list[bytes](), 0
-        with self.data.open("ab", buffering=0) as file:
+        with self.data_path.open("ab", buffering=0) as file:
             try:
                 async for piece in pieces:
                     pending.append(piece)
                     length += len(piece)
                     if limit is not None and self.size + length - begin > limit:
                         self._sha256, length = None, 0
-                        os.truncate(self.data, begin)
+                        os.truncate(self.data_path, begin)
                         self.size = begin
-                        raise Refused("SIZE_INVALID", f"more than the {limit} bytes came that were announced")
-                    if length >= _PIECE:
+                        raise RegistryError("SIZE_INVALID", f"more than the {limit} bytes came that were announced")
+                    if length >= _CHUNK_SIZE:
                         ready, pending, length = pending, [], 0
-                        await to_its_end(self._write, file.fileno(), ready)
+                        await run_in_thread_shielded(self._write, file.fileno(), ready)
             finally:
                 if length:
-                    await to_its_end(self._write, file.fileno(), pending)
+                    await run_in_thread_shielded(self._write, file.fileno(), pending)
 
     def _write(self, file: int, pieces: list[bytes]) -> None:
-        with disk_errors("the upload"):
+        with translate_disk_full("the upload"):
             for piece in pieces:
                 view = memoryview(piece)
                 while view:
@@ -91,67 +91,69 @@ class Upload:
         """Of all that came."""
         if algorithm == "sha256" and self._sha256 is not None:
             return f"sha256:{self._sha256.hexdigest()}"
-        return f"{algorithm}:{await asyncio.to_thread(_hash, self.data, algorithm)}"
+        return f"{algorithm}:{await asyncio.to_thread(_hash_file, self.data_path, algorithm)}"
 
 
-class Uploads:
+class UploadStore:
     def __init__(self, root: Path) -> None:
-        self._folder = root / "registry" / "uploads"
-        self._open: dict[str, Upload] = {}
+        self._uploads_dir = root / "registry" / "uploads"
+        self._active: dict[str, BlobUpload] = {}
 
-    def begin(self, repository: str) -> Upload:
-        folder = self._folder / str(uuid.uuid4())
-        with disk_errors("the upload"):
+    def create(self, repository: str) -> BlobUpload:
+        folder = self._uploads_dir / str(uuid.uuid4())
+        with translate_disk_full("the upload"):
             folder.mkdir(parents=True, mode=0o700)
             (folder / "data").touch()
             (folder / "repository").write_text(repository)
-        upload = self._open[folder.name] = Upload(folder, repository, hashlib.sha256())
+        upload = self._active[folder.name] = BlobUpload(folder, repository, hashlib.sha256())
         return upload
 
-    def find(self, repository: str, id: str) -> Upload:
+    def find(self, repository: str, id: str) -> BlobUpload:
         """Raises Refused where there is none of this name in the repository."""
-        upload = self._open.get(id) or self._from_before(id)
+        upload = self._active.get(id) or self._load_from_disk(id)
         if upload is None or upload.repository != repository:
-            raise unknown(id)
+            raise unknown_upload_error(id)
         return upload
 
-    def _from_before(self, id: str) -> Upload | None:
+    def _load_from_disk(self, id: str) -> BlobUpload | None:
         """One that was begun before this daemon was."""
         try:
-            folder = self._folder / str(uuid.UUID(id))
-            upload = self._open[id] = Upload(folder, (folder / "repository").read_text())
+            folder = self._uploads_dir / str(uuid.UUID(id))
+            upload = self._active[id] = BlobUpload(folder, (folder / "repository").read_text())
         except (ValueError, OSError):
             return None
         return upload
 
-    async def end(self, upload: Upload) -> None:
+    async def delete(self, upload: BlobUpload) -> None:
         """Forget it, with what is left of it. Idempotent."""
-        self._open.pop(upload.id, None)
-        upload.over = True
-        await asyncio.to_thread(shutil.rmtree, upload.folder, ignore_errors=True)
+        self._active.pop(upload.id, None)
+        upload.closed = True
+        await asyncio.to_thread(shutil.rmtree, upload.directory, ignore_errors=True)
 
-    async def expire(self) -> None:
+    async def expire_periodically(self) -> None:
         """End what nobody went on with for long, for ever."""
         while True:
             await asyncio.to_thread(self._sweep)
-            await asyncio.sleep(_LIFE / 24)
+            await asyncio.sleep(_UPLOAD_TTL / 24)
 
     def _sweep(self) -> None:
-        for folder in self._folder.iterdir() if self._folder.exists() else ():
+        for folder in self._uploads_dir.iterdir() if self._uploads_dir.exists() else ():
             data = folder / "data"
             touched = data.stat().st_mtime if data.exists() else folder.stat().st_mtime
-            if time.time() - touched > _LIFE:
-                self._open.pop(folder.name, None)
+            if time.time() - touched > _UPLOAD_TTL:
+                self._active.pop(folder.name, None)
                 shutil.rmtree(folder, ignore_errors=True)
 
 
-def unknown(id: str) -> Refused:
-    return Refused("BLOB_UPLOAD_UNKNOWN", f"there is no upload {id} in this repository: it has ended, or never began")
+def unknown_upload_error(id: str) -> RegistryError:
+    return RegistryError(
+        "BLOB_UPLOAD_UNKNOWN", f"there is no upload {id} in this repository: it has ended, or never began"
+    )
 
 
-def _hash(path: Path, algorithm: str) -> str:
+def _hash_file(path: Path, algorithm: str) -> str:
     found = hashlib.new(algorithm)
     with path.open("rb") as file:
-        while piece := file.read(_PIECE):
+        while piece := file.read(_CHUNK_SIZE):
             found.update(piece)
     return found.hexdigest()

@@ -9,33 +9,33 @@ import struct
 from collections.abc import Iterator
 from contextlib import suppress
 
-from worker.relay.wire import Port
+from worker.relay.wire import RelayPort
 
 BACKLOG = 1024
-CONNECT = 5.0  # seconds that a backend may take to take a connection
-ANY = {socket.AF_INET: "0.0.0.0", socket.AF_INET6: "::"}
-_PAUSE = 0.1  # seconds where there are no descriptors left
-_CUT = (1).to_bytes(4, "little") + bytes(4)  # SO_LINGER: a reset instead of an end
-_SIGNATURE = b"\r\n\r\n\0\r\nQUIT\n"
-_PROXY = 0x21  # version 2, command PROXY
-_KINDS = {socket.AF_INET: 0x11, socket.AF_INET6: 0x21}  # address family with stream
+CONNECT_TIMEOUT = 5.0  # seconds that a backend may take to take a connection
+WILDCARD_ADDRESSES = {socket.AF_INET: "0.0.0.0", socket.AF_INET6: "::"}
+_ACCEPT_RETRY_DELAY = 0.1  # seconds where there are no descriptors left
+_LINGER_RESET = (1).to_bytes(4, "little") + bytes(4)  # SO_LINGER: a reset instead of an end
+_V2_SIGNATURE = b"\r\n\r\n\0\r\nQUIT\n"
+_V2_PROXY_COMMAND = 0x21  # version 2, command PROXY
+_V2_FAMILY_CODES = {socket.AF_INET: 0x11, socket.AF_INET6: 0x21}  # address family with stream
 _BUFFER = memoryview(bytearray(1 << 18))  # of all connections
-_TURNS = 16  # copies without a pause, so that one fast connection does not starve the others
+_COPIES_PER_YIELD = 16  # copies without a pause, so that one fast connection does not starve the others
 
 
-class Listener:
+class RelayListener:
     """One port, at all addresses of the host. Raises OSError where it is taken."""
 
-    def __init__(self, number: int, port: Port, group: asyncio.TaskGroup) -> None:
+    def __init__(self, number: int, port: RelayPort, group: asyncio.TaskGroup) -> None:
         self.port = port
         self._group = group
-        self._turn = 0
+        self._round_robin_index = 0
         self._sockets: list[socket.socket] = []
         try:
-            for family, address in ANY.items():
-                self._sockets.append(_listening(family, address, number))
+            for family, address in WILDCARD_ADDRESSES.items():
+                self._sockets.append(_open_listener(family, address, number))
         except OSError:
-            self._shut()
+            self._close_sockets()
             raise
         self._tasks = [group.create_task(self._accept(sock)) for sock in self._sockets]
 
@@ -43,9 +43,9 @@ class Listener:
         """Take no more connections; those under way go on."""
         for task in self._tasks:
             task.cancel()
-        self._shut()
+        self._close_sockets()
 
-    def _shut(self) -> None:
+    def _close_sockets(self) -> None:
         for sock in self._sockets:
             sock.close()
 
@@ -57,7 +57,7 @@ class Listener:
             except OSError as error:
                 if error.errno not in (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM, errno.ECONNABORTED):
                     raise
-                await asyncio.sleep(_PAUSE)
+                await asyncio.sleep(_ACCEPT_RETRY_DELAY)
                 continue
             self._group.create_task(self._relay(client))
 
@@ -69,37 +69,39 @@ class Listener:
                     for sock in (client, backend):
                         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                         sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-                    await self._converse(client, backend)
+                    await self._send_header_and_copy(client, backend)
             except OSError:
-                _cut(client)
+                _reset_on_close(client)
 
-    async def _converse(self, client: socket.socket, backend: socket.socket) -> None:
-        said = header(self.port.version, _plain(client.getpeername()), _plain(client.getsockname()))
+    async def _send_header_and_copy(self, client: socket.socket, backend: socket.socket) -> None:
+        said = build_proxy_header(
+            self.port.version, _strip_zone(client.getpeername()), _strip_zone(client.getsockname())
+        )
         try:
             await asyncio.get_running_loop().sock_sendall(backend, said)
-            await both_ways(client, backend)
+            await copy_bidirectional(client, backend)
         except* OSError:
-            _cut(client)
-            _cut(backend)
+            _reset_on_close(client)
+            _reset_on_close(backend)
 
     async def _connect(self) -> socket.socket:
         """To the next backend in turn that takes the connection. Raises OSError where none does."""
         failure = OSError(errno.ECONNREFUSED, "no task takes connections")
-        for address, number in self._in_turn():
+        for address, number in self._backends_round_robin():
             try:
-                return await _connected(address, number, self.port.sources)
+                return await _connect_to_backend(address, number, self.port.sources)
             except OSError as error:
                 failure = error
         raise failure
 
-    def _in_turn(self) -> Iterator[tuple[str, int]]:
+    def _backends_round_robin(self) -> Iterator[tuple[str, int]]:
         backends = self.port.backends
-        self._turn += 1
+        self._round_robin_index += 1
         for number in range(len(backends)):
-            yield backends[(self._turn + number) % len(backends)]
+            yield backends[(self._round_robin_index + number) % len(backends)]
 
 
-def _listening(family: socket.AddressFamily, address: str, number: int) -> socket.socket:
+def _open_listener(family: socket.AddressFamily, address: str, number: int) -> socket.socket:
     sock = socket.socket(family, socket.SOCK_STREAM | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC)
     try:
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -113,13 +115,13 @@ def _listening(family: socket.AddressFamily, address: str, number: int) -> socke
     return sock
 
 
-async def _connected(address: str, number: int, sources: list[str]) -> socket.socket:
+async def _connect_to_backend(address: str, number: int, sources: list[str]) -> socket.socket:
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     sock = socket.socket(family, socket.SOCK_STREAM | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC)
     try:
         if own := next((source for source in sources if (":" in source) == (":" in address)), ""):
             sock.bind((own, 0))
-        async with asyncio.timeout(CONNECT):
+        async with asyncio.timeout(CONNECT_TIMEOUT):
             await asyncio.get_running_loop().sock_connect(sock, (address, number))
     except BaseException as error:
         sock.close()
@@ -129,17 +131,17 @@ async def _connected(address: str, number: int, sources: list[str]) -> socket.so
     return sock
 
 
-def _plain(address: tuple[str, int]) -> tuple[str, int]:
+def _strip_zone(address: tuple[str, int]) -> tuple[str, int]:
     """Without the interface that a link-local address is told with."""
     return address[0].partition("%")[0], address[1]
 
 
-def _cut(sock: socket.socket) -> None:
+def _reset_on_close(sock: socket.socket) -> None:
     with suppress(OSError):
-        sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _CUT)
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _LINGER_RESET)
 
 
-def header(version: str, client: tuple[str, int], asked: tuple[str, int]) -> bytes:
+def build_proxy_header(version: str, client: tuple[str, int], asked: tuple[str, int]) -> bytes:
     """What a connection from `client` to `asked` (address and port, both of one IP version) begins with, by haproxy's
     proxy-protocol.txt; `version`: v1 or v2."""
     family = socket.AF_INET6 if ":" in client[0] else socket.AF_INET
@@ -148,10 +150,10 @@ def header(version: str, client: tuple[str, int], asked: tuple[str, int]) -> byt
         return f"PROXY {word} {client[0]} {asked[0]} {client[1]} {asked[1]}\r\n".encode()
     addresses = b"".join(socket.inet_pton(family, address) for address, _ in (client, asked))
     body = addresses + struct.pack("!HH", client[1], asked[1])
-    return _SIGNATURE + struct.pack("!BBH", _PROXY, _KINDS[family], len(body)) + body
+    return _V2_SIGNATURE + struct.pack("!BBH", _V2_PROXY_COMMAND, _V2_FAMILY_CODES[family], len(body)) + body
 
 
-async def both_ways(one: socket.socket, other: socket.socket) -> None:
+async def copy_bidirectional(one: socket.socket, other: socket.socket) -> None:
     """Each side's end is handed on to the other. Raises OSError where a connection breaks: both are to be cut then."""
     async with asyncio.TaskGroup() as group:
         group.create_task(_copy(one, other))
@@ -165,7 +167,7 @@ async def _copy(source: socket.socket, target: socket.socket) -> None:
         try:
             count = source.recv_into(_BUFFER)
         except BlockingIOError:
-            await _readable(loop, source)
+            await _wait_readable(loop, source)
             continue
         if not count:
             break
@@ -175,19 +177,19 @@ async def _copy(source: socket.socket, target: socket.socket) -> None:
             sent = 0
         if sent < count:
             await loop.sock_sendall(target, bytes(_BUFFER[sent:count]))
-        elif (turns := turns + 1) % _TURNS == 0:
+        elif (turns := turns + 1) % _COPIES_PER_YIELD == 0:
             await asyncio.sleep(0)
     target.shutdown(socket.SHUT_WR)
 
 
-def _set(ready: asyncio.Future[None]) -> None:
+def _resolve_future(ready: asyncio.Future[None]) -> None:
     if not ready.done():
         ready.set_result(None)
 
 
-async def _readable(loop: asyncio.AbstractEventLoop, sock: socket.socket) -> None:
+async def _wait_readable(loop: asyncio.AbstractEventLoop, sock: socket.socket) -> None:
     ready: asyncio.Future[None] = loop.create_future()
-    loop.add_reader(sock, _set, ready)
+    loop.add_reader(sock, _resolve_future, ready)
     try:
         await ready
     finally:

@@ -13,33 +13,33 @@ from pathlib import Path
 import msgspec
 
 from common import asyncio311
-from worker.relay.listeners import Listener
-from worker.relay.wire import Answer, Config
+from worker.relay.listeners import RelayListener
+from worker.relay.wire import RelayConfig, RelayResponse
 
-LARGEST = 16 << 20  # bytes of a config
+MAX_CONFIG_SIZE = 16 << 20  # bytes of a config
 
 
 class Relay:
     def __init__(self, group: asyncio.TaskGroup) -> None:
         self._group = group
-        self._listeners: dict[int, Listener] = {}
-        self.over = asyncio.Event()
+        self._listeners: dict[int, RelayListener] = {}
+        self.finished = asyncio.Event()
 
-    async def follow(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def handle_daemon(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """One daemon, for as long as it is there."""
         try:
             while line := await reader.readline():
-                answer = self._become(msgspec.json.decode(line, type=Config))
+                answer = self._apply_config(msgspec.json.decode(line, type=RelayConfig))
                 writer.write(msgspec.json.encode(answer) + b"\n")
                 await writer.drain()
                 if not self._listeners and not answer.failed:
-                    self.over.set()
+                    self.finished.set()
         except (OSError, ValueError):
             pass  # that daemon is gone; the next one tells everything
         finally:
             writer.close()
 
-    def _become(self, config: Config) -> Answer:
+    def _apply_config(self, config: RelayConfig) -> RelayResponse:
         for number in [number for number in self._listeners if number not in config.ports]:
             self._listeners.pop(number).close()
         failed = {}
@@ -48,10 +48,10 @@ class Relay:
                 self._listeners[number].port = port
                 continue
             try:
-                self._listeners[number] = Listener(number, port, self._group)
+                self._listeners[number] = RelayListener(number, port, self._group)
             except OSError as error:
                 failed[number] = error.strerror or str(error)
-        return Answer(failed)
+        return RelayResponse(failed)
 
 
 async def serve(path: Path) -> None:
@@ -60,10 +60,10 @@ async def serve(path: Path) -> None:
         path.unlink(missing_ok=True)
         old = os.umask(0o177)
         try:
-            server = await asyncio.start_unix_server(relay.follow, path, limit=LARGEST)
+            server = await asyncio.start_unix_server(relay.handle_daemon, path, limit=MAX_CONFIG_SIZE)
         finally:
             os.umask(old)
-        await relay.over.wait()
+        await relay.finished.wait()
         path.unlink(missing_ok=True)
         server.close()
 
@@ -71,6 +71,6 @@ async def serve(path: Path) -> None:
 def main(arguments: list[str]) -> int:
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))  # each connection needs two descriptors
-    asyncio311.mend()
+    asyncio311.patch_asyncio()
     asyncio.run(serve(Path(arguments[0])))
     return 0

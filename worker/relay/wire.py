@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 
-class Port(msgspec.Struct, frozen=True):
+class RelayPort(msgspec.Struct, frozen=True):
     """`version` of the header; `backends` are (address, port); `sources` are this host's own addresses towards them."""
 
     version: str
@@ -13,13 +13,13 @@ class Port(msgspec.Struct, frozen=True):
     sources: list[str] = []
 
 
-class Config(msgspec.Struct, frozen=True):
+class RelayConfig(msgspec.Struct, frozen=True):
     """All TCP ports of the relay. Without any it ends."""
 
-    ports: dict[int, Port] = {}
+    ports: dict[int, RelayPort] = {}
 
 
-class Answer(msgspec.Struct, frozen=True):
+class RelayResponse(msgspec.Struct, frozen=True):
     """Ports that cannot be listened at, with the reason."""
 
     failed: dict[int, str] = {}

@@ -13,14 +13,14 @@ from pathlib import Path
 
 from common.errors import InvalidArgument, ShoalError
 
-DEFAULT = "docker-default"
+DEFAULT_PROFILE = "docker-default"
 UNCONFINED = "unconfined"
-_PROFILES = Path("/sys/kernel/security/apparmor/profiles")
-_ABI = Path("/etc/apparmor.d/abi/3.0")
-_loaded_here: set[str] = (
+_PROFILES_FILE = Path("/sys/kernel/security/apparmor/profiles")
+_ABI_FILE = Path("/etc/apparmor.d/abi/3.0")
+_loaded_by_this_process: set[str] = (
     set()
 )  # by this process: what an earlier version or Docker loaded under the same name may differ
-_PROFILE = f"""profile {DEFAULT} flags=(attach_disconnected,mediate_deleted) {{
+_PROFILE_RULES = f"""profile {DEFAULT_PROFILE} flags=(attach_disconnected,mediate_deleted) {{
   capability,
   file,
   network,
@@ -29,8 +29,8 @@ _PROFILE = f"""profile {DEFAULT} flags=(attach_disconnected,mediate_deleted) {{
   deny mount,
 
   signal (receive) peer={UNCONFINED},
-  signal (send, receive) peer={DEFAULT},
-  ptrace (read, readby, trace, tracedby) peer={DEFAULT},
+  signal (send, receive) peer={DEFAULT_PROFILE},
+  ptrace (read, readby, trace, tracedby) peer={DEFAULT_PROFILE},
 
   # Of /proc only processes' own folders and what belongs to the container's namespaces can be written.
   deny /proc/* w,
@@ -51,27 +51,29 @@ _PROFILE = f"""profile {DEFAULT} flags=(attach_disconnected,mediate_deleted) {{
 
 
 @cache
-def supported() -> bool:
+def is_supported() -> bool:
     """Whether the kernel enforces profiles and the program that loads them is installed."""
-    return _PROFILES.exists() and shutil.which("apparmor_parser") is not None
+    return _PROFILES_FILE.exists() and shutil.which("apparmor_parser") is not None
 
 
-def loaded() -> set[str]:
+def loaded_profiles() -> set[str]:
     """The names of the kernel's profiles: "name (mode)" in each line."""
     try:
-        return {line.rpartition(" (")[0] for line in _PROFILES.read_text().splitlines()}
+        return {line.rpartition(" (")[0] for line in _PROFILES_FILE.read_text().splitlines()}
     except OSError:
         return set()
 
 
-async def require(profile: str) -> None:
+async def ensure_profile_loaded(profile: str) -> None:
     """Make sure that a container can be confined so. Raises InvalidArgument where the kernel has no such profile.
 
     Only the default one is loaded here; ShoalError where that fails, since an unconfined container is not what was asked for.
     """
-    if profile == UNCONFINED or (profile in loaded() and (profile != DEFAULT or profile in _loaded_here)):
+    if profile == UNCONFINED or (
+        profile in loaded_profiles() and (profile != DEFAULT_PROFILE or profile in _loaded_by_this_process)
+    ):
         return
-    if profile != DEFAULT:
+    if profile != DEFAULT_PROFILE:
         raise InvalidArgument(
             f"the AppArmor profile {profile!r} is not loaded on this machine: load it by apparmor_parser"
         )
@@ -79,14 +81,14 @@ async def require(profile: str) -> None:
         "apparmor_parser", "--replace", "--skip-cache",
         stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.DEVNULL, stderr=asyncio.subprocess.PIPE,
     )  # fmt: skip
-    _, complaint = await process.communicate(_text().encode())
+    _, complaint = await process.communicate(_profile_source().encode())
     if process.returncode:
         reason = complaint.decode(errors="replace").strip()
-        raise ShoalError(f"the AppArmor profile {DEFAULT!r} could not be loaded: {reason}")
-    _loaded_here.add(profile)
+        raise ShoalError(f"the AppArmor profile {DEFAULT_PROFILE!r} could not be loaded: {reason}")
+    _loaded_by_this_process.add(profile)
 
 
-def _text() -> str:
+def _profile_source() -> str:
     """With the rules' version named, where the parser has it: without, newer kernels apply rules that this profile does not know of, and
     deny UNIX sockets."""
-    return f"abi <abi/3.0>,\n{_PROFILE}" if _ABI.exists() else _PROFILE
+    return f"abi <abi/3.0>,\n{_PROFILE_RULES}" if _ABI_FILE.exists() else _PROFILE_RULES

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple, Protocol
 import msgspec
 
 
-class Exit(msgspec.Struct, frozen=True):
+class ExitStatus(msgspec.Struct, frozen=True):
     """How a process ended. `code` 128+n after signal n; `finished_at` from the monitor's exit file."""
 
     code: int
@@ -22,7 +22,7 @@ class Exit(msgspec.Struct, frozen=True):
     oom_killed: bool = False
 
 
-class Launch(msgspec.Struct, frozen=True, kw_only=True):
+class LaunchSpec(msgspec.Struct, frozen=True, kw_only=True):
     """What a container is created from: an OCI bundle (folder with config.json) and its standard streams."""
 
     id: str
@@ -52,7 +52,7 @@ class ExecSpec(msgspec.Struct, frozen=True, kw_only=True):
     owner: tuple[int, int] | None = None
 
 
-class Streams(Protocol):
+class StdioStreams(Protocol):
     """An attached process's standard streams. Reading must go on: a slow reader blocks the container's output."""
 
     async def read(self) -> tuple[int, bytes] | None:
@@ -69,14 +69,14 @@ class ExecHandle(Protocol):
     """A started exec: its pid on the host, its streams (None where detached), its exit code."""
 
     pid: int
-    streams: Streams
+    streams: StdioStreams
 
     async def wait(self) -> int: ...
 
     def resize(self, height: int, width: int) -> None: ...
 
 
-class Used(NamedTuple):
+class ResourceUsage(NamedTuple):
     """Nanoseconds of processors, bytes of memory without page cache that can be dropped, bytes from and to disks."""
 
     cpu: int
@@ -85,12 +85,12 @@ class Used(NamedTuple):
 
 
 class Runtime(Protocol):
-    async def create(self, launch: Launch) -> int:
+    async def create(self, launch: LaunchSpec) -> int:
         """Create the container (its process waits to be started); return its pid. Nothing is left behind on failure."""
 
     async def start(self, id: str) -> None: ...
 
-    async def wait(self, id: str) -> Exit:
+    async def wait(self, id: str) -> ExitStatus:
         """Wait for the container's end; returns at once where it has ended already. Any number of callers may wait."""
 
     def on_oom(self, id: str, callback: Callable[[], None]) -> Callable[[], None]:
@@ -108,19 +108,19 @@ class Runtime(Protocol):
     async def delete(self, id: str, *, force: bool = False) -> None:
         """Remove what the runtime knows of a container and its run-time files and cgroup. Idempotent."""
 
-    async def attach(self, id: str) -> Streams: ...
+    async def attach(self, id: str) -> StdioStreams: ...
 
     def resize(self, id: str, height: int, width: int) -> None: ...
 
     async def exec(self, id: str, spec: ExecSpec) -> ExecHandle: ...
 
-    async def recover(self, id: str, bundle: Path) -> int | Exit | None:
+    async def recover(self, id: str, bundle: Path) -> int | ExitStatus | None:
         """After a daemon's restart: the pid of a container that still runs, its Exit, or None where it is unknown."""
 
     async def stats(self, id: str) -> dict[str, Any]:
         """cpu_stats, memory_stats, blkio_stats, pids_stats in Docker's shape, without networks."""
 
-    async def used(self, id: str) -> Used:
+    async def resource_usage(self, id: str) -> ResourceUsage:
         """What all containers are asked for again and again: a fraction of the work of `stats`."""
 
     async def pids(self, id: str) -> Sequence[int]: ...

@@ -16,45 +16,45 @@ import structlog
 
 from common.errors import ShoalError
 from worker.runtime.cgroups import Cgroup
-from worker.runtime.layout import Layout
+from worker.runtime.layout import BundleLayout
 from worker.runtime.oci import OciRuntime
-from worker.runtime.process import ended
+from worker.runtime.process import wait_for_exit
 
 log = structlog.get_logger()
-_TRIES = 500  # of 10 ms each, until killed processes are gone
-_PAUSE = 0.01
+_MAX_KILL_ATTEMPTS = 500  # of 10 ms each, until killed processes are gone
+_KILL_POLL_INTERVAL = 0.01
 
 
-async def remove(oci: OciRuntime, layout: Layout, cgroup: Cgroup) -> None:
+async def clean_up_container(oci: OciRuntime, layout: BundleLayout, cgroup: Cgroup) -> None:
     """Remove a container in any state. Raises ShoalError where its processes cannot be killed."""
     cgroup.thaw()
     if layout.pid() is None:
-        await abort(layout)
+        await abort_creation(layout)
     try:
         await oci.delete(layout.id)
     except ShoalError as error:  # its state is torn, or an earlier daemon's delete is still at work
         log.info(
             "the OCI runtime cannot delete a container, the daemon removes it itself", id=layout.id, error=error.message
         )
-    await _empty(layout, cgroup)
-    await _monitors_end(layout)
-    oci.forget(layout.id)
+    await _destroy_cgroup(layout, cgroup)
+    await _wait_for_monitors(layout)
+    oci.remove_state_dir(layout.id)
     layout.clear()
-    shutil.rmtree(layout.execs, ignore_errors=True)
+    shutil.rmtree(layout.execs_dir, ignore_errors=True)
 
 
-async def abort(layout: Layout) -> None:
+async def abort_creation(layout: BundleLayout) -> None:
     """Kill those who are just creating the container: its monitor, the OCI runtime and what that has forked."""
-    for _ in range(_TRIES):
-        creators = _creators(layout.folder)
+    for _ in range(_MAX_KILL_ATTEMPTS):
+        creators = _find_creator_pids(layout.folder)
         if not creators:
             return
         for pid in creators:
-            send(pid, SIGKILL)
-        await asyncio.sleep(_PAUSE)
+            signal_process(pid, SIGKILL)
+        await asyncio.sleep(_KILL_POLL_INTERVAL)
 
 
-def _creators(bundle: Path) -> list[int]:
+def _find_creator_pids(bundle: Path) -> list[int]:
     """Processes that were started with `--bundle` and this folder."""
     wanted = b"--bundle\0" + os.fsencode(bundle) + b"\0"
     found = []
@@ -66,25 +66,25 @@ def _creators(bundle: Path) -> list[int]:
     return found
 
 
-async def _empty(layout: Layout, cgroup: Cgroup) -> None:
+async def _destroy_cgroup(layout: BundleLayout, cgroup: Cgroup) -> None:
     """Kill what is left in the control group, and remove that."""
-    for _ in range(_TRIES):
+    for _ in range(_MAX_KILL_ATTEMPTS):
         for pid in cgroup.pids():
-            send(pid, SIGKILL)
+            signal_process(pid, SIGKILL)
         if cgroup.remove():
             return
-        await asyncio.sleep(_PAUSE)
+        await asyncio.sleep(_KILL_POLL_INTERVAL)
     raise ShoalError(f"processes of container {layout.id} cannot be killed", ("container", layout.id))
 
 
-async def _monitors_end(layout: Layout) -> None:
+async def _wait_for_monitors(layout: BundleLayout) -> None:
     """Wait for the container's monitor and its execs': they end by themselves when their processes are gone."""
-    for each in (layout, *(Layout(layout.id, folder) for folder in layout.execs.glob("*"))):
-        if monitor := each.monitor():
-            await ended(monitor)
+    for each in (layout, *(BundleLayout(layout.id, folder) for folder in layout.execs_dir.glob("*"))):
+        if monitor := each.monitor_pid():
+            await wait_for_exit(monitor)
 
 
-def send(pid: int, signal: int) -> None:
+def signal_process(pid: int, signal: int) -> None:
     """Signal a process; one that is gone is no error."""
     with contextlib.suppress(ProcessLookupError):
         os.kill(pid, signal)

@@ -15,19 +15,19 @@ from typing import Any
 
 from common.errors import Conflict, NotFound, Unavailable
 from common.settings import Settings
-from worker.runtime.base import ExecSpec, Exit, Launch, Used
-from worker.runtime.cgroup_stats import stats, used
-from worker.runtime.cgroups import Cgroup, hierarchies, prepare_move
-from worker.runtime.cleanup import remove, send
+from worker.runtime.base import ExecSpec, ExitStatus, LaunchSpec, ResourceUsage
+from worker.runtime.cgroup_stats import read_stats, read_usage
+from worker.runtime.cgroups import Cgroup, cgroup_hierarchies, warm_up_cgroup_migration
+from worker.runtime.cleanup import clean_up_container, signal_process
 from worker.runtime.execs import ExecProcess, start_exec
 from worker.runtime.inotify import Inotify
-from worker.runtime.layout import Layout
-from worker.runtime.logs import ContainerLog, Runs, Turns, one_run
-from worker.runtime.monitor import Monitors
-from worker.runtime.nothing import give_back
+from worker.runtime.layout import BundleLayout
+from worker.runtime.logs import ContainerLog, LogReadScheduler, RunIteratorFactory, current_run_only
+from worker.runtime.monitor import ConmonLauncher
+from worker.runtime.nothing import restore_devnull_owner
 from worker.runtime.oci import OciRuntime
-from worker.runtime.process import ended
-from worker.runtime.rotation import Rotator
+from worker.runtime.process import wait_for_exit
+from worker.runtime.rotation import LogRotator
 from worker.runtime.seccomp_cache import SeccompCache
 from worker.runtime.streams import AttachSocket
 
@@ -39,20 +39,20 @@ class ConmonRuntime:
         self._settings = settings
         self.oci = OciRuntime(settings, settings.runtime)
         self.seccomp = SeccompCache(settings, self.oci)
-        self.monitors = Monitors(settings)
-        self._others: dict[str, OciRuntime] = {}  # that containers asked for, by name
+        self.monitors = ConmonLauncher(settings)
+        self._extra_runtimes: dict[str, OciRuntime] = {}  # that containers asked for, by name
         self._inotify = Inotify()
-        self._turns = Turns()
-        self._rotator = Rotator(self._inotify)
-        self._bundles: dict[str, Layout] = {}
-        self._expecting: asyncio.Future[None] | None = None
+        self._log_scheduler = LogReadScheduler()
+        self._rotator = LogRotator(self._inotify)
+        self._bundles: dict[str, BundleLayout] = {}
+        self._warm_up_future: asyncio.Future[None] | None = None
 
     async def start_up(self) -> None:
         """Find conmon and the OCI runtime. Raises Unavailable."""
         await self.oci.start_up()
         await self.seccomp.start_up()
         await self.monitors.start_up()
-        give_back()
+        restore_devnull_owner()
         self._inotify.start_up()
         self._rotator.start_up()
 
@@ -60,24 +60,24 @@ class ConmonRuntime:
         """Take the daemon's own control groups away where no container is left in them."""
         self._rotator.close()
         self._inotify.close()
-        for runtime in (self.oci, *self._others.values()):
+        for runtime in (self.oci, *self._extra_runtimes.values()):
             runtime.close()
         for root in (self._settings.cgroup_root, self._settings.former_cgroup_root):
             Cgroup(root).remove_if_empty()
 
-    def expect(self) -> None:
+    def warm_up(self) -> None:
         """A container will be created in a moment: let what that waits for begin now."""
-        if hierarchies().version == 1 and (self._expecting is None or self._expecting.done()):
-            self._expecting = asyncio.get_running_loop().run_in_executor(None, prepare_move)
+        if cgroup_hierarchies().version == 1 and (self._warm_up_future is None or self._warm_up_future.done()):
+            self._warm_up_future = asyncio.get_running_loop().run_in_executor(None, warm_up_cgroup_migration)
 
-    async def create(self, launch: Launch) -> int:
-        layout = Layout(launch.id, launch.bundle)
+    async def create(self, launch: LaunchSpec) -> int:
+        layout = BundleLayout(launch.id, launch.bundle)
         layout.prepare()
         layout.save_launch(launch)
         self._bundles[launch.id] = layout
         try:
             log = self._rotator.prepare(launch)
-            pid = await self.monitors.create(await self._runtime(layout), launch, layout, log)
+            pid = await self.monitors.create(await self._oci_runtime_for(layout), launch, layout, log)
         except BaseException:
             await asyncio.shield(self.delete(launch.id, force=True))
             raise
@@ -86,49 +86,51 @@ class ConmonRuntime:
 
     async def start(self, id: str) -> None:
         layout = self._layout(id)
-        await (await self._runtime(layout)).start(id, hooks=layout.has_hooks())
+        await (await self._oci_runtime_for(layout)).start(id, hooks=layout.has_hooks())
 
-    async def started(self, id: str) -> bool:
+    async def is_started(self, id: str) -> bool:
         """Whether a known container runs or is paused: it was created, and then started."""
-        return await (await self._runtime(self._layout(id))).started(id)
+        return await (await self._oci_runtime_for(self._layout(id))).is_started(id)
 
-    async def wait(self, id: str) -> Exit:
+    async def wait(self, id: str) -> ExitStatus:
         layout = self._layout(id)
-        if monitor := layout.monitor():
-            await ended(monitor)
-        return await self._exit(layout)
+        if monitor := layout.monitor_pid():
+            await wait_for_exit(monitor)
+        return await self._collect_exit_status(layout)
 
-    async def _exit(self, layout: Layout) -> Exit:
+    async def _collect_exit_status(self, layout: BundleLayout) -> ExitStatus:
         """How a container whose monitor is gone ended. One that outlived its monitor lost its streams: it is killed."""
-        if layout.ended() is None:
+        if layout.exit_status() is None:
             cgroup = self._cgroup(layout)
             cgroup.thaw()
             pid = layout.pid()
             if pid and pid in cgroup.pids():
-                send(pid, signals.SIGKILL)
-                await ended(pid)
+                signal_process(pid, signals.SIGKILL)
+                await wait_for_exit(pid)
             layout.record_exit(128 + signals.SIGKILL)
-        if not layout.oom_file.exists() and self._cgroup(layout).oom_kills():
+        if not layout.oom_file.exists() and self._cgroup(layout).oom_kill_count():
             layout.oom_file.touch()
-        return layout.ended() or Exit(255, datetime.now(UTC))
+        return layout.exit_status() or ExitStatus(255, datetime.now(UTC))
 
     def on_oom(self, id: str, callback: Callable[[], None]) -> Callable[[], None]:
         layout = self._layout(id)
         cgroup = self._cgroup(layout)
 
-        def look() -> None:
-            if layout.oom_file.exists() or cgroup.oom_kills():
+        def check_oom() -> None:
+            if layout.oom_file.exists() or cgroup.oom_kill_count():
                 layout.oom_file.touch()
                 stop()
                 callback()
 
         # With version 2 the monitor misses kills: the kernel's own file tells of all of them.
-        watched = cgroup.folder("memory") / "memory.events" if cgroup.where.version == 2 else layout.oom_folder
+        watched = (
+            cgroup.controller_dir("memory") / "memory.events" if cgroup.hierarchies.version == 2 else layout.oom_dir
+        )
         try:
-            stop = self._inotify.watch(watched, look)
+            stop = self._inotify.watch(watched, check_oom)
         except FileNotFoundError:  # it has ended long ago
             return lambda: None
-        look()
+        check_oom()
         return stop
 
     async def kill(self, id: str, signal: int, *, all: bool = False) -> None:
@@ -140,32 +142,32 @@ class ConmonRuntime:
         if pid is None or pid not in inside:
             raise Conflict(f"container {id} is not running", ("container", id))
         for target in inside if all else (pid,):
-            send(target, signal)
+            signal_process(target, signal)
         if signal == signals.SIGKILL:
             cgroup.thaw()
 
     async def pause(self, id: str) -> None:
-        await (await self._runtime(self._layout(id))).pause(id)
+        await (await self._oci_runtime_for(self._layout(id))).pause(id)
 
     async def resume(self, id: str) -> None:
-        await (await self._runtime(self._layout(id))).resume(id)
+        await (await self._oci_runtime_for(self._layout(id))).resume(id)
 
     async def update(self, id: str, resources: Mapping[str, Any]) -> None:
         cpu = resources.get("cpu", {})
-        if cpu.get("quota") == -1 and hierarchies().version == 1:  # crun cannot write it there
-            (self._cgroup(self._layout(id)).folder("cpu") / "cpu.cfs_quota_us").write_text("-1")
+        if cpu.get("quota") == -1 and cgroup_hierarchies().version == 1:  # crun cannot write it there
+            (self._cgroup(self._layout(id)).controller_dir("cpu") / "cpu.cfs_quota_us").write_text("-1")
             resources = {**resources, "cpu": {name: value for name, value in cpu.items() if name != "quota"}}
         if resources.get("pids", {}).get("limit") == -1:  # nor "max" anywhere
-            (self._cgroup(self._layout(id)).folder("pids") / "pids.max").write_text("max")
+            (self._cgroup(self._layout(id)).controller_dir("pids") / "pids.max").write_text("max")
             resources = {name: value for name, value in resources.items() if name != "pids"}
-        await (await self._runtime(self._layout(id))).update(id, resources)
+        await (await self._oci_runtime_for(self._layout(id))).update(id, resources)
 
     async def delete(self, id: str, *, force: bool = False) -> None:
         layout = self._bundles.get(id)
         if layout is None:
             await self.oci.delete(id)
             return
-        if not force and layout.ended() is None and layout.monitor() is not None:
+        if not force and layout.exit_status() is None and layout.monitor_pid() is not None:
             raise Conflict(f"container {id} is running: stop it first, or use force", ("container", id))
         self._rotator.remove(id)
         await self._remove(layout)
@@ -179,58 +181,58 @@ class ConmonRuntime:
 
     async def exec(self, id: str, spec: ExecSpec) -> ExecProcess:
         layout = self._layout(id)
-        return await start_exec(self.monitors, await self._runtime(layout), layout, spec)
+        return await start_exec(self.monitors, await self._oci_runtime_for(layout), layout, spec)
 
-    async def recover(self, id: str, bundle: Path) -> int | Exit | None:
-        layout = Layout(id, bundle)
+    async def recover(self, id: str, bundle: Path) -> int | ExitStatus | None:
+        layout = BundleLayout(id, bundle)
         if not layout.launch_file.exists():
-            layout.launch_draft.unlink(missing_ok=True)
+            layout.launch_temp_file.unlink(missing_ok=True)
             return None
-        if layout.pid() is None and layout.ended() is None:  # a daemon died while it created the container
+        if layout.pid() is None and layout.exit_status() is None:  # a daemon died while it created the container
             await self._remove(layout)
             return None
         self._bundles[id] = layout
         self._rotator.add(layout.load_launch())
-        if (pid := layout.pid()) is None or layout.monitor() is None:
+        if (pid := layout.pid()) is None or layout.monitor_pid() is None:
             self._rotator.remove(id)
-            return await self._exit(layout)
+            return await self._collect_exit_status(layout)
         return pid
 
-    def log(self, id: str, path: Path, runs: Runs = one_run) -> ContainerLog:
+    def log(self, id: str, path: Path, runs: RunIteratorFactory = current_run_only) -> ContainerLog:
         """The log of a container, known or not: only a running one's can be followed, to the end of the last of its `runs`."""
-        return ContainerLog(path, self._inotify, self._turns, lambda: self._bundles.get(id), runs)
+        return ContainerLog(path, self._inotify, self._log_scheduler, lambda: self._bundles.get(id), runs)
 
     async def stats(self, id: str) -> dict[str, Any]:
-        return stats(self._cgroup(self._layout(id)))
+        return read_stats(self._cgroup(self._layout(id)))
 
-    async def used(self, id: str) -> Used:
-        return used(self._cgroup(self._layout(id)))
+    async def resource_usage(self, id: str) -> ResourceUsage:
+        return read_usage(self._cgroup(self._layout(id)))
 
     async def pids(self, id: str) -> Sequence[int]:
         return self._cgroup(self._layout(id)).pids()
 
-    async def _remove(self, layout: Layout) -> None:
+    async def _remove(self, layout: BundleLayout) -> None:
         try:
-            runtime = await self._runtime(layout)
+            runtime = await self._oci_runtime_for(layout)
         except Unavailable:
             runtime = self.oci  # what it cannot delete is done by hand
-        await remove(runtime, layout, self._cgroup(layout))
+        await clean_up_container(runtime, layout, self._cgroup(layout))
 
-    async def _runtime(self, layout: Layout) -> OciRuntime:
+    async def _oci_runtime_for(self, layout: BundleLayout) -> OciRuntime:
         """The one that a container was created by. Raises Unavailable where it is not there any more."""
-        name = layout.runtime()
+        name = layout.runtime_name()
         if name in ("", self.oci.name):
             return self.oci
-        if name not in self._others:
+        if name not in self._extra_runtimes:
             other = OciRuntime(self._settings, name)
             await other.start_up()
-            self._others[name] = other
-        return self._others[name]
+            self._extra_runtimes[name] = other
+        return self._extra_runtimes[name]
 
-    def _cgroup(self, layout: Layout) -> Cgroup:
-        return Cgroup(layout.cgroup() or f"{self._settings.cgroup_root}/{layout.id}")
+    def _cgroup(self, layout: BundleLayout) -> Cgroup:
+        return Cgroup(layout.cgroup_path() or f"{self._settings.cgroup_root}/{layout.id}")
 
-    def _layout(self, id: str) -> Layout:
+    def _layout(self, id: str) -> BundleLayout:
         try:
             return self._bundles[id]
         except KeyError:

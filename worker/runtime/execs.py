@@ -10,35 +10,35 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from common.errors import ShoalError
-from worker.runtime.base import ExecSpec, Streams
-from worker.runtime.faults import EXEC, explain
-from worker.runtime.layout import Layout
-from worker.runtime.monitor import Monitors, SyncPipe, pid_of, without_machines_null
+from worker.runtime.base import ExecSpec, StdioStreams
+from worker.runtime.faults import EXEC_ERROR_PREFIX, translate_start_error
+from worker.runtime.layout import BundleLayout
+from worker.runtime.monitor import ConmonLauncher, SyncPipe, parse_reported_pid, wrap_with_private_null
 from worker.runtime.oci import OciRuntime
-from worker.runtime.process import ended, on_end, own_pipes
+from worker.runtime.process import chown_pipes, on_process_exit, wait_for_exit
 from worker.runtime.streams import AttachSocket
 
 
 class ExecProcess:
     """A started exec; `streams` were connected before its first byte. After `wait()` nothing of it is left."""
 
-    def __init__(self, pid: int, streams: Streams, layout: Layout) -> None:
+    def __init__(self, pid: int, streams: StdioStreams, layout: BundleLayout) -> None:
         self.pid = pid
         self.streams = streams
         self._layout = layout
 
     async def wait(self) -> int:
-        if monitor := self._layout.monitor():
-            await ended(monitor)
-        return self._collect()
+        if monitor := self._layout.monitor_pid():
+            await wait_for_exit(monitor)
+        return self._reap()
 
     def on_exit(self, callback: Callable[[int], None]) -> None:
         """Call `callback` with the exit code when the process has ended, without a task that waits."""
-        on_end(self._layout.monitor(), lambda: callback(self._collect()))
+        on_process_exit(self._layout.monitor_pid(), lambda: callback(self._reap()))
 
-    def _collect(self) -> int:
+    def _reap(self) -> int:
         """The exit code; 137 where the container was torn down around the process, and nobody could write one."""
-        exit = self._layout.ended()
+        exit = self._layout.exit_status()
         shutil.rmtree(self._layout.folder, ignore_errors=True)
         return exit.code if exit else 128 + signal.SIGKILL
 
@@ -51,9 +51,11 @@ class ExecProcess:
             os.kill(self.pid, signal.SIGHUP)
 
 
-async def start_exec(monitors: Monitors, runtime: OciRuntime, container: Layout, spec: ExecSpec) -> ExecProcess:
+async def start_exec(
+    monitors: ConmonLauncher, runtime: OciRuntime, container: BundleLayout, spec: ExecSpec
+) -> ExecProcess:
     """Start `spec` in the container. Raises what the runtime said (StartFailed for a program that is not there)."""
-    layout = Layout(container.id, container.execs / spec.id)
+    layout = BundleLayout(container.id, container.execs_dir / spec.id)
     layout.prepare()
     try:
         return await _start(monitors, runtime, layout, spec)
@@ -62,33 +64,35 @@ async def start_exec(monitors: Monitors, runtime: OciRuntime, container: Layout,
         raise
 
 
-async def _start(monitors: Monitors, runtime: OciRuntime, layout: Layout, spec: ExecSpec) -> ExecProcess:
+async def _start(monitors: ConmonLauncher, runtime: OciRuntime, layout: BundleLayout, spec: ExecSpec) -> ExecProcess:
     process = layout.folder / "process.json"
     process.write_text(json.dumps(spec.process))
-    program = without_machines_null([str(runtime.binary)], tty=spec.tty, stdin=spec.stdin)
-    argv = monitors.argv(runtime, program, layout.id, layout, None, tty=spec.tty, stdin=spec.stdin)
+    program = wrap_with_private_null([str(runtime.binary)], tty=spec.tty, stdin=spec.stdin)
+    argv = monitors.build_argv(runtime, program, layout.id, layout, None, tty=spec.tty, stdin=spec.stdin)
     argv += ["--exec", "--exec-attach", "--exec-process-spec", str(process)]
     argv += ["--runtime-arg", f"--log={layout.runtime_log}", "--runtime-arg", "--log-format=json"]
     with SyncPipe() as sync, SyncPipe() as attach:
         go, write_go = os.pipe()
         try:
             os.write(write_go, b"\0")  # conmon may fork
-            pipes = {"_OCI_SYNCPIPE": sync.inner, "_OCI_ATTACHPIPE": attach.inner, "_OCI_STARTPIPE": go}
+            pipes = {"_OCI_SYNCPIPE": sync.child_fd, "_OCI_ATTACHPIPE": attach.child_fd, "_OCI_STARTPIPE": go}
             await monitors.spawn(argv, pipes, layout.folder)
-            sync.close_inner()
-            attach.close_inner()
-            await attach.line()
+            sync.close_child_fd()
+            attach.close_child_fd()
+            await attach.read_message()
             streams = await AttachSocket.open(layout.attach_socket)
-            if spec.owner is not None and (monitor := layout.monitor()):
-                own_pipes(monitor, spec.owner)
+            if spec.owner is not None and (monitor := layout.monitor_pid()):
+                chown_pipes(monitor, spec.owner)
             os.write(write_go, b"\0")  # the process may start
         finally:
             os.close(go)
             os.close(write_go)
         try:
-            return ExecProcess(pid_of(await sync.line(), EXEC), streams, layout)
+            return ExecProcess(parse_reported_pid(await sync.read_message(), EXEC_ERROR_PREFIX), streams, layout)
         except BaseException as error:
             streams.close()
-            if isinstance(error, ShoalError) and (reason := layout.complaint()):
-                raise explain(reason, EXEC) from None  # a monitor that waits for a terminal ends without passing it on
+            if isinstance(error, ShoalError) and (reason := layout.last_runtime_error()):
+                raise translate_start_error(
+                    reason, EXEC_ERROR_PREFIX
+                ) from None  # a monitor that waits for a terminal ends without passing it on
             raise

@@ -6,13 +6,18 @@ from pathlib import Path
 
 from common.errors import Unavailable
 
-CONTAINER_PATH = "/sbin/docker-init"  # where it is mounted; run as [CONTAINER_PATH, "--", *args]
-_CANDIDATES = ("/usr/bin/catatonit", "/usr/bin/tini-static", "/usr/libexec/docker/docker-init", "/usr/bin/docker-init")
+INIT_MOUNT_PATH = "/sbin/docker-init"  # where it is mounted; run as [CONTAINER_PATH, "--", *args]
+_INIT_CANDIDATES = (
+    "/usr/bin/catatonit",
+    "/usr/bin/tini-static",
+    "/usr/libexec/docker/docker-init",
+    "/usr/bin/docker-init",
+)
 
 
-def init_path() -> Path:
+def find_init_binary() -> Path:
     """The init's binary on this machine. Raises Unavailable where none is installed."""
-    for candidate in map(Path, _CANDIDATES):
+    for candidate in map(Path, _INIT_CANDIDATES):
         if candidate.exists():
             return candidate
     raise Unavailable("no init for containers on this machine: install the package catatonit, or leave --init out")

@@ -29,9 +29,9 @@ class Inotify:
         except OSError as error:
             if error.errno != errno.EMFILE:
                 raise
-            limit = kernel_limits.WATCHERS
+            limit = kernel_limits.INOTIFY_INSTANCES
             raise Unavailable(
-                f"root's programs have all {limit.present} inotify instances that they may: {limit.remedy()}"
+                f"root's programs have all {limit.current_value} inotify instances that they may: {limit.remedy()}"
             ) from None
         asyncio.get_running_loop().add_reader(self._fd, self._dispatch)
 
@@ -51,9 +51,9 @@ class Inotify:
         number = inotify.add_watch(self._fd, folder, mask | inotify.MASK_ADD)
         watch = (mask, callback)
         self._callbacks.setdefault(number, []).append(watch)
-        return lambda: self._forget(number, watch)
+        return lambda: self._remove_watch(number, watch)
 
-    def _forget(self, number: int, watch: _Watch) -> None:
+    def _remove_watch(self, number: int, watch: _Watch) -> None:
         watches = self._callbacks.get(number, [])
         if watch in watches:
             watches.remove(watch)
@@ -65,7 +65,7 @@ class Inotify:
         for number, mask in inotify.read_events(self._fd):
             if not mask & inotify.IGNORED:
                 changed[number] = changed.get(number, 0) | mask
-        lost = inotify.OVERFLOWN in changed
+        lost = inotify.OVERFLOW_WATCH in changed
         for number in tuple(self._callbacks) if lost else tuple(changed):
             for mask, callback in tuple(self._callbacks.get(number, ())):
                 if lost or mask & changed[number]:

@@ -14,22 +14,22 @@ import msgspec
 
 from common.durable import write_in_place
 from common.errors import Conflict
-from worker.runtime.base import Exit, Launch
+from worker.runtime.base import ExitStatus, LaunchSpec
 
 
-class _Linux(msgspec.Struct, frozen=True, rename="camel"):
+class _OciLinux(msgspec.Struct, frozen=True, rename="camel"):
     cgroups_path: str = ""
 
 
-class _Config(msgspec.Struct, frozen=True):
+class _OciConfig(msgspec.Struct, frozen=True):
     """What is asked of a config.json. The rest, mostly seccomp's rules, is skipped."""
 
-    linux: _Linux = _Linux()
+    linux: _OciLinux = _OciLinux()
     hooks: dict[str, object] = {}
 
 
 @dataclass(frozen=True)
-class Layout:
+class BundleLayout:
     """The files of one monitored process (a container, or an exec in a folder of its own) called `id`.
 
     One is made for each run: what it has read of the run's launch file and config.json, it does not read again.
@@ -39,7 +39,7 @@ class Layout:
     folder: Path
 
     @property
-    def config(self) -> Path:
+    def config_file(self) -> Path:
         return self.folder / "config.json"
 
     @property
@@ -48,7 +48,7 @@ class Layout:
         return self.folder / "launch.json"
 
     @property
-    def launch_draft(self) -> Path:
+    def launch_temp_file(self) -> Path:
         """A launch file that is being written; a daemon that is killed then leaves it."""
         return self.folder / "launch.new"
 
@@ -61,27 +61,27 @@ class Layout:
         return self.folder / "conmon.pid"
 
     @property
-    def exit_folder(self) -> Path:
+    def exit_dir(self) -> Path:
         return self.folder / "exit"
 
     @property
     def exit_file(self) -> Path:
-        return self.exit_folder / self.id
+        return self.exit_dir / self.id
 
     @property
-    def oom_folder(self) -> Path:
+    def oom_dir(self) -> Path:
         return self.folder / "persist"
 
     @property
     def oom_file(self) -> Path:
-        return self.oom_folder / "oom"
+        return self.oom_dir / "oom"
 
     @property
     def attach_socket(self) -> Path:
         return self.folder / "attach"
 
     @property
-    def control(self) -> Path:
+    def control_fifo(self) -> Path:
         """The FIFO of the monitor's commands: resize the terminal, reopen the log."""
         return self.folder / "ctl"
 
@@ -91,16 +91,16 @@ class Layout:
         return self.folder / "runtime.log"
 
     @property
-    def execs(self) -> Path:
+    def execs_dir(self) -> Path:
         return self.folder / "execs"
 
     def prepare(self) -> None:
         """Remove what an earlier run left, make the folders for the next one."""
         try:
-            self.exit_folder.mkdir(parents=True)
+            self.exit_dir.mkdir(parents=True)
         except FileExistsError:  # the first thing of a run, and it stays
             self.clear()
-        self.oom_folder.mkdir(exist_ok=True)
+        self.oom_dir.mkdir(exist_ok=True)
 
     def clear(self) -> None:
         """Remove a run's files; the launch file last, since it says that there was a run."""
@@ -110,39 +110,41 @@ class Layout:
             self.exit_file,
             self.oom_file,
             self.attach_socket,
-            self.control,
+            self.control_fifo,
             self.folder / "winsz",
-            self.oom_folder / "exit",
-            self.launch_draft,
+            self.oom_dir / "exit",
+            self.launch_temp_file,
             self.launch_file,
         ):
             path.unlink(missing_ok=True)
 
-    def save_launch(self, launch: Launch) -> None:
-        draft = self.launch_draft
+    def save_launch(self, launch: LaunchSpec) -> None:
+        draft = self.launch_temp_file
         write_in_place(draft, msgspec.json.encode(launch, enc_hook=str), 0o600)
         draft.rename(self.launch_file)
 
-    def load_launch(self) -> Launch:
-        return msgspec.json.decode(self.launch_file.read_bytes(), type=Launch, dec_hook=lambda kind, text: kind(text))
+    def load_launch(self) -> LaunchSpec:
+        return msgspec.json.decode(
+            self.launch_file.read_bytes(), type=LaunchSpec, dec_hook=lambda kind, text: kind(text)
+        )
 
-    def runtime(self) -> str:
+    def runtime_name(self) -> str:
         """The name of the container's OCI runtime; "" for the daemon's own."""
         try:
-            return self._runtime
+            return self._cached_runtime_name
         except (OSError, msgspec.MsgspecError):
             return ""
 
     @cached_property
-    def _runtime(self) -> str:
+    def _cached_runtime_name(self) -> str:
         return self.load_launch().runtime
 
     def pid(self) -> int | None:
-        return _number(self.pid_file)
+        return _read_int(self.pid_file)
 
-    def monitor(self) -> int | None:
+    def monitor_pid(self) -> int | None:
         """The monitor's pid where it is alive and really this container's (a pid may be used again after a reboot)."""
-        pid = _number(self.monitor_pid_file)
+        pid = _read_int(self.monitor_pid_file)
         if pid is None:
             return None
         try:
@@ -151,21 +153,21 @@ class Layout:
             return None
         return pid if self.id.encode() in command.split(b"\0") else None
 
-    def ended(self) -> Exit | None:
+    def exit_status(self) -> ExitStatus | None:
         """How the process ended, by the monitor's exit file; None while there is none."""
-        code = _number(self.exit_file)
+        code = _read_int(self.exit_file)
         if code is None:
             return None
         at = datetime.fromtimestamp(self.exit_file.stat().st_mtime, UTC)
-        return Exit(code, at, self.oom_file.exists())
+        return ExitStatus(code, at, self.oom_file.exists())
 
     def record_exit(self, code: int) -> None:
         """Write the exit file in the monitor's place."""
-        temporary = self.exit_folder / "new"
+        temporary = self.exit_dir / "new"
         temporary.write_text(str(code))
         temporary.rename(self.exit_file)
 
-    def complaint(self) -> str:
+    def last_runtime_error(self) -> str:
         """The last thing that the OCI runtime said of an exec."""
         try:
             lines = self.runtime_log.read_text(errors="replace").splitlines()
@@ -173,33 +175,33 @@ class Layout:
         except (OSError, LookupError, ValueError):
             return ""
 
-    def cgroup(self) -> str:
+    def cgroup_path(self) -> str:
         """The container's cgroup as its config.json names it, below each hierarchy's mount; "" without a readable one."""
         return self._read_config().linux.cgroups_path
 
     def has_hooks(self) -> bool:
         return bool(self._read_config().hooks)
 
-    def _read_config(self) -> _Config:
+    def _read_config(self) -> _OciConfig:
         try:
-            return self._config
+            return self._cached_config
         except (OSError, msgspec.MsgspecError):
-            return _Config()
+            return _OciConfig()
 
     @cached_property
-    def _config(self) -> _Config:
-        return msgspec.json.decode(self.config.read_bytes(), type=_Config)
+    def _cached_config(self) -> _OciConfig:
+        return msgspec.json.decode(self.config_file.read_bytes(), type=_OciConfig)
 
     def resize(self, height: int, width: int) -> None:
         """Set the terminal's size in characters. Raises Conflict where the process has ended."""
-        self.tell(f"1 {height} {width}\n")
+        self.send_monitor_command(f"1 {height} {width}\n")
 
-    def tell(self, command: str) -> None:
+    def send_monitor_command(self, command: str) -> None:
         """Send the monitor a command line. Raises Conflict where it is gone."""
         try:
-            if self.ended() is not None:  # a child of the monitor may hold the FIFO open for a moment
+            if self.exit_status() is not None:  # a child of the monitor may hold the FIFO open for a moment
                 raise ProcessLookupError(errno.ESRCH, os.strerror(errno.ESRCH))
-            fd = os.open(self.control, os.O_WRONLY | os.O_NONBLOCK)
+            fd = os.open(self.control_fifo, os.O_WRONLY | os.O_NONBLOCK)
         except OSError as error:
             raise Conflict(f"the process has ended ({error.strerror})") from None
         try:
@@ -208,7 +210,7 @@ class Layout:
             os.close(fd)
 
 
-def _number(path: Path) -> int | None:
+def _read_int(path: Path) -> int | None:
     try:
         return int(path.read_text())
     except (OSError, ValueError):

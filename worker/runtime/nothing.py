@@ -16,50 +16,50 @@ from pathlib import Path
 import structlog
 
 from worker.runtime import selinux
-from worker.runtime.syscalls import memory_folder
+from worker.runtime.syscalls import open_detached_tmpfs
 
-MACHINES = Path("/dev/null")
-_NUMBERS = os.makedev(1, 3)
+HOST_DEVNULL = Path("/dev/null")
+_NULL_DEVICE_NUMBER = os.makedev(1, 3)
 _log = structlog.get_logger()
 
 
 @contextmanager
-def nothing(*, pipe: bool = False) -> Iterator[int]:
+def open_private_null(*, pipe: bool = False) -> Iterator[int]:
     """A descriptor of a new device; with `pipe` of a pipe that has ended."""
-    file = _ended() if pipe else _device()
+    file = _open_eof_pipe() if pipe else _open_null_device()
     try:
         yield file
     finally:
         os.close(file)
 
 
-def _ended() -> int:
+def _open_eof_pipe() -> int:
     reader, writer = os.pipe()
     os.close(writer)
     return reader
 
 
-def _device() -> int:
-    folder = _folder()
-    os.mknod("null", stat.S_IFCHR, _NUMBERS, dir_fd=folder)
+def _open_null_device() -> int:
+    folder = _tmpfs_root()
+    os.mknod("null", stat.S_IFCHR, _NULL_DEVICE_NUMBER, dir_fd=folder)
     try:
         file = os.open("null", os.O_RDWR | os.O_CLOEXEC, dir_fd=folder)
     finally:
         os.unlink("null", dir_fd=folder)
     os.fchmod(file, 0o666)
-    selinux.copy(MACHINES, file)
+    selinux.copy_label(HOST_DEVNULL, file)
     return file
 
 
 @cache
-def _folder() -> int:
-    return memory_folder()
+def _tmpfs_root() -> int:
+    return open_detached_tmpfs()
 
 
-def give_back(device: Path = MACHINES) -> None:
+def restore_devnull_owner(device: Path = HOST_DEVNULL) -> None:
     """Earlier releases let containers' users have the machine's null device."""
     found = device.stat()
-    if found.st_rdev == _NUMBERS and (found.st_uid, found.st_gid) != (0, 0):
+    if found.st_rdev == _NULL_DEVICE_NUMBER and (found.st_uid, found.st_gid) != (0, 0):
         os.chown(device, 0, 0)
         device.chmod(0o666)
         _log.warning(

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 
-class Result(NamedTuple):
+class ProcessResult(NamedTuple):
     """`code` is negative for a death by signal, as in subprocess."""
 
     code: int
@@ -25,7 +25,7 @@ class Result(NamedTuple):
     stderr: bytes
 
 
-def own_pipes(pid: int, owner: tuple[int, int]) -> None:
+def chown_pipes(pid: int, owner: tuple[int, int]) -> None:
     """Give a process's pipes to a user who may want to open them by name (/dev/stdout)."""
     for path in Path(f"/proc/{pid}/fd").iterdir():
         with suppress(FileNotFoundError):
@@ -33,13 +33,13 @@ def own_pipes(pid: int, owner: tuple[int, int]) -> None:
                 os.chown(path, *owner)
 
 
-async def run(
+async def run_process(
     argv: Sequence[str],
     *,
     env: Mapping[str, str] | None = None,
     pass_fds: Sequence[int] = (),
     cwd: Path | None = None,
-) -> Result:
+) -> ProcessResult:
     """Run `argv` to its end in a session of its own; a cancelled caller kills it."""
     with FileIO(os.memfd_create("out")) as out, FileIO(os.memfd_create("err")) as err:
         child = subprocess.Popen(  # noqa: ASYNC220 - vfork and exec: under 1 ms
@@ -53,7 +53,7 @@ async def run(
             start_new_session=True,
         )
         try:
-            await ended(child.pid)
+            await wait_for_exit(child.pid)
         except asyncio.CancelledError:
             os.killpg(child.pid, signal.SIGKILL)
             raise
@@ -61,31 +61,31 @@ async def run(
             code = child.wait()
         out.seek(0)
         err.seek(0)
-        return Result(code, out.readall(), err.readall())
+        return ProcessResult(code, out.readall(), err.readall())
 
 
-async def version(program: str) -> str:
+async def program_version(program: str) -> str:
     """The first line of `program --version`; empty where it cannot be run or says nothing."""
     try:
-        result = await run([program, "--version"])
+        result = await run_process([program, "--version"])
     except OSError:
         return ""
     return "" if result.code else result.stdout.decode(errors="replace").partition("\n")[0]
 
 
-async def ended(pid: int) -> None:
+async def wait_for_exit(pid: int) -> None:
     """Wait until the process is gone; any process, not only a child. Returns at once where there is none."""
     try:
         fd = os.pidfd_open(pid)
     except ProcessLookupError:
         return
     try:
-        await readable(fd)
+        await wait_readable(fd)
     finally:
         os.close(fd)
 
 
-def on_end(pid: int | None, callback: Callable[[], None]) -> None:
+def on_process_exit(pid: int | None, callback: Callable[[], None]) -> None:
     """Call `callback` once, when the process is gone (None: it is). Needs no task."""
     loop = asyncio.get_running_loop()
     try:
@@ -96,15 +96,15 @@ def on_end(pid: int | None, callback: Callable[[], None]) -> None:
         loop.call_soon(callback)
         return
 
-    def gone() -> None:
+    def on_exit() -> None:
         loop.remove_reader(fd)
         os.close(fd)
         callback()
 
-    loop.add_reader(fd, gone)
+    loop.add_reader(fd, on_exit)
 
 
-async def readable(fd: int) -> None:
+async def wait_readable(fd: int) -> None:
     """Wait until `fd` can be read."""
     loop = asyncio.get_running_loop()
     ready: asyncio.Future[None] = loop.create_future()

@@ -16,41 +16,41 @@ from pathlib import Path
 
 import structlog
 
-from worker.runtime.base import Launch
-from worker.runtime.compressed import Compressor
+from worker.runtime.base import LaunchSpec
+from worker.runtime.compressed import LogCompressor
 from worker.runtime.inotify import Inotify
-from worker.runtime.successor import NOTICE, Successor, inode, name_also
+from worker.runtime.successor import LEASE_BREAK_SIGNAL, LogHandoff, get_inode, link_atomically
 
-_PAUSE = 10.0  # seconds until what failed is tried again
+_RETRY_DELAY = 10.0  # seconds until what failed is tried again
 log = structlog.get_logger()
 
 
-class Rotator:
+class LogRotator:
     """Keeps the rotated files of the logs it was given. `start_up()` on the main thread: signals tell of full logs."""
 
     def __init__(self, inotify: Inotify) -> None:
         self._inotify = inotify
-        self._logs: dict[str, _Log] = {}
+        self._logs: dict[str, _RotatingLog] = {}
 
     def start_up(self) -> None:
-        asyncio.get_running_loop().add_signal_handler(NOTICE, self._look)
+        asyncio.get_running_loop().add_signal_handler(LEASE_BREAK_SIGNAL, self._rotate_full_logs)
 
-    def _look(self) -> None:
+    def _rotate_full_logs(self) -> None:
         for log in self._logs.values():
-            log.look()
+            log.rotate_if_full()
 
-    def prepare(self, launch: Launch) -> Path | None:
+    def prepare(self, launch: LaunchSpec) -> Path | None:
         """What the monitor of a new container is to take for its log."""
-        if launch.log is None or not _rotates(launch):
+        if launch.log is None or not _should_rotate(launch):
             return launch.log
-        return _Log(launch.log, launch).prepare()
+        return _RotatingLog(launch.log, launch).prepare()
 
-    def add(self, launch: Launch) -> None:
+    def add(self, launch: LaunchSpec) -> None:
         """Look after a created container's log, where it has a limit and more than one file."""
         self.remove(launch.id)
-        if launch.log is not None and _rotates(launch):
-            self._logs[launch.id] = log = _Log(launch.log, launch)
-            log.begin(self._inotify)
+        if launch.log is not None and _should_rotate(launch):
+            self._logs[launch.id] = log = _RotatingLog(launch.log, launch)
+            log.start(self._inotify)
 
     def remove(self, id: str) -> None:
         """Idempotent."""
@@ -60,104 +60,106 @@ class Rotator:
     def close(self) -> None:
         for id in tuple(self._logs):
             self.remove(id)
-        asyncio.get_running_loop().remove_signal_handler(NOTICE)
+        asyncio.get_running_loop().remove_signal_handler(LEASE_BREAK_SIGNAL)
 
 
-def _rotates(launch: Launch) -> bool:
+def _should_rotate(launch: LaunchSpec) -> bool:
     return launch.log_max_size > 0 and launch.log_max_files > 1
 
 
-class _Log:
+class _RotatingLog:
     """One log that rotates."""
 
-    def __init__(self, path: Path, launch: Launch) -> None:
+    def __init__(self, path: Path, launch: LaunchSpec) -> None:
         self._path = path
-        self._files = launch.log_max_files
-        self._successor = Successor(path, self._keep)
-        self._compressor = Compressor(path.parent, self._rotated) if launch.log_compress else None
+        self._max_files = launch.log_max_files
+        self._handoff = LogHandoff(path, self._preserve_full_log)
+        self._compressor = LogCompressor(path.parent, self._rotated_paths) if launch.log_compress else None
         self._unwatch: Callable[[], None] | None = None
-        self._again: asyncio.TimerHandle | None = None
+        self._retry_timer: asyncio.TimerHandle | None = None
 
-    def _rotated(self) -> list[Path]:
-        return [numbered(self._path, number) for number in range(1, self._files)]
+    def _rotated_paths(self) -> list[Path]:
+        return [rotated_path(self._path, number) for number in range(1, self._max_files)]
 
     def prepare(self) -> Path:
-        if not self._successor.prepare():
+        if not self._handoff.prepare():
             return self._path
-        numbered(self._path, 0).unlink(missing_ok=True)  # of an earlier release
-        return self._successor.monitored
+        rotated_path(self._path, 0).unlink(missing_ok=True)  # of an earlier release
+        return self._handoff.monitor_log_path
 
-    def begin(self, inotify: Inotify) -> None:
-        if self._successor.monitored.is_symlink():
-            self._try(self._successor.hold)
+    def start(self, inotify: Inotify) -> None:
+        if self._handoff.monitor_log_path.is_symlink():
+            self._run_or_retry(self._handoff.acquire_lease)
         else:
-            self._unwatch = inotify.watch(self._path.parent, self._shift, writes=False)
-            self._shift()
+            self._unwatch = inotify.watch(self._path.parent, self._rotate_by_hard_link, writes=False)
+            self._rotate_by_hard_link()
 
-    def look(self) -> None:
-        if self._successor.is_wanted():
-            self._try(self._successor.take_over)
+    def rotate_if_full(self) -> None:
+        if self._handoff.is_monitor_blocked():
+            self._run_or_retry(self._handoff.rotate)
 
-    def _try(self, turn: Callable[[], None]) -> None:
+    def _run_or_retry(self, turn: Callable[[], None]) -> None:
         """The container must not wait for a disk that is full."""
         try:
             turn()
         except OSError as error:
             log.warning("a full log is not kept", file=str(self._path), error=str(error))
-            self._successor.release()
-            self._again = asyncio.get_running_loop().call_later(_PAUSE, self._try, self._successor.hold)
+            self._handoff.release_lease()
+            self._retry_timer = asyncio.get_running_loop().call_later(
+                _RETRY_DELAY, self._run_or_retry, self._handoff.acquire_lease
+            )
         self._compress()
 
-    def _keep(self) -> None:
-        _make_room(self._rotated())
+    def _preserve_full_log(self) -> None:
+        _shift_files(self._rotated_paths())
         with suppress(FileNotFoundError):  # somebody removed it
-            name_also(self._path, numbered(self._path, 1))
+            link_atomically(self._path, rotated_path(self._path, 1))
 
-    def _shift(self) -> None:
-        shift(self._path, self._files)
+    def _rotate_by_hard_link(self) -> None:
+        rotate_by_hard_link(self._path, self._max_files)
         self._compress()
 
     def _compress(self) -> None:
         if self._compressor:
-            self._compressor.look()
+            self._compressor.compress_next()
 
     def stop(self) -> None:
-        self._successor.release()
+        self._handoff.release_lease()
         if self._unwatch:
             self._unwatch()
-        if self._again:
-            self._again.cancel()
+        if self._retry_timer:
+            self._retry_timer.cancel()
         if self._compressor:
             self._compressor.stop()
 
 
-def shift(log: Path, files: int) -> None:
+def rotate_by_hard_link(log: Path, files: int) -> None:
     """Where `log` is another file than its second name, move that one on and give `log` a new one. Idempotent."""
-    second = numbered(log, 0)
-    if inode(log) in (None, inode(second)):
+    second = rotated_path(log, 0)
+    if get_inode(log) in (None, get_inode(second)):
         return
-    _make_room([numbered(log, number) for number in range(files)])
+    _shift_files([rotated_path(log, number) for number in range(files)])
     with suppress(FileNotFoundError):
         os.link(log, second)
 
 
-def _make_room(names: Sequence[Path]) -> None:
+def _shift_files(names: Sequence[Path]) -> None:
     """Each file gets the next one's name; the last one is dropped."""
     for older, newer in itertools.pairwise(reversed(names)):
         with suppress(FileNotFoundError):
             os.rename(newer, older)
 
 
-def newest_first(log: Path) -> Iterator[Path]:
+def log_paths_newest_first(log: Path) -> Iterator[Path]:
     """The names under which a log's files may be; two may be the same file."""
     yield log
-    yield numbered(log, 0)
+    yield rotated_path(log, 0)
     for number in itertools.count(1):
-        path = numbered(log, number)
+        path = rotated_path(log, number)
         if not path.exists():
             return
         yield path
 
 
-def numbered(log: Path, number: int) -> Path:
+def rotated_path(log: Path, number: int) -> Path:
     return log.with_name(f"{log.name}.{number}")

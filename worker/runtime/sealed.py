@@ -13,10 +13,10 @@ from pathlib import Path
 from worker.runtime import selinux
 
 _SEALS = F_SEAL_SEAL | F_SEAL_SHRINK | F_SEAL_GROW | F_SEAL_WRITE  # crun wants exactly these
-_EXECUTABLE = 0x10  # MFD_EXEC, which kernels before 6.3 do not know
+_MFD_EXEC = 0x10  # MFD_EXEC, which kernels before 6.3 do not know
 
 
-class SealedCopy:
+class SealedBinary:
     """Of `program`, to be run by the link `path`, which has the program's name. It lasts as long as the daemon."""
 
     def __init__(self, program: Path, folder: Path) -> None:
@@ -24,23 +24,23 @@ class SealedCopy:
         self.path = folder / program.name
         self._program = program
         folder.mkdir(mode=0o700, exist_ok=True)
-        self._source, self._file = _mark(program), _copy(program)
-        self._target = f"/proc/{os.getpid()}/fd/{self._file}"
-        self._link()
+        self._source_fingerprint, self._memfd = _fingerprint(program), _copy_to_memfd(program)
+        self._target = f"/proc/{os.getpid()}/fd/{self._memfd}"
+        self._update_symlink()
 
-    def renew(self) -> None:
+    def refresh(self) -> None:
         """Make `path` right again, also where an upgrade has replaced the program. Raises OSError."""
-        if (mark := _mark(self._program)) != self._source:
-            file = _copy(self._program)
-            os.dup2(file, self._file, inheritable=False)  # the link is right at any time
+        if (mark := _fingerprint(self._program)) != self._source_fingerprint:
+            file = _copy_to_memfd(self._program)
+            os.dup2(file, self._memfd, inheritable=False)  # the link is right at any time
             os.close(file)
-            self._source = mark
-        self._link()
+            self._source_fingerprint = mark
+        self._update_symlink()
 
     def close(self) -> None:
-        os.close(self._file)
+        os.close(self._memfd)
 
-    def _link(self) -> None:
+    def _update_symlink(self) -> None:
         if not self.path.is_symlink() or os.readlink(self.path) != self._target:
             new = self.path.with_suffix(".new")
             new.unlink(missing_ok=True)
@@ -48,25 +48,25 @@ class SealedCopy:
             new.replace(self.path)
 
 
-def sealed(program: Path, folder: Path) -> SealedCopy | None:
+def try_seal_binary(program: Path, folder: Path) -> SealedBinary | None:
     """A copy of crun; None for other programs, and where SELinux's policy knows programs by their files' labels."""
-    if program.name != "crun" or selinux.supported():
+    if program.name != "crun" or selinux.is_supported():
         return None
     try:
-        return SealedCopy(program, folder)
+        return SealedBinary(program, folder)
     except OSError:
         return None
 
 
-def _mark(program: Path) -> tuple[int, int, int]:
+def _fingerprint(program: Path) -> tuple[int, int, int]:
     found = program.stat()
     return found.st_dev, found.st_ino, found.st_mtime_ns
 
 
-def _copy(program: Path) -> int:
+def _copy_to_memfd(program: Path) -> int:
     flags = os.MFD_CLOEXEC | os.MFD_ALLOW_SEALING
     try:
-        file = os.memfd_create(program.name, flags | _EXECUTABLE)
+        file = os.memfd_create(program.name, flags | _MFD_EXEC)
     except OSError:
         file = os.memfd_create(program.name, flags)
     try:

@@ -15,7 +15,7 @@ from typing import Any, Literal
 
 from common.errors import InvalidArgument
 
-_MACHINES = {  # uname -m → (name in includes and excludes, libseccomp's name)
+_ARCHITECTURES = {  # uname -m → (name in includes and excludes, libseccomp's name)
     "x86_64": ("amd64", "SCMP_ARCH_X86_64"),
     "aarch64": ("arm64", "SCMP_ARCH_AARCH64"),
     "riscv64": ("riscv64", "SCMP_ARCH_RISCV64"),
@@ -54,7 +54,7 @@ def parse_profile(text: str) -> dict[str, Any]:
     return value
 
 
-def profile(
+def resolve_profile(
     capabilities: Collection[str],
     wanted: Mapping[str, Any] | Literal["unconfined"] | None,
     *,
@@ -69,19 +69,19 @@ def profile(
     if wanted == "unconfined":
         return None
     source = default_profile() if wanted is None else wanted
-    arch, seccomp_arch = _machine(machine or platform.machine())
-    context = _Context(frozenset(capabilities), arch, _kernel(kernel or platform.release()))
-    rules = [_rule(rule) for rule in source.get("syscalls") or () if context.applies(rule)]
+    arch, seccomp_arch = _arch_names(machine or platform.machine())
+    context = _RuleMatcher(frozenset(capabilities), arch, _parse_kernel_version(kernel or platform.release()))
+    rules = [_to_oci_rule(rule) for rule in source.get("syscalls") or () if context.matches(rule)]
     result = {
         "defaultAction": source["defaultAction"],
-        "architectures": source.get("architectures") or _architectures(source, seccomp_arch),
+        "architectures": source.get("architectures") or _expand_architectures(source, seccomp_arch),
         "syscalls": rules,
     }
     kept = {field: source[field] for field in ("defaultErrnoRet", "flags") if source.get(field) is not None}
     return result | kept
 
 
-class _Context:
+class _RuleMatcher:
     """What a rule's conditions are held against."""
 
     def __init__(self, capabilities: frozenset[str], arch: str, kernel: tuple[int, int]) -> None:
@@ -89,7 +89,7 @@ class _Context:
         self._arch = arch
         self._kernel = kernel
 
-    def applies(self, rule: Mapping[str, Any]) -> bool:
+    def matches(self, rule: Mapping[str, Any]) -> bool:
         if unknown := sorted(set(rule) - _RULE_FIELDS):
             raise InvalidArgument(f"invalid seccomp profile: unknown field {unknown[0]!r} in a rule")
         include, exclude = rule.get("includes") or {}, rule.get("excludes") or {}
@@ -97,14 +97,14 @@ class _Context:
             return False
         if not self._capabilities.issuperset(include.get("caps") or ()):
             return False
-        if include.get("minKernel") and self._kernel < _kernel(include["minKernel"]):
+        if include.get("minKernel") and self._kernel < _parse_kernel_version(include["minKernel"]):
             return False
         if self._arch in (exclude.get("arches") or ()) or self._capabilities.intersection(exclude.get("caps") or ()):
             return False
-        return not (exclude.get("minKernel") and self._kernel >= _kernel(exclude["minKernel"]))
+        return not (exclude.get("minKernel") and self._kernel >= _parse_kernel_version(exclude["minKernel"]))
 
 
-def _rule(rule: Mapping[str, Any]) -> dict[str, Any]:
+def _to_oci_rule(rule: Mapping[str, Any]) -> dict[str, Any]:
     names = rule.get("names") or ([rule["name"]] if rule.get("name") else [])
     if not names or "action" not in rule:
         raise InvalidArgument("invalid seccomp profile: each rule needs names and an action")
@@ -112,23 +112,23 @@ def _rule(rule: Mapping[str, Any]) -> dict[str, Any]:
     return result | {field: rule[field] for field in ("args", "errnoRet") if rule.get(field) not in (None, [])}
 
 
-def _architectures(source: Mapping[str, Any], own: str) -> list[str]:
+def _expand_architectures(source: Mapping[str, Any], own: str) -> list[str]:
     for entry in source.get("archMap") or ():
         if entry.get("architecture") == own:
             return [own, *(entry.get("subArchitectures") or ())]
     return [own]
 
 
-def _machine(name: str) -> tuple[str, str]:
+def _arch_names(name: str) -> tuple[str, str]:
     try:
-        return _MACHINES[name]
+        return _ARCHITECTURES[name]
     except KeyError:
         raise InvalidArgument(
             f"no seccomp profile for machine {name!r}: use --security-opt seccomp=unconfined"
         ) from None
 
 
-def _kernel(release: str) -> tuple[int, int]:
+def _parse_kernel_version(release: str) -> tuple[int, int]:
     major, _, rest = release.partition(".")
     minor = rest.partition(".")[0].partition("-")[0]
     try:

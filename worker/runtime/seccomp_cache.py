@@ -21,12 +21,12 @@ from common.ids import hex_id
 from common.settings import Settings
 from worker.runtime.oci import OciRuntime
 
-_ANNOTATION = "run.oci.seccomp_bpf_data"
-_DUMMY = "seccomp-"  # how the containers and folders are called that only serve to compile
-_CLOSED = {"defaultAction": "SCMP_ACT_ERRNO"}
+_BPF_ANNOTATION = "run.oci.seccomp_bpf_data"
+_DUMMY_PREFIX = "seccomp-"  # how the containers and folders are called that only serve to compile
+_DENY_ALL = {"defaultAction": "SCMP_ACT_ERRNO"}
 
 
-class Seccomp(NamedTuple):
+class SeccompConfig(NamedTuple):
     """What goes into config.json: linux.seccomp and annotations."""
 
     linux: dict[str, Any]
@@ -37,40 +37,40 @@ class SeccompCache:
     """Filters by the digest of profile and runtime version."""
 
     def __init__(self, settings: Settings, runtime: OciRuntime) -> None:
-        self._folder = settings.root / "seccomp"
-        self._state = settings.state
+        self._cache_dir = settings.root / "seccomp"
+        self._state_dir = settings.state
         self._runtime = runtime
         self._filters: dict[str, str] = {}
-        self._last: tuple[dict[str, Any], str] | None = None  # a profile and its key
-        self._compiling = asyncio.Lock()
+        self._last_key: tuple[dict[str, Any], str] | None = None  # a profile and its key
+        self._compile_lock = asyncio.Lock()
 
     async def start_up(self) -> None:
         """Take away what a daemon left that was killed while it compiled."""
-        for state in self._runtime.root.glob(f"{_DUMMY}*"):
+        for state in self._runtime.root.glob(f"{_DUMMY_PREFIX}*"):
             await self._runtime.delete(state.name)
-        for folder in self._state.glob(f"{_DUMMY}*"):
+        for folder in self._state_dir.glob(f"{_DUMMY_PREFIX}*"):
             shutil.rmtree(folder)
 
-    async def resolve(self, profile: dict[str, Any], runtime: str = "") -> Seccomp:
+    async def resolve(self, profile: dict[str, Any], runtime: str = "") -> SeccompConfig:
         """The fastest safe form of `profile` (as seccomp.profile() gives it) for a runtime; "" is the daemon's own."""
         if runtime not in ("", self._runtime.name):
-            return Seccomp(profile, {})
+            return SeccompConfig(profile, {})
         key = self._key(profile)
         data = self._filters.get(key) or await self._load(key, profile)
         if not data:
-            return Seccomp(profile, {})
-        return Seccomp(_CLOSED, {_ANNOTATION: data})
+            return SeccompConfig(profile, {})
+        return SeccompConfig(_DENY_ALL, {_BPF_ANNOTATION: data})
 
     def _key(self, profile: dict[str, Any]) -> str:
         """Nearly all containers come with the same object, which nobody changes."""
-        if self._last is None or self._last[0] is not profile:
+        if self._last_key is None or self._last_key[0] is not profile:
             text = json.dumps(profile, sort_keys=True)
-            self._last = profile, hashlib.sha256(f"{self._runtime.version}\n{text}".encode()).hexdigest()
-        return self._last[1]
+            self._last_key = profile, hashlib.sha256(f"{self._runtime.version}\n{text}".encode()).hexdigest()
+        return self._last_key[1]
 
     async def _load(self, key: str, profile: dict[str, Any]) -> str:
         """The filter in base64, from disk or compiled now; "" where the runtime makes none that could be kept."""
-        async with self._compiling:
+        async with self._compile_lock:
             if not self._runtime.is_crun or "flags" in profile:
                 return ""
             if key not in self._filters:
@@ -78,24 +78,24 @@ class SeccompCache:
             return self._filters[key]
 
     async def _read_or_compile(self, key: str, profile: dict[str, Any]) -> bytes:
-        file = self._folder / f"{key}.bpf"
+        file = self._cache_dir / f"{key}.bpf"
         try:
             return file.read_bytes()
         except FileNotFoundError:
             data = await self._compile(profile)
             if data:
-                _write(file, data)
+                _write_atomically(file, data)
             return data
 
     async def _compile(self, profile: dict[str, Any]) -> bytes:
         """Create a container that never starts and take the filter that crun left; b"" where it left none."""
-        id = f"{_DUMMY}{hex_id()[:16]}"
-        with TemporaryDirectory(dir=self._state, prefix=_DUMMY) as folder:
+        id = f"{_DUMMY_PREFIX}{hex_id()[:16]}"
+        with TemporaryDirectory(dir=self._state_dir, prefix=_DUMMY_PREFIX) as folder:
             bundle = Path(folder)
             for name in ("proc", "dev"):
                 (bundle / "rootfs" / name).mkdir(parents=True)
             (bundle / "rootfs" / "none").touch(mode=0o755)
-            (bundle / "config.json").write_text(json.dumps(_dummy(profile)))
+            (bundle / "config.json").write_text(json.dumps(_dummy_config(profile)))
             try:
                 await self._runtime.create(id, folder)
                 return (self._runtime.root / id / "seccomp.bpf").read_bytes()
@@ -105,7 +105,7 @@ class SeccompCache:
                 await asyncio.shield(self._runtime.delete(id))
 
 
-def _dummy(profile: dict[str, Any]) -> dict[str, Any]:
+def _dummy_config(profile: dict[str, Any]) -> dict[str, Any]:
     return {
         "ociVersion": "1.0.2",
         "process": {"user": {"uid": 0, "gid": 0}, "args": ["/none"], "env": [], "cwd": "/"},
@@ -115,7 +115,7 @@ def _dummy(profile: dict[str, Any]) -> dict[str, Any]:
     }
 
 
-def _write(file: Path, data: bytes) -> None:
+def _write_atomically(file: Path, data: bytes) -> None:
     file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     temporary = file.with_suffix(".new")
     with temporary.open("wb") as out:

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from common.errors import Conflict
 
-RECORD = 8192  # bytes of data in a record
+MAX_PACKET_PAYLOAD = 8192  # bytes of data in a record
 _STDOUT, _STDERR = 2, 3  # conmon's numbers
 
 
@@ -50,7 +50,7 @@ class AttachSocket:
         loop = asyncio.get_running_loop()
         while True:
             try:
-                record = await loop.sock_recv(self._socket, RECORD + 1)
+                record = await loop.sock_recv(self._socket, MAX_PACKET_PAYLOAD + 1)
             except ConnectionResetError:  # the monitor ended with input unread: told once, before what it has said
                 continue
             except OSError:
@@ -63,8 +63,8 @@ class AttachSocket:
     async def write(self, data: bytes) -> None:
         """Send to stdin, waiting while the process does not read. Raises ConnectionError where it has ended."""
         loop = asyncio.get_running_loop()
-        for start in range(0, len(data), RECORD):
-            await loop.sock_sendall(self._socket, data[start : start + RECORD])
+        for start in range(0, len(data), MAX_PACKET_PAYLOAD):
+            await loop.sock_sendall(self._socket, data[start : start + MAX_PACKET_PAYLOAD])
 
     def close_stdin(self) -> None:
         with contextlib.suppress(OSError):

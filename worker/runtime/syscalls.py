@@ -18,14 +18,16 @@ CLONE_FS, CLONE_NEWNS, CLONE_NEWUTS = 0x200, 0x20000, 0x4000000
 
 _OPENAT2 = 437  # the same number on every architecture
 _RESOLVE_NO_MAGICLINKS, _RESOLVE_NO_SYMLINKS, _RESOLVE_BENEATH, _RESOLVE_IN_ROOT = 0x02, 0x04, 0x08, 0x10
-_ATTEMPTS = 1000  # a ".." cannot be judged while anything on the machine is renamed or mounted: openat2(2), EAGAIN
+_MAX_OPENAT2_ATTEMPTS = (
+    1000  # a ".." cannot be judged while anything on the machine is renamed or mounted: openat2(2), EAGAIN
+)
 _OPEN_TREE, _MOVE_MOUNT, _FSOPEN, _FSCONFIG, _FSMOUNT, _MOUNT_SETATTR = 428, 429, 430, 431, 432, 442  # as well
 _AT_FDCWD, _AT_EMPTY_PATH, _AT_RECURSIVE, _FROM_EMPTY_PATH = -100, 0x1000, 0x8000, 4
 _PIDFD_GETFD = 438
 _KEEP_SIZE, _PUNCH_HOLE = 1, 2  # of fallocate
-_CLOEXEC, _CREATE = 1, 6  # of fsopen, fsmount and fsconfig
+_CLOEXEC, _FSCONFIG_CMD_CREATE = 1, 6  # of fsopen, fsmount and fsconfig
 _CLONE_TREE, _MOUNT_ATTR_IDMAP, _CLONE_NEWUSER = 1, 0x100000, 0x10000000
-_CAPABILITIES = 0x20080522  # version 3 of capget(2)
+_CAPABILITY_VERSION_3 = 0x20080522  # version 3 of capget(2)
 _PR_SET_PDEATHSIG = 1
 _libc = ctypes.CDLL(None, use_errno=True)
 
@@ -48,16 +50,16 @@ def open_beneath(root: int, path: str, flags: int) -> int:
     return _openat2(root, path, flags, 0, _RESOLVE_BENEATH | _RESOLVE_NO_MAGICLINKS)
 
 
-def make_beneath(folder: str | os.PathLike[str], path: str) -> None:
+def makedirs_beneath(folder: str | os.PathLike[str], path: str) -> None:
     """Make the folder `path` inside `folder` as far as it is missing. What is in the way, or leads out, stays as it is. Raises OSError."""
     root = os.open(folder, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        _make_each(root, [part for part in path.split("/") if part not in ("", ".")])
+        _mkdir_components(root, [part for part in path.split("/") if part not in ("", ".")])
     finally:
         os.close(root)
 
 
-def _make_each(root: int, parts: list[str]) -> None:
+def _mkdir_components(root: int, parts: list[str]) -> None:
     for depth, name in enumerate(parts):
         try:
             above = open_beneath(root, "/".join(parts[:depth]) or ".", os.O_PATH | os.O_DIRECTORY)
@@ -75,7 +77,7 @@ def open_without_links(root: int, path: str, flags: int) -> int:
     return _openat2(root, path, flags, 0, _RESOLVE_BENEATH | _RESOLVE_NO_SYMLINKS)
 
 
-def status_without_links(folder: int, path: str) -> os.stat_result:
+def lstat_without_links(folder: int, path: str) -> os.stat_result:
     """lstat of `path` below `folder`. Raises OSError (ELOOP) where a part before the last is a symbolic link."""
     file = open_without_links(folder, path, os.O_PATH | os.O_NOFOLLOW)
     try:
@@ -86,13 +88,13 @@ def status_without_links(folder: int, path: str) -> os.stat_result:
 
 def _openat2(folder: int, path: str, flags: int, mode: int, resolve: int) -> int:
     how = _OpenHow(flags | os.O_CLOEXEC, mode, resolve)
-    for _ in range(_ATTEMPTS):
+    for _ in range(_MAX_OPENAT2_ATTEMPTS):
         descriptor: int = _libc.syscall(
             ctypes.c_long(_OPENAT2), folder, os.fsencode(path), ctypes.byref(how), ctypes.c_size_t(ctypes.sizeof(how))
         )
         if descriptor >= 0 or ctypes.get_errno() != errno.EAGAIN:
             break
-    return _checked(descriptor, path)
+    return _check_errno(descriptor, path)
 
 
 def mount(source: str, target: str, kind: str = "", flags: int = 0, options: str = "") -> None:
@@ -103,16 +105,16 @@ def mount(source: str, target: str, kind: str = "", flags: int = 0, options: str
         ctypes.c_ulong(flags),
         os.fsencode(options) if options else None,
     )
-    _checked(result, target)
+    _check_errno(result, target)
 
 
-def translated_mount(path: str, users: int, *, recursive: bool = False) -> int:
+def open_idmapped_mount(path: str, users: int, *, recursive: bool = False) -> int:
     """A new mount of `path` for move_mount(), whose files' ids are translated by the user namespace `users` (a descriptor).
 
     It is private: systemd shares all mounts, and then what is mounted below `path` would go together with the new mount.
     """
     below = _AT_RECURSIVE if recursive else 0
-    made = _checked(
+    made = _check_errno(
         _libc.syscall(
             ctypes.c_long(_OPEN_TREE), _AT_FDCWD, os.fsencode(path), ctypes.c_uint(_CLONE_TREE | os.O_CLOEXEC | below)
         ),
@@ -120,7 +122,7 @@ def translated_mount(path: str, users: int, *, recursive: bool = False) -> int:
     )
     wish = _MountAttributes(_MOUNT_ATTR_IDMAP, 0, MS_PRIVATE, users)
     try:
-        _checked(
+        _check_errno(
             _libc.syscall(
                 ctypes.c_long(_MOUNT_SETATTR), made, b"", ctypes.c_uint(_AT_EMPTY_PATH | below), ctypes.byref(wish),
                 ctypes.c_size_t(ctypes.sizeof(wish)),
@@ -136,7 +138,7 @@ def translated_mount(path: str, users: int, *, recursive: bool = False) -> int:
 def move_mount(made: int, target: str) -> None:
     """Put a new mount (a descriptor, which is closed) into its place."""
     try:
-        _checked(
+        _check_errno(
             _libc.syscall(
                 ctypes.c_long(_MOVE_MOUNT), made, b"", _AT_FDCWD, os.fsencode(target), ctypes.c_uint(_FROM_EMPTY_PATH)
             ),
@@ -146,42 +148,42 @@ def move_mount(made: int, target: str) -> None:
         os.close(made)
 
 
-def memory_folder() -> int:
+def open_detached_tmpfs() -> int:
     """The root (a descriptor) of a new tmpfs that is mounted nowhere. It lasts while it, or a file in it, is open."""
-    return detached("tmpfs")
+    return open_detached_fs("tmpfs")
 
 
-def detached(kind: str) -> int:
+def open_detached_fs(kind: str) -> int:
     """The same of any file system that needs no options."""
-    made = _checked(_libc.syscall(ctypes.c_long(_FSOPEN), kind.encode(), _CLOEXEC), kind)
+    made = _check_errno(_libc.syscall(ctypes.c_long(_FSOPEN), kind.encode(), _CLOEXEC), kind)
     try:
-        _checked(_libc.syscall(ctypes.c_long(_FSCONFIG), made, _CREATE, None, None, 0), kind)
-        return _checked(_libc.syscall(ctypes.c_long(_FSMOUNT), made, _CLOEXEC, 0), kind)
+        _check_errno(_libc.syscall(ctypes.c_long(_FSCONFIG), made, _FSCONFIG_CMD_CREATE, None, None, 0), kind)
+        return _check_errno(_libc.syscall(ctypes.c_long(_FSMOUNT), made, _CLOEXEC, 0), kind)
     finally:
         os.close(made)
 
 
 @contextmanager
-def acting_as(uid: int, gid: int) -> Iterator[None]:
+def as_fs_user(uid: int, gid: int) -> Iterator[None]:
     """Let the calling thread make files as this user, with all of root's rights."""
-    who = (ctypes.c_uint32 * 2)(_CAPABILITIES, 0)
+    who = (ctypes.c_uint32 * 2)(_CAPABILITY_VERSION_3, 0)
     sets = (ctypes.c_uint32 * 6)()  # effective, permitted, inheritable; and the same for the upper half
-    _checked(_libc.capget(ctypes.byref(who), ctypes.byref(sets)), "")
+    _check_errno(_libc.capget(ctypes.byref(who), ctypes.byref(sets)), "")
     sets[0], sets[3] = sets[1], sets[4]
     _libc.setfsgid(gid)
     _libc.setfsuid(uid)
     try:
-        _checked(_libc.capset(ctypes.byref(who), ctypes.byref(sets)), "")
+        _check_errno(_libc.capset(ctypes.byref(who), ctypes.byref(sets)), "")
         yield
     finally:
         _libc.setfsuid(0)
         _libc.setfsgid(0)
 
 
-def become(users: str) -> None:
+def enter_user_namespace(users: str) -> None:
     """Make this process, which has one thread, root of a user namespace. What it has open stays."""
     namespace = os.open(users, os.O_RDONLY | os.O_CLOEXEC)
-    _checked(_libc.setns(namespace, _CLONE_NEWUSER), users)
+    _check_errno(_libc.setns(namespace, _CLONE_NEWUSER), users)
     os.close(namespace)
     os.setgroups([])
     os.setgid(0)
@@ -189,48 +191,50 @@ def become(users: str) -> None:
 
 
 def unmount(target: str, flags: int = UMOUNT_NOFOLLOW) -> None:
-    _checked(_libc.umount2(os.fsencode(target), flags), target)
+    _check_errno(_libc.umount2(os.fsencode(target), flags), target)
 
 
 def unshare(flags: int) -> None:
     """Leave what the calling thread shares with others (CLONE_FS: working directory, CLONE_NEWNS: mounts, CLONE_NEWUTS: hostname)."""
-    _checked(_libc.unshare(flags), "")
+    _check_errno(_libc.unshare(flags), "")
 
 
-def enter_mounts(namespace: str) -> None:
+def enter_mount_namespace(namespace: str) -> None:
     """Bring the calling thread, which has a working directory of its own, into the mount namespace that this file names."""
     file = os.open(namespace, os.O_RDONLY | os.O_CLOEXEC)
     try:
-        _checked(_libc.setns(file, CLONE_NEWNS), namespace)
+        _check_errno(_libc.setns(file, CLONE_NEWNS), namespace)
     finally:
         os.close(file)
 
 
 def die_with_parent(signal: int) -> None:
     """Have the kernel send `signal` to this process when the thread that started it ends."""
-    _checked(_libc.prctl(_PR_SET_PDEATHSIG, signal, 0, 0, 0), "")
+    _check_errno(_libc.prctl(_PR_SET_PDEATHSIG, signal, 0, 0, 0), "")
 
 
-def descriptor_of(process: int, number: int) -> int:
+def dup_from_process(process: int, number: int) -> int:
     """A descriptor of this process for what another one has open as `number`."""
     there = os.pidfd_open(process)
     try:
-        return _checked(_libc.syscall(ctypes.c_long(_PIDFD_GETFD), there, number, ctypes.c_uint(0)), str(process))
+        return _check_errno(_libc.syscall(ctypes.c_long(_PIDFD_GETFD), there, number, ctypes.c_uint(0)), str(process))
     finally:
         os.close(there)
 
 
 def punch_hole(file: int, offset: int, length: int) -> None:
     """Have zeros there that take no space. Raises OSError, EOPNOTSUPP where the file system has no holes."""
-    _checked(_libc.fallocate(file, _KEEP_SIZE | _PUNCH_HOLE, ctypes.c_int64(offset), ctypes.c_int64(length)), str(file))
+    _check_errno(
+        _libc.fallocate(file, _KEEP_SIZE | _PUNCH_HOLE, ctypes.c_int64(offset), ctypes.c_int64(length)), str(file)
+    )
 
 
 def syncfs(descriptor: int) -> None:
     """Write everything of the file system that `descriptor` lies on to its disk; errors of earlier writes show here."""
-    _checked(_libc.syncfs(descriptor), "")
+    _check_errno(_libc.syncfs(descriptor), "")
 
 
-def _checked(result: int, path: str) -> int:
+def _check_errno(result: int, path: str) -> int:
     if result < 0:
         number = ctypes.get_errno()
         raise OSError(number, os.strerror(number), path)

@@ -16,10 +16,10 @@ from common.errors import InvalidArgument
 from worker.runtime.syscalls import open_in_root
 
 _MAX_ID = 2**31 - 1
-_MAX_FILE = 4 << 20  # bytes of a passwd or group file that are read
+_MAX_FILE_SIZE = 4 << 20  # bytes of a passwd or group file that are read
 
 
-class Identity(NamedTuple):
+class ContainerUser(NamedTuple):
     """Numeric ids for OCI's process.user, and the user's home ("/" where the container knows none)."""
 
     uid: int
@@ -28,46 +28,51 @@ class Identity(NamedTuple):
     home: str
 
 
-class _User(NamedTuple):
+class _PasswdEntry(NamedTuple):
     name: str
     uid: int
     gid: int
     home: str
 
 
-class _Group(NamedTuple):
+class _GroupEntry(NamedTuple):
     name: str
     gid: int
     members: tuple[str, ...]
 
 
-def lookup(rootfs: Path, user: str, group_add: Sequence[str] = ()) -> Identity:
+def resolve_user(rootfs: Path, user: str, group_add: Sequence[str] = ()) -> ContainerUser:
     """The identity of "user[:group]" (names or numbers; "" is root). Raises InvalidArgument with Docker's words."""
-    users, groups = _users(read_inside(rootfs, "etc/passwd")), _groups(read_inside(rootfs, "etc/group"))
+    users, groups = (
+        _parse_passwd(read_in_rootfs(rootfs, "etc/passwd")),
+        _parse_group_file(read_in_rootfs(rootfs, "etc/group")),
+    )
     name, _, group = user.partition(":")
     found = _find_user(users, name or "0")
     gid = _find_group(groups, group).gid if group else found.gid
     member_of = [] if group else [g.gid for g in groups if found.name and found.name in g.members and g.gid != gid]
     added = [_find_group(groups, name).gid for name in group_add]
     # The primary group is among the additional ones: a process that drops it must not gain by a "deny group" rule.
-    return Identity(found.uid, gid, list(dict.fromkeys((gid, *member_of, *added))), found.home or "/")
+    return ContainerUser(found.uid, gid, list(dict.fromkeys((gid, *member_of, *added))), found.home or "/")
 
 
-def read_inside(rootfs: Path, path: str) -> str:
+def read_in_rootfs(rootfs: Path, path: str) -> str:
     """A text file below `rootfs`, "" where there is none; symbolic links cannot lead out of it."""
     try:
-        fd = open_inside(rootfs, path)
+        fd = open_in_rootfs(rootfs, path)
     except OSError:
         return ""
     try:
         # By its size: room for the largest would be mapped and unmapped each time.
         found = os.fstat(fd)
-        return os.read(fd, min(found.st_size, _MAX_FILE)).decode(errors="replace") if S_ISREG(found.st_mode) else ""
+        return (
+            os.read(fd, min(found.st_size, _MAX_FILE_SIZE)).decode(errors="replace") if S_ISREG(found.st_mode) else ""
+        )
     finally:
         os.close(fd)
 
 
-def open_inside(rootfs: Path, path: str) -> int:
+def open_in_rootfs(rootfs: Path, path: str) -> int:
     """A descriptor for reading `path` with every link resolved as if `rootfs` were the root. Raises OSError."""
     root = os.open(rootfs, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
@@ -77,27 +82,27 @@ def open_inside(rootfs: Path, path: str) -> int:
         os.close(root)
 
 
-def _find_user(users: Iterable[_User], name: str) -> _User:
+def _find_user(users: Iterable[_PasswdEntry], name: str) -> _PasswdEntry:
     for user in users:
         if user.name == name:
             return user
-    number = _id(name)
+    number = _parse_id(name)
     if number is None:
         raise InvalidArgument(f"unable to find user {name}: no matching entries in passwd file")
-    return next((user for user in users if user.uid == number), _User("", number, 0, ""))
+    return next((user for user in users if user.uid == number), _PasswdEntry("", number, 0, ""))
 
 
-def _find_group(groups: Iterable[_Group], name: str) -> _Group:
+def _find_group(groups: Iterable[_GroupEntry], name: str) -> _GroupEntry:
     for group in groups:
         if group.name == name:
             return group
-    number = _id(name)
+    number = _parse_id(name)
     if number is None:
         raise InvalidArgument(f"unable to find group {name}: no matching entries in group file")
-    return _Group("", number, ())
+    return _GroupEntry("", number, ())
 
 
-def _id(text: str) -> int | None:
+def _parse_id(text: str) -> int | None:
     if not text.isascii() or not text.isdigit():
         return None
     number = int(text)
@@ -106,19 +111,19 @@ def _id(text: str) -> int | None:
     return number
 
 
-def _users(text: str) -> list[_User]:
+def _parse_passwd(text: str) -> list[_PasswdEntry]:
     rows = (line.strip().split(":") for line in text.splitlines() if not line.startswith("#"))
     return [
-        _User(row[0], int(row[2]), int(row[3]), row[5] if len(row) > 5 else "")
+        _PasswdEntry(row[0], int(row[2]), int(row[3]), row[5] if len(row) > 5 else "")
         for row in rows
         if len(row) >= 4 and row[2].isdigit() and row[3].isdigit()
     ]
 
 
-def _groups(text: str) -> list[_Group]:
+def _parse_group_file(text: str) -> list[_GroupEntry]:
     rows = (line.strip().split(":") for line in text.splitlines() if not line.startswith("#"))
     return [
-        _Group(row[0], int(row[2]), tuple(row[3].split(",")) if len(row) > 3 else ())
+        _GroupEntry(row[0], int(row[2]), tuple(row[3].split(",")) if len(row) > 3 else ())
         for row in rows
         if len(row) >= 3 and row[2].isdigit()
     ]

@@ -7,10 +7,10 @@ from enum import StrEnum
 import msgspec
 
 from common.model import Task
-from worker.session.base import Seen
+from worker.session.base import ObservedContainer
 
 
-class Kind(StrEnum):
+class ActionKind(StrEnum):
     PREPARE = "prepare"
     START = "start"
     RENEW = "renew"
@@ -18,17 +18,17 @@ class Kind(StrEnum):
     REMOVE = "remove"
 
 
-class Action(msgspec.Struct, frozen=True):
+class TaskAction(msgspec.Struct, frozen=True):
     """One thing to do to one task's container. `task` is there for PREPARE and RENEW only: the others need no more than the id."""
 
-    kind: Kind
+    kind: ActionKind
     task_id: str
     task: Task | None = None
 
 
-class Done(msgspec.Struct, frozen=True, kw_only=True):
+class ActionResult(msgspec.Struct, frozen=True, kw_only=True):
     """An action's end: what its container looks like now, or the error that a user will read at the task."""
 
-    action: Action
-    seen: Seen | None = None
+    action: TaskAction
+    seen: ObservedContainer | None = None
     error: str = ""

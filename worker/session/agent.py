@@ -11,11 +11,11 @@ from datetime import UTC, datetime
 
 from common.model import TaskStatus
 from common.wire import Assignments
-from worker.session.actions import Action, Done, Kind
-from worker.session.base import Seen, TaskHost
+from worker.session.actions import ActionKind, ActionResult, TaskAction
+from worker.session.base import ObservedContainer, TaskHost
 from worker.session.executor import Executor
-from worker.session.measures import Measures
-from worker.session.outbox import Outbox
+from worker.session.measures import SessionMetrics
+from worker.session.outbox import StatusOutbox
 from worker.session.reconciler import Reconciler
 
 
@@ -28,22 +28,22 @@ class Agent:
     def __init__(
         self,
         host: TaskHost,
-        found: Mapping[str, Seen],
-        outbox: Outbox,
+        found: Mapping[str, ObservedContainer],
+        outbox: StatusOutbox,
         group: asyncio.TaskGroup,
         removed: Callable[[], None],
         drained: Callable[[], Awaitable[None]],
-        measures: Measures | None = None,
+        measures: SessionMetrics | None = None,
     ) -> None:
         self._host = host
-        self._removed = removed
+        self._on_task_removed = removed
         self._outbox = outbox
         self._reconciler = Reconciler(found)
         self._assignments = Assignments()
-        self._executor = Executor(host, group, lambda: self._assignments, self._finish, drained, measures)
-        self._moved = asyncio.Event()
-        self._drained = drained
-        host.attend(self._lead)
+        self._executor = Executor(host, group, lambda: self._assignments, self._on_action_done, drained, measures)
+        self._state_changed = asyncio.Event()
+        self._wait_drained = drained
+        host.on_manual_stop(self._report_and_drain)
 
     def assign(self, assignments: Assignments, *, confirmed: bool) -> None:
         """Take over the full set. `confirmed`: a manager told it, so containers of other tasks may be removed."""
@@ -52,47 +52,49 @@ class Agent:
         actions = self._reconciler.assign(assignments, now)
         if confirmed:
             actions += self._reconciler.drop_orphans(now)
-        self._go_on(actions)
+        self._dispatch(actions)
 
-    def report_all(self) -> None:
+    def resend_statuses(self) -> None:
         """Send again what a manager may not know: after a session was lost, statuses may be lost with it."""
-        self._outbox.put(self._reconciler.unreported())
+        self._outbox.put(self._reconciler.unreported_statuses())
 
     async def watch(self) -> None:
         """Follow the containers' own changes, for ever."""
         async for task_id, seen in self._host.watch():
-            self._go_on(self._reconciler.observe(task_id, seen, datetime.now(UTC)))
+            self._dispatch(self._reconciler.observe(task_id, seen, datetime.now(UTC)))
 
-    async def _lead(self, task_id: str, seen: Seen) -> None:
+    async def _report_and_drain(self, task_id: str, seen: ObservedContainer) -> None:
         """Return once connections are led to the task, or not led any more, as what is seen of it says."""
-        self._go_on(self._reconciler.observe(task_id, seen, datetime.now(UTC)))
-        await self._drained()
+        self._dispatch(self._reconciler.observe(task_id, seen, datetime.now(UTC)))
+        await self._wait_drained()
 
     def networks_in_use(self) -> set[str]:
         """Networks that tasks may still have endpoints on, also tasks that are no longer assigned."""
-        return self._reconciler.networks()
+        return self._reconciler.networks_in_use()
 
-    async def container(self, task_id: str, *, wait: bool) -> str | None:
+    async def get_container_id(self, task_id: str, *, wait: bool) -> str | None:
         """The id of the task's container, which was started; with `wait` as soon as it is. None where there is none."""
-        while (found := self._reconciler.started_container(task_id)) is None and wait and task_id in self._reconciler:
-            self._moved.clear()
-            await self._moved.wait()
+        while (
+            (found := self._reconciler.started_container_id(task_id)) is None and wait and task_id in self._reconciler
+        ):
+            self._state_changed.clear()
+            await self._state_changed.wait()
         return found
 
-    async def idle(self) -> None:
+    async def wait_until_empty(self) -> None:
         """Return once no task is left, after an assignment of none."""
         while len(self._reconciler):
-            self._moved.clear()
-            await self._moved.wait()
+            self._state_changed.clear()
+            await self._state_changed.wait()
 
-    def _finish(self, done: Done) -> None:
-        self._go_on(self._reconciler.finish(done, datetime.now(UTC)))
-        if done.action.kind in (Kind.STOP, Kind.REMOVE):
-            self._removed()
+    def _on_action_done(self, done: ActionResult) -> None:
+        self._dispatch(self._reconciler.finish_action(done, datetime.now(UTC)))
+        if done.action.kind in (ActionKind.STOP, ActionKind.REMOVE):
+            self._on_task_removed()
 
-    def _go_on(self, actions: list[Action]) -> None:
+    def _dispatch(self, actions: list[TaskAction]) -> None:
         changes: dict[str, TaskStatus] = self._reconciler.take_changes()
         self._outbox.put(changes)
-        self._moved.set()
+        self._state_changed.set()
         for action in actions:
             self._executor.submit(action)

@@ -15,14 +15,14 @@ import msgspec
 from msgspec.structs import replace
 
 from common.errors import ShoalError
-from common.wire import Assignments, Complete, Incremental, digest
-from worker.session.journal import Journal
+from common.wire import Assignments, Complete, Incremental, assignments_digest
+from worker.session.journal import AssignmentJournal
 
-KINDS = tuple(field.name for field in msgspec.structs.fields(Assignments))
-ON_DISK = ("tasks", "networks", "endpoints", "peers", "holds", "homes")
+ASSIGNMENT_KINDS = tuple(field.name for field in msgspec.structs.fields(Assignments))
+PERSISTED_KINDS = ("tasks", "networks", "endpoints", "peers", "holds", "homes")
 
 
-class Gap(ShoalError):
+class SequenceGap(ShoalError):
     """A message of the stream is missing: the session has to start anew."""
 
     code, status = "session_gap", 500
@@ -33,12 +33,12 @@ class AssignmentSet:
     changed services' endpoints. `confirmed`: a manager has told it since the start."""
 
     def __init__(self, path: Path) -> None:
-        self._journal = Journal(path)
+        self._journal = AssignmentJournal(path)
         self.current = Assignments()
-        self.session = self.sequence = self.endpoints_changed = 0
+        self.session = self.sequence = self.endpoints_sequence = 0
         self.confirmed = False
-        self._joined = False
-        self._news: list[Incremental] | None = None  # since the last save, None where they do not say it all
+        self._has_first_message = False
+        self._unsaved_updates: list[Incremental] | None = None  # since the last save, None where they do not say it all
 
     def load(self) -> None:
         """Read the set of the last run; one that is missing or unreadable counts as empty."""
@@ -46,62 +46,62 @@ class AssignmentSet:
         for message in self._journal.load():
             self.current = message.assignments if isinstance(message, Complete) else _merge(self.current, message)
 
-    def saving(self) -> Callable[[], None]:
+    def prepare_save(self) -> Callable[[], None]:
         """What makes the set as it is now durable, as far as it may be on disk. It blocks: call it in a thread, one at a
         time. It raises OSError; the next one then makes up for it."""
-        news, self._news = self._news, []
-        return partial(self._journal.save, _kept(self.current), news)
+        news, self._unsaved_updates = self._unsaved_updates, []
+        return partial(self._journal.save, _persistable_subset(self.current), news)
 
     def digest(self) -> str:
         """For Hello: what the worker holds; empty where it cannot hold everything (secrets are lost by a restart)."""
-        return digest(self.current) if self.confirmed else ""
+        return assignments_digest(self.current) if self.confirmed else ""
 
-    def doubt(self) -> None:
+    def mark_unconfirmed(self) -> None:
         """The node is in another cluster: what it holds is not what that one assigns."""
         self.confirmed = False
 
     def clear(self) -> None:
         """Nothing is assigned, and nobody has to confirm it."""
         self.current, self.sequence, self.confirmed = Assignments(), 0, True
-        self._news = None
+        self._unsaved_updates = None
 
-    def begin(self) -> None:
+    def begin_session(self) -> None:
         """A new session: its first message may carry any number."""
-        self._joined = False
+        self._has_first_message = False
         self.session += 1
-        self.endpoints_changed = 0
+        self.endpoints_sequence = 0
 
     def apply(self, message: Complete | Incremental) -> bool:
         """True for the first message of a session. Raises Gap where messages before an Incremental are missing."""
-        first = not self._joined
+        first = not self._has_first_message
         if isinstance(message, Complete):
-            self.current, self._news = message.assignments, None
+            self.current, self._unsaved_updates = message.assignments, None
         elif not first and message.sequence != self.sequence + 1:
-            raise Gap(f"assignments jumped from message {self.sequence} to {message.sequence}")
+            raise SequenceGap(f"assignments jumped from message {self.sequence} to {message.sequence}")
         else:
             self.current = _merge(self.current, message)
-            self._note(message)
+            self._queue_for_journal(message)
         self.sequence = message.sequence
         if first or isinstance(message, Complete) or message.changed.endpoints or "endpoints" in message.removed:
-            self.endpoints_changed = message.sequence
-        self.confirmed = self._joined = True
+            self.endpoints_sequence = message.sequence
+        self.confirmed = self._has_first_message = True
         return first
 
-    def _note(self, message: Incremental) -> None:
-        removed = {kind: ids for kind, ids in message.removed.items() if kind in ON_DISK}
-        kept = replace(message, changed=_kept(message.changed), removed=removed)
-        if self._news is not None and (removed or kept.changed != Assignments()):
-            self._news.append(kept)
+    def _queue_for_journal(self, message: Incremental) -> None:
+        removed = {kind: ids for kind, ids in message.removed.items() if kind in PERSISTED_KINDS}
+        kept = replace(message, changed=_persistable_subset(message.changed), removed=removed)
+        if self._unsaved_updates is not None and (removed or kept.changed != Assignments()):
+            self._unsaved_updates.append(kept)
 
 
-def _kept(assignments: Assignments) -> Assignments:
-    return Assignments(**{kind: getattr(assignments, kind) for kind in ON_DISK})
+def _persistable_subset(assignments: Assignments) -> Assignments:
+    return Assignments(**{kind: getattr(assignments, kind) for kind in PERSISTED_KINDS})
 
 
 def _merge(current: Assignments, message: Incremental) -> Assignments:
     """Kinds of which nothing changed keep their very dict."""
     merged: dict[str, dict[str, Any]] = {}
-    for kind in KINDS:
+    for kind in ASSIGNMENT_KINDS:
         changed, removed = getattr(message.changed, kind), message.removed.get(kind, ())
         if changed or removed:
             objects = merged[kind] = {**getattr(current, kind), **changed}

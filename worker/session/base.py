@@ -19,17 +19,17 @@ from common.wire import MembershipUpdate as MembershipMessage
 from worker.runtime.base import LogReader
 
 
-class Phase(StrEnum):
+class ContainerPhase(StrEnum):
     CREATED = "created"
     RUNNING = "running"
     EXITED = "exited"
 
 
-class Seen(msgspec.Struct, frozen=True, kw_only=True):
+class ObservedContainer(msgspec.Struct, frozen=True, kw_only=True):
     """A task's container as it really is. `health`: "" without a health check, else starting, healthy, unhealthy."""
 
     container_id: str
-    phase: Phase
+    phase: ContainerPhase
     pid: int = 0
     exit_code: int = 0
     health: str = ""
@@ -44,27 +44,27 @@ class Seen(msgspec.Struct, frozen=True, kw_only=True):
 class TaskHost(Protocol):
     """The containers of tasks on one node. All actions are idempotent, so that they may be tried again."""
 
-    async def prepare(self, task: Task, assignments: Assignments) -> Seen:
+    async def prepare(self, task: Task, assignments: Assignments) -> ObservedContainer:
         """Create the task's container with its networks, secrets and configs; nothing is left behind on failure."""
 
-    async def start(self, task_id: str) -> Seen: ...
+    async def start(self, task_id: str) -> ObservedContainer: ...
 
-    async def renew(self, task: Task, assignments: Assignments) -> Seen:
+    async def refresh_files(self, task: Task, assignments: Assignments) -> ObservedContainer:
         """Give the task's secrets and configs the content that they have now, and tell its container where anything changed."""
 
-    async def stop(self, task_id: str) -> Seen | None:
+    async def stop(self, task_id: str) -> ObservedContainer | None:
         """Stop with the container's own signal and grace period; None where the container is gone."""
 
     async def remove(self, task_id: str) -> None:
         """Remove the container and its files, also of a task that was never prepared."""
 
-    async def observe(self) -> Mapping[str, Seen]:
+    async def observe(self) -> Mapping[str, ObservedContainer]:
         """All tasks' containers on this node, by task id, whoever made them."""
 
-    def watch(self) -> AsyncIterator[tuple[str, Seen | None]]:
+    def watch(self) -> AsyncIterator[tuple[str, ObservedContainer | None]]:
         """(task id, what its container looks like now) after each change; None: it is gone."""
 
-    def attend(self, lead: Callable[[str, Seen], Awaitable[None]]) -> None:
+    def on_manual_stop(self, lead: Callable[[str, ObservedContainer], Awaitable[None]]) -> None:
         """`lead` takes what a container looks like when users stop or restart it, and returns once connections are led accordingly."""
 
     def log(self, container_id: str) -> LogReader:
@@ -92,11 +92,11 @@ class SessionMembership(Protocol):
     def data_path(self) -> str:
         """The address at which this node takes in the cluster's networks; empty where it is a cluster of its own."""
 
-    def told(self, message: MembershipMessage) -> None:
+    def apply_update(self, message: MembershipMessage) -> None:
         """A manager says what the node is wanted as."""
 
-    def refused(self, reason: str) -> None:
+    def set_session_refusal(self, reason: str) -> None:
         """Managers do not take this node in, for this reason; empty once one does."""
 
-    def changed(self) -> Coroutine[Any, Any, object]:
+    def wait_for_change(self) -> Coroutine[Any, Any, object]:
         """Return once the node is another one, or in another cluster: its sessions must begin anew."""

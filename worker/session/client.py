@@ -17,31 +17,31 @@ from common.checkup import Finding
 from common.errors import ShoalError
 from common.ids import object_id
 from common.model import NodeDescription, Volume
-from worker.lease.lease import Lease
+from worker.lease.lease import VolumeLease
 from worker.node.node import Engine
 from worker.session.agent import Agent
-from worker.session.assignments import AssignmentSet, Gap
+from worker.session.assignments import AssignmentSet, SequenceGap
 from worker.session.base import SessionMembership, TaskHost
-from worker.session.description import describe
-from worker.session.diagnosis import examined
-from worker.session.dialing import FAILURES, Dialer
-from worker.session.draining import Draining
+from worker.session.description import describe_local_node
+from worker.session.diagnosis import build_doctor_report
+from worker.session.dialing import SESSION_ERRORS, ManagerDialer
+from worker.session.draining import ConnectionDrainer
 from worker.session.homes import TaskVolumes
 from worker.session.host import ContainerHost
-from worker.session.intake import Intake, Plan
-from worker.session.leaving import LeavingVolumes
-from worker.session.link import Link, Refused, connect
+from worker.session.intake import AssignmentProcessor, BackupPlansCallback
+from worker.session.leaving import VolumeRemover
+from worker.session.link import ManagerConnection, SessionRefused, connect_to_manager
 from worker.session.logs import LogSender
-from worker.session.measures import Measures
-from worker.session.outbox import Outbox
+from worker.session.measures import SessionMetrics
+from worker.session.outbox import StatusOutbox
 from worker.session.services import ServiceNetworks
-from worker.session.usage import UsageReports
-from worker.sharing.sharing import Sharing
+from worker.session.usage import UsageReporter
+from worker.sharing.sharing import BlobSharing
 
 log = structlog.get_logger()
 
 
-async def _nothing(_: bool) -> Sequence[Finding]:
+async def _no_findings(_: bool) -> Sequence[Finding]:
     return ()
 
 
@@ -53,14 +53,14 @@ class ManagerSession:
         engine: Engine,
         membership: SessionMembership,
         host: TaskHost | None = None,
-        measures: Measures | None = None,
-        sharing: Sharing | None = None,
-        hold: Callable[[Mapping[str, wire.Hold]], None] = lambda holds: None,
-        leaving: LeavingVolumes | None = None,
-        checkup: Callable[[bool], Awaitable[Sequence[Finding]]] = _nothing,
-        usage: UsageReports | None = None,
-        plans: Plan = lambda homes, targets: None,
-        lease: Lease | None = None,
+        measures: SessionMetrics | None = None,
+        sharing: BlobSharing | None = None,
+        hold: Callable[[Mapping[str, wire.BlobAssignment]], None] = lambda holds: None,
+        leaving: VolumeRemover | None = None,
+        checkup: Callable[[bool], Awaitable[Sequence[Finding]]] = _no_findings,
+        usage: UsageReporter | None = None,
+        plans: BackupPlansCallback = lambda homes, targets: None,
+        lease: VolumeLease | None = None,
         volumes: TaskVolumes | None = None,
     ) -> None:
         settings = engine.settings
@@ -68,43 +68,52 @@ class ManagerSession:
         self._membership = membership
         self._instance = object_id()
         self._networks = engine.networks
-        self._lease = lease or Lease(engine, lambda: membership.node_id)
+        self._lease = lease or VolumeLease(engine, lambda: membership.node_id)
         self._host = host or ContainerHost(engine, self._lease, volumes)
-        self._measures = measures or Measures()
+        self._metrics = measures or SessionMetrics()
         self._sharing = sharing
-        self._hold = hold  # is told what of the registry the node is to keep
-        self._leaving = leaving
+        self._set_registry_holds = hold  # is told what of the registry the node is to keep
+        self._volume_remover = leaving
         self._usage = usage
-        self._plans = plans  # is told which volumes the node saves, and where
+        self._set_backup_plans = plans  # is told which volumes the node saves, and where
         self._volumes = volumes
         self._checkup = checkup  # finds what is wrong with the node beside its network
-        self._set = AssignmentSet(settings.root / "session" / "assignments")
-        self._outbox = Outbox()
-        self._trouble = ""  # why the last session ended
-        self._forget = asyncio.Event()
-        self._forgotten = asyncio.Event()
+        self._assignment_set = AssignmentSet(settings.root / "session" / "assignments")
+        self._outbox = StatusOutbox()
+        self._last_error = ""  # why the last session ended
+        self._removal_requested = asyncio.Event()
+        self._removal_done = asyncio.Event()
         self._data_path = ""
-        self._moved: Callable[[], None] = lambda: None
-        self._link: Link | None = None
+        self._on_data_path_changed: Callable[[], None] = lambda: None
+        self._connection: ManagerConnection | None = None
 
     @property
-    def hears_manager(self) -> bool:
-        return self._link is not None and self._link.hears
+    def is_manager_reachable(self) -> bool:
+        return self._connection is not None and self._connection.is_responsive
 
     async def run(self) -> None:
-        self._set.load()
-        self._lease.want(self._set.current.homes.values())
+        self._assignment_set.load()
+        self._lease.set_desired(self._assignment_set.current.homes.values())
         found = await self._host.observe()
         async with asyncio.TaskGroup() as group:
             services = ServiceNetworks(self._networks, lambda: agent.networks_in_use(), self._membership.data_path)
-            self._moved = services.look_again
-            self._draining = draining = Draining(services.caught_up, self._outbox.sent)
-            agent = Agent(self._host, found, self._outbox, group, services.look_again, draining.drained, self._measures)
-            intake = Intake(
-                self._set, agent, services, self._hold, self._leave, self._plans, self._volumes, self._lease
+            self._on_data_path_changed = services.request_resync
+            self._drainer = draining = ConnectionDrainer(services.wait_programmed, self._outbox.wait_sent)
+            agent = Agent(
+                self._host, found, self._outbox, group, services.request_resync, draining.wait_drained, self._metrics
             )
-            if self._leaving is not None:
-                group.create_task(self._leaving.run(), name="remove volumes")
+            intake = AssignmentProcessor(
+                self._assignment_set,
+                agent,
+                services,
+                self._set_registry_holds,
+                self._set_volume_removals,
+                self._set_backup_plans,
+                self._volumes,
+                self._lease,
+            )
+            if self._volume_remover is not None:
+                group.create_task(self._volume_remover.run(), name="remove volumes")
             group.create_task(self._lease.run(), name="lease")
             group.create_task(agent.watch(), name="watch containers")
             group.create_task(services.run(), name="service networks")
@@ -114,195 +123,207 @@ class ManagerSession:
             if self._volumes is not None:
                 group.create_task(self._volumes.run(), name="volumes that move")
             while True:
-                await self._live(agent, intake)
-                if self._forget.is_set():
-                    self._draining.leave()
-                    await intake.end_all()
-                    self._forget.clear()
-                    self._forgotten.set()
+                await self._run_until_reset(agent, intake)
+                if self._removal_requested.is_set():
+                    self._drainer.leave_cluster()
+                    await intake.remove_all_tasks()
+                    self._removal_requested.clear()
+                    self._removal_done.set()
 
-    async def forget(self) -> None:
+    async def remove_all_tasks(self) -> None:
         """For a node that leaves its cluster: end and remove its tasks; return once their containers and networks are gone.
 
         There is no session meanwhile; the next one is with whatever managers the node has then.
         """
-        self._forgotten.clear()
-        self._forget.set()
-        await self._forgotten.wait()
+        self._removal_done.clear()
+        self._removal_requested.set()
+        await self._removal_done.wait()
 
-    async def _live(self, agent: Agent, intake: Intake) -> None:
+    async def _run_until_reset(self, agent: Agent, intake: AssignmentProcessor) -> None:
         """Sessions for as long as the node is who it is, in the cluster where it is."""
-        await _first(self._membership.changed(), self._forget.wait(), self._keep_connected(agent, intake))
+        await _race(
+            self._membership.wait_for_change(), self._removal_requested.wait(), self._keep_connected(agent, intake)
+        )
         log.info("the node starts again as a new one", node=self._membership.node_id)
-        self._set.doubt()
+        self._assignment_set.mark_unconfirmed()
         self._outbox.clear()
 
-    async def _keep_connected(self, agent: Agent, intake: Intake) -> None:
-        dialer, node_id = Dialer(self._membership.managers, self._open), self._membership.node_id
+    async def _keep_connected(self, agent: Agent, intake: AssignmentProcessor) -> None:
+        dialer, node_id = ManagerDialer(self._membership.managers, self._connect), self._membership.node_id
         while True:
             link = await dialer.dial()
             try:
                 log.info("session begins", manager=link.address)
-                self._measures.sessions += 1
-                self._measures.connected = True
-                self._link = link
-                await self._talk(link, agent, intake, dialer)
-            except* FAILURES as errors:
-                self._note_end(link, errors.exceptions[0], node_id)
+                self._metrics.sessions += 1
+                self._metrics.connected = True
+                self._connection = link
+                await self._run_session(link, agent, intake, dialer)
+            except* SESSION_ERRORS as errors:
+                self._log_session_end(link, errors.exceptions[0], node_id)
             finally:
-                self._measures.connected = False
-                self._link = None
-                self._draining.end()
+                self._metrics.connected = False
+                self._connection = None
+                self._drainer.end_session()
                 await link.close()
-            _stay_cancelled()
+            _reraise_cancellation()
 
-    def _note_end(self, link: Link, error: BaseException, node_id: str) -> None:
+    def _log_session_end(self, link: ManagerConnection, error: BaseException, node_id: str) -> None:
         """That managers come and go is no trouble; that they refuse this node is, and is told once."""
-        tell = log.warning if isinstance(error, ShoalError) and str(error) != self._trouble else log.info
-        self._trouble = str(error)
-        if isinstance(error, Refused):
-            self._refused(node_id, self._trouble)
-        tell("session ended", manager=link.address, error=self._trouble)
+        tell = log.warning if isinstance(error, ShoalError) and str(error) != self._last_error else log.info
+        self._last_error = str(error)
+        if isinstance(error, SessionRefused):
+            self._record_refusal(node_id, self._last_error)
+        tell("session ended", manager=link.address, error=self._last_error)
 
-    async def _open(self, address: str, limit: float) -> Link:
+    async def _connect(self, address: str, limit: float) -> ManagerConnection:
         if self._sharing is not None:
-            await self._sharing.announced()
+            await self._sharing.wait_for_address()
         hello = wire.Hello(
             node_id=self._membership.node_id,
-            description=self._describe(),
-            digest=self._set.digest(),
-            sequence=self._set.sequence,
-            guests=[*self._networks.guests()],
+            description=self._describe_node(),
+            digest=self._assignment_set.digest(),
+            sequence=self._assignment_set.sequence,
+            guests=[*self._networks.attached_containers()],
             instance=self._instance,
         )
         try:
-            return await connect(address, hello, self._membership.client_context(), limit)
-        except Refused as error:
-            self._refused(hello.node_id, error.message)
+            return await connect_to_manager(address, hello, self._membership.client_context(), limit)
+        except SessionRefused as error:
+            self._record_refusal(hello.node_id, error.message)
             raise
 
-    def _refused(self, node_id: str, reason: str) -> None:
+    def _record_refusal(self, node_id: str, reason: str) -> None:
         """Not told of who has begun another life meanwhile."""
         if node_id == self._membership.node_id:
-            self._membership.refused(reason)
+            self._membership.set_session_refusal(reason)
 
-    def _leave(self, volumes: Mapping[str, Volume]) -> None:
-        if self._leaving is not None:
-            self._leaving.want(volumes)
+    def _set_volume_removals(self, volumes: Mapping[str, Volume]) -> None:
+        if self._volume_remover is not None:
+            self._volume_remover.set_desired(volumes)
 
-    def _describe(self) -> NodeDescription:
+    def _describe_node(self) -> NodeDescription:
         member = self._membership
         if member.data_path() != self._data_path:
             self._data_path = member.data_path()
-            self._moved()
+            self._on_data_path_changed()
         return replace(
-            describe(self._settings),
+            describe_local_node(self._settings),
             tls_info=member.tls_info(),
             known_keys=member.known_keys(),
             data_path=member.data_path(),
-            shows_clients=self._networks.shows_clients,
-            taken_ports=[*self._networks.taken_ports],
-            own_subnets=[*self._networks.own_subnets],
+            shows_clients=self._networks.preserves_client_ip,
+            taken_ports=[*self._networks.conflicting_ports],
+            own_subnets=[*self._networks.local_subnets],
             peers=self._sharing.address if self._sharing is not None else "",
-            wireguard=self._networks.described(),
-            removed_volumes=[*(self._leaving.done if self._leaving else ())],
-            volumes=self._leaving.left() if self._leaving else None,
-            volume_stacks=self._leaving.stacks() if self._leaving else [],
-            web=self._networks.web_trouble,
-            raw_refusals={**self._networks.raw_refusals},
-            volume_marks=self._leaving.marks() if self._leaving else None,
-            room=self._volumes.room.told() if self._volumes else None,
+            wireguard=self._networks.wireguard_info(),
+            removed_volumes=[*(self._volume_remover.completed_ids if self._volume_remover else ())],
+            volumes=self._volume_remover.volume_names() if self._volume_remover else None,
+            volume_stacks=self._volume_remover.stack_names() if self._volume_remover else [],
+            web=self._networks.proxy_error,
+            raw_refusals={**self._networks.raw_config_errors},
+            volume_marks=self._volume_remover.option_digests() if self._volume_remover else None,
+            room=self._volumes.free_space.report() if self._volumes else None,
         )
 
-    def _urgent(self) -> object:
+    def _urgent_fields(self) -> object:
         """What managers have to hear of at once."""
         sharing = self._sharing.address if self._sharing is not None else ""
         member, networks = self._membership, self._networks
         return (
             *(member.tls_info(), member.known_keys(), sharing),
-            *(networks.described(), networks.taken_ports, networks.own_subnets, networks.web_trouble),
-            {**networks.raw_refusals},
-            self._leaving and (self._leaving.done, self._leaving.left()),
+            *(networks.wireguard_info(), networks.conflicting_ports, networks.local_subnets, networks.proxy_error),
+            {**networks.raw_config_errors},
+            self._volume_remover and (self._volume_remover.completed_ids, self._volume_remover.volume_names()),
         )
 
-    def _told(self, description: NodeDescription) -> None:
-        self._networks.told(description.wireguard)
+    def _on_description_sent(self, description: NodeDescription) -> None:
+        self._networks.record_keys_sent(description.wireguard)
 
-    async def _talk(self, link: Link, agent: Agent, intake: Intake, dialer: Dialer) -> None:
+    async def _run_session(
+        self, link: ManagerConnection, agent: Agent, intake: AssignmentProcessor, dialer: ManagerDialer
+    ) -> None:
         """Raises Unavailable or ConnectionError when the session has ended."""
-        self._set.begin()
-        link.sign, link.known = self._lease.sign, intake.known
+        self._assignment_set.begin_session()
+        link.heartbeat_timestamp, link.on_leader_ack = self._lease.heartbeat_timestamp, intake.record_leader_ack
         async with asyncio.TaskGroup() as group:
             logs = LogSender(self._host, agent, group, link.send)
-            group.create_task(link.beat(self._describe, self._urgent, self._told), name="beat")
-            group.create_task(link.listen(lambda: len(self._membership.managers()) > 1), name="listen")
+            group.create_task(
+                link.send_heartbeats(self._describe_node, self._urgent_fields, self._on_description_sent), name="beat"
+            )
+            group.create_task(link.monitor_liveness(lambda: len(self._membership.managers()) > 1), name="listen")
             group.create_task(self._send_statuses(link), name="send statuses")
             if self._sharing is not None:
-                group.create_task(self._sharing.line.serve(link.send), name="shared cache")
+                group.create_task(self._sharing.locator.serve(link.send), name="shared cache")
             if self._usage is not None:
                 group.create_task(self._usage.serve(link.send), name="send usage")
             if self._volumes is not None:
                 group.create_task(self._volumes.serve(link.send), name="send states of volumes")
-            group.create_task(self._confirm(link, intake), name="confirm service networks")
+            group.create_task(self._ack_endpoints(link, intake), name="confirm service networks")
             async for message in link.messages():
-                self._receive(message, intake, logs, dialer)
+                self._handle_message(message, intake, logs, dialer)
                 if isinstance(message, wire.NetworkRequest):
-                    group.create_task(self._examine(message, link, intake), name="network doctor")
+                    group.create_task(self._handle_doctor_request(message, link, intake), name="network doctor")
                 elif isinstance(message, wire.LoadRequest) and self._usage is not None:
-                    group.create_task(self._tell_loads(message, link, self._usage), name="tell what tasks use")
+                    group.create_task(self._handle_load_request(message, link, self._usage), name="tell what tasks use")
 
-    async def _examine(self, request: wire.NetworkRequest, link: Link, intake: Intake) -> None:
+    async def _handle_doctor_request(
+        self, request: wire.NetworkRequest, link: ManagerConnection, intake: AssignmentProcessor
+    ) -> None:
         """Once what came before the question is done, or was tried."""
-        digest = self._set.digest()
-        await link.send(await examined(self._networks, request, digest, intake.settled, self._checkup))
+        digest = self._assignment_set.digest()
+        await link.send(await build_doctor_report(self._networks, request, digest, intake.wait_applied, self._checkup))
         if request.digest not in ("", digest):
-            raise Gap("the manager told other assignments than this node holds")
+            raise SequenceGap("the manager told other assignments than this node holds")
 
-    async def _tell_loads(self, request: wire.LoadRequest, link: Link, usage: UsageReports) -> None:
-        await link.send(await usage.loads(request))
+    async def _handle_load_request(
+        self, request: wire.LoadRequest, link: ManagerConnection, usage: UsageReporter
+    ) -> None:
+        await link.send(await usage.measure_load(request))
 
-    def _receive(self, message: wire.FromManager, intake: Intake, logs: LogSender, dialer: Dialer) -> None:
+    def _handle_message(
+        self, message: wire.FromManager, intake: AssignmentProcessor, logs: LogSender, dialer: ManagerDialer
+    ) -> None:
         match message:
             case wire.Complete() | wire.Incremental():
                 if intake.receive(message):
-                    dialer.worked()
-                    self._membership.refused("")
+                    dialer.mark_success()
+                    self._membership.set_session_refusal("")
             case wire.MembershipUpdate():
-                self._membership.told(message)
-                self._networks.rotate(message.network_keys)
+                self._membership.apply_update(message)
+                self._networks.rotate_keys(message.network_keys)
                 if self._sharing is not None:
-                    self._sharing.line.receive(message)
+                    self._sharing.locator.receive(message)
             case wire.BlobSourceReply() | wire.Recount():
                 if self._sharing is not None:
-                    self._sharing.line.receive(message)
+                    self._sharing.locator.receive(message)
             case wire.LogRequest():
                 logs.start(message)
             case wire.LogMore():
-                logs.more(message.id)
+                logs.grant_credit(message.id)
             case wire.LogCancel():
                 logs.cancel(message.id)
             case wire.Drained():
-                self._draining.receive(message)
+                self._drainer.receive(message)
 
-    async def _confirm(self, link: Link, intake: Intake) -> None:
+    async def _ack_endpoints(self, link: ManagerConnection, intake: AssignmentProcessor) -> None:
         """Tell the manager how far its words about services' endpoints are done."""
-        self._draining.begin(link.send)
+        self._drainer.begin_session(link.send)
         async for sequence in intake.endpoints_applied():
             await link.send(wire.EndpointsApplied(sequence=sequence))
 
-    async def _send_statuses(self, link: Link) -> None:
+    async def _send_statuses(self, link: ManagerConnection) -> None:
         while True:
-            await link.send(await self._outbox.take())
+            await link.send(await self._outbox.take_batch())
 
 
-def _stay_cancelled() -> None:
+def _reraise_cancellation() -> None:
     """A TaskGroup that fails while it is being cancelled tells of its failure alone (Python 3.11)."""
     task = asyncio.current_task()
     if task is not None and task.cancelling():
         raise asyncio.CancelledError
 
 
-async def _first(*works: Awaitable[object]) -> None:
+async def _race(*works: Awaitable[object]) -> None:
     """Until one of them ends; the others are cancelled. Raises what it raised."""
     tasks = [asyncio.ensure_future(work) for work in works]
     try:

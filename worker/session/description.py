@@ -5,10 +5,10 @@ from __future__ import annotations
 import os
 
 from common.model import NodeDescription
-from common.model.beyond import KNOWN
+from common.model.beyond import SUPPORTED_FEATURES
 from common.model.node import EngineDescription, NodeResources, Plugin
 from common.model.shared import Platform
-from common.nearby import nearby
+from common.nearby import connected_subnets
 from common.settings import Settings
 from common.version import NODE_VERSION
 from worker.node import host
@@ -20,7 +20,7 @@ _PLUGINS = {
 }
 
 
-def describe(settings: Settings) -> NodeDescription:
+def describe_local_node(settings: Settings) -> NodeDescription:
     """The node as it is now."""
     labels = dict(label.partition("=")[::2] for label in settings.labels)
     plugins = [Plugin(type=kind, name=name) for kind, names in _PLUGINS.items() for name in names]
@@ -28,8 +28,8 @@ def describe(settings: Settings) -> NodeDescription:
         hostname=host.hostname(),
         platform=Platform(architecture=host.architecture(), os="linux"),
         resources=NodeResources(nano_cpus=(os.cpu_count() or 1) * 1_000_000_000, memory_bytes=host.memory_bytes()),
-        subnets=nearby(),
+        subnets=connected_subnets(),
         engine=EngineDescription(engine_version=NODE_VERSION, labels=labels, plugins=plugins),
-        task_fields=KNOWN,
+        task_fields=SUPPORTED_FEATURES,
         open=settings.managers_reach == "all",
     )

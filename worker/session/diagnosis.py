@@ -14,10 +14,12 @@ from common.errors import ShoalError
 from common.wire import NetworkReport, NetworkRequest
 from worker.network.base import Networks
 
-PATIENCE = 45.0  # seconds for the network of a node that is looked at as a whole: managers give up the node after 60
+NETWORK_CHECK_TIMEOUT = (
+    45.0  # seconds for the network of a node that is looked at as a whole: managers give up the node after 60
+)
 
 
-async def examined(
+async def build_doctor_report(
     networks: Networks,
     request: NetworkRequest,
     digest: str,
@@ -27,28 +29,32 @@ async def examined(
     """The answer, once what came before the question is `settled`. Of a whole node, also where its network hangs."""
     if not request.whole:
         await settled()
-        return await report(networks, request, digest)
+        return await build_network_report(networks, request, digest)
     began = time.time()
     findings = await checkup(request.repair)
     try:
-        async with asyncio.timeout(PATIENCE):
+        async with asyncio.timeout(NETWORK_CHECK_TIMEOUT):
             await settled()
-            answer = await report(networks, request, digest)
+            answer = await build_network_report(networks, request, digest)
     except TimeoutError:
-        answer = NetworkReport(id=request.id, error=f"its network could not be examined within {PATIENCE:.0f} seconds")
+        answer = NetworkReport(
+            id=request.id, error=f"its network could not be examined within {NETWORK_CHECK_TIMEOUT:.0f} seconds"
+        )
     return replace(answer, findings=[*findings], began=began, ended=time.time())
 
 
-async def report(networks: Networks, request: NetworkRequest, digest: str) -> NetworkReport:
+async def build_network_report(networks: Networks, request: NetworkRequest, digest: str) -> NetworkReport:
     """`digest` is of the assignments that the worker held when the question came."""
     try:
         names, found = await networks.diagnose(request.networks, repair=request.repair)
     except (ShoalError, OSError) as error:
         return NetworkReport(id=request.id, error=f"its network cannot be examined: {error}")
-    return NetworkReport(id=request.id, networks=[*names], differences=[*_assignments(request, digest), *found])
+    return NetworkReport(
+        id=request.id, networks=[*names], differences=[*_check_assignment_digest(request, digest), *found]
+    )
 
 
-def _assignments(request: NetworkRequest, digest: str) -> list[Difference]:
+def _check_assignment_digest(request: NetworkRequest, digest: str) -> list[Difference]:
     if request.digest in ("", digest):
         return []
     text = "this node's assignments are not those that its manager sent: its next session brings them again"

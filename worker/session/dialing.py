@@ -17,77 +17,79 @@ import structlog
 
 from common.backoff import Backoff
 from common.errors import ShoalError
-from worker.session.link import Link
+from worker.session.link import ManagerConnection
 
-STAGGER = 0.25  # seconds that a manager is waited for before the next one is tried beside it
-PATIENCE = 30.0  # seconds: for one manager's Welcome
-PAUSE = (0.05, 2.0)  # seconds: between rounds, at first and at most
-FAILURES = (ShoalError, OSError, aiohttp.ClientError, msgspec.MsgspecError)
+STAGGER_DELAY = 0.25  # seconds that a manager is waited for before the next one is tried beside it
+HANDSHAKE_TIMEOUT = 30.0  # seconds: for one manager's Welcome
+RETRY_BACKOFF = (0.05, 2.0)  # seconds: between rounds, at first and at most
+SESSION_ERRORS = (ShoalError, OSError, aiohttp.ClientError, msgspec.MsgspecError)
 
-Open = Callable[[str, float], Awaitable[Link]]  # address, seconds
-Tries = dict[str, asyncio.Task[Link | None]]  # by address
+ConnectFunction = Callable[[str, float], Awaitable[ManagerConnection]]  # address, seconds
+DialAttempts = dict[str, asyncio.Task[ManagerConnection | None]]  # by address
 
 log = structlog.get_logger()
 
 
-class Dialer:
+class ManagerDialer:
     """`open` makes one session; `managers` says where, best first."""
 
-    def __init__(self, managers: Callable[[], Sequence[str]], open: Open) -> None:
+    def __init__(self, managers: Callable[[], Sequence[str]], open: ConnectFunction) -> None:
         self._managers = managers
-        self._open = open
-        self._lost = ""  # the manager of the last session
-        self._backoff = Backoff(*PAUSE, 1.5)
-        self._told = ""
+        self._connect = open
+        self._previous_manager = ""  # the manager of the last session
+        self._backoff = Backoff(*RETRY_BACKOFF, 1.5)
+        self._logged_error = ""
 
-    def worked(self) -> None:
+    def mark_success(self) -> None:
         """The present session is a good one: the next search begins fresh."""
         self._backoff.reset()
-        self._told = ""
+        self._logged_error = ""
 
-    async def dial(self) -> Link:
+    async def dial(self) -> ManagerConnection:
         """A session with any manager, however long that takes."""
-        await asyncio.sleep(self._backoff.pause * random.random())  # all of a lost manager's workers come at once
-        tries: Tries = {}
+        await asyncio.sleep(self._backoff.delay * random.random())  # all of a lost manager's workers come at once
+        tries: DialAttempts = {}
         try:
-            while (link := await self._round(tries)) is None:
-                self._backoff.grow()
-            self._backoff.grow()  # unless this session works
-            self._lost = link.address
+            while (link := await self._dial_round(tries)) is None:
+                self._backoff.next_delay()
+            self._backoff.next_delay()  # unless this session works
+            self._previous_manager = link.address
             return link
         finally:
-            await _drop(tries.values())
+            await _cancel_attempts(tries.values())
 
-    async def _round(self, tries: Tries) -> Link | None:
+    async def _dial_round(self, tries: DialAttempts) -> ManagerConnection | None:
         """Try each manager that is not being tried, then pause: the first session that one of them grants."""
-        for address in order(self._managers(), self._lost):
+        for address in order_managers(self._managers(), self._previous_manager):
             if address not in tries:
-                tries[address] = asyncio.create_task(self._try(address), name="dial a manager")
-                if (link := await _first(tries, STAGGER, tries[address])) is not None:
+                tries[address] = asyncio.create_task(self._try_connect(address), name="dial a manager")
+                if (link := await _first_connection(tries, STAGGER_DELAY, tries[address])) is not None:
                     return link
-        pause = self._backoff.pause * random.uniform(0.5, 1.0)
+        pause = self._backoff.delay * random.uniform(0.5, 1.0)
         if tries:
-            return await _first(tries, pause)
+            return await _first_connection(tries, pause)
         await asyncio.sleep(pause)
         return None
 
-    async def _try(self, address: str) -> Link | None:
+    async def _try_connect(self, address: str) -> ManagerConnection | None:
         try:
-            return await self._open(address, PATIENCE)
-        except FAILURES as error:
-            self._complain(address, error)
+            return await self._connect(address, HANDSHAKE_TIMEOUT)
+        except SESSION_ERRORS as error:
+            self._log_failure(address, error)
             return None
 
-    def _complain(self, address: str, error: Exception) -> None:
+    def _log_failure(self, address: str, error: Exception) -> None:
         """A reason is told once. That a manager is not there yet is no news: a node's own starts beside its worker."""
         reason = str(error) or type(error).__name__
-        tell = log.warning if isinstance(error, ShoalError) and reason != self._told else log.debug
+        tell = log.warning if isinstance(error, ShoalError) and reason != self._logged_error else log.debug
         tell("no session", manager=address, error=reason)
         if isinstance(error, ShoalError):
-            self._told = reason
+            self._logged_error = reason
 
 
-async def _first(tries: Tries, seconds: float, newest: asyncio.Task[Link | None] | None = None) -> Link | None:
+async def _first_connection(
+    tries: DialAttempts, seconds: float, newest: asyncio.Task[ManagerConnection | None] | None = None
+) -> ManagerConnection | None:
     """The session of the first try that brings one within `seconds`; None as well once the `newest` try has failed. Tries that
     ended leave the `tries`."""
     end = asyncio.get_running_loop().time() + seconds
@@ -104,16 +106,16 @@ async def _first(tries: Tries, seconds: float, newest: asyncio.Task[Link | None]
     return None
 
 
-async def _drop(tries: Iterable[asyncio.Task[Link | None]]) -> None:
+async def _cancel_attempts(tries: Iterable[asyncio.Task[ManagerConnection | None]]) -> None:
     tasks = [*tries]
     for task in tasks:
         task.cancel()
     for result in await asyncio.gather(*tasks, return_exceptions=True):
-        if isinstance(result, Link):
+        if isinstance(result, ManagerConnection):
             await result.close()
 
 
-def order(managers: Sequence[str], lost: str) -> list[str]:
+def order_managers(managers: Sequence[str], lost: str) -> list[str]:
     """The node's own manager first, the others as chance has it; the one whose session ended just now last of all."""
     others = [address for address in managers if not address.startswith("unix://")]
     random.shuffle(others)

@@ -14,73 +14,73 @@ from contextlib import suppress
 from common import wire
 from common.singleflight import Singleflight
 
-LIMIT = 6.0  # seconds; managers answer within less
+DRAIN_TIMEOUT = 6.0  # seconds; managers answer within less
 
 Send = Callable[[wire.Message], Awaitable[None]]
 
 
-class Draining:
+class ConnectionDrainer:
     """`caught_up`: returns once this node has programmed what it was told; `sent`: once what it has to tell is on its way."""
 
     def __init__(self, caught_up: Callable[[], Awaitable[None]], sent: Callable[[], Awaitable[None]]) -> None:
-        self._caught_up = caught_up
-        self._sent = sent
-        self._rounds = Singleflight(self._ask)
+        self._wait_programmed = caught_up
+        self._wait_statuses_sent = sent
+        self._requests = Singleflight(self._request_drain)
         self._send: Send | None = None
         self._in_session = asyncio.Event()
-        self._alone = False
-        self._missed = False  # the last question had no answer
-        self._number = 0
-        self._answer: asyncio.Future[bool] | None = None
+        self._left_cluster = False
+        self._last_request_unanswered = False  # the last question had no answer
+        self._request_id = 0
+        self._response: asyncio.Future[bool] | None = None
 
-    def begin(self, send: Send) -> None:
+    def begin_session(self, send: Send) -> None:
         """A session."""
-        self._send, self._alone = send, False
+        self._send, self._left_cluster = send, False
         self._in_session.set()
 
-    def leave(self) -> None:
+    def leave_cluster(self) -> None:
         """The node leaves its cluster: nobody is there to be asked until the next session."""
-        self._alone = True
+        self._left_cluster = True
 
-    def end(self) -> None:
+    def end_session(self) -> None:
         self._send = None
         self._in_session.clear()
-        self._answered(False)
+        self._resolve_request(False)
 
     def receive(self, message: wire.Drained) -> None:
-        if message.id == self._number:
-            self._answered(True)
+        if message.id == self._request_id:
+            self._resolve_request(True)
 
-    async def drained(self) -> None:
+    async def wait_drained(self) -> None:
         """Return once nobody leads new connections to what this node was told to stop, or has told of, before this call."""
-        await self._caught_up()
-        if not self._alone:
-            await self._rounds.join()
+        await self._wait_programmed()
+        if not self._left_cluster:
+            await self._requests.join()
 
-    async def _ask(self) -> None:
-        if self._missed and self._send is None:  # nobody has come since
+    async def _request_drain(self) -> None:
+        if self._last_request_unanswered and self._send is None:  # nobody has come since
             return
-        self._missed = True
+        self._last_request_unanswered = True
         with suppress(TimeoutError):
-            async with asyncio.timeout(LIMIT):
-                while not await self._ask_once():
+            async with asyncio.timeout(DRAIN_TIMEOUT):
+                while not await self._send_request():
                     await self._in_session.wait()
-                self._missed = False
+                self._last_request_unanswered = False
 
-    async def _ask_once(self) -> bool:
+    async def _send_request(self) -> bool:
         """False where there is no session, or it ends meanwhile."""
-        await self._sent()
+        await self._wait_statuses_sent()
         if (send := self._send) is None:
             return False
-        self._number += 1
-        self._answer = asyncio.get_running_loop().create_future()
+        self._request_id += 1
+        self._response = asyncio.get_running_loop().create_future()
         try:
-            await send(wire.Drain(id=self._number))
+            await send(wire.Drain(id=self._request_id))
         except ConnectionError:
-            self._answered(False)
+            self._resolve_request(False)
             self._in_session.clear()  # its end is on the way
-        return await self._answer
+        return await self._response
 
-    def _answered(self, answer: bool) -> None:
-        if self._answer is not None and not self._answer.done():
-            self._answer.set_result(answer)
+    def _resolve_request(self, answer: bool) -> None:
+        if self._response is not None and not self._response.done():
+            self._response.set_result(answer)

@@ -17,12 +17,12 @@ from structlog.contextvars import bound_contextvars
 from common.backoff import Backoff
 from common.errors import ShoalError
 from common.wire import Assignments
-from worker.session.actions import Action, Done, Kind
-from worker.session.base import Seen, TaskHost
-from worker.session.measures import Measures
+from worker.session.actions import ActionKind, ActionResult, TaskAction
+from worker.session.base import ObservedContainer, TaskHost
+from worker.session.measures import SessionMetrics
 
 STARTS_PER_CPU = 4
-RETRY = (0.5, 30.0)  # seconds: first and longest pause before a stop or remove is tried again
+RETRY_BACKOFF = (0.5, 30.0)  # seconds: first and longest pause before a stop or remove is tried again
 
 log = structlog.get_logger()
 
@@ -38,73 +38,73 @@ class Executor:
         host: TaskHost,
         group: asyncio.TaskGroup,
         assignments: Callable[[], Assignments],
-        report: Callable[[Done], None],
+        report: Callable[[ActionResult], None],
         drained: Callable[[], Awaitable[None]],
-        measures: Measures | None = None,
+        measures: SessionMetrics | None = None,
     ) -> None:
         self._host = host
         self._group = group
         self._assignments = assignments
         self._report = report
-        self._drained = drained
-        self._measures = measures or Measures()
-        self._working = asyncio.Semaphore(STARTS_PER_CPU * (os.cpu_count() or 1))
+        self._wait_drained = drained
+        self._metrics = measures or SessionMetrics()
+        self._start_slots = asyncio.Semaphore(STARTS_PER_CPU * (os.cpu_count() or 1))
 
-    def submit(self, action: Action) -> None:
+    def submit(self, action: TaskAction) -> None:
         self._group.create_task(self._run(action), name=f"{action.kind} task {action.task_id}")
 
-    async def _run(self, action: Action) -> None:
+    async def _run(self, action: TaskAction) -> None:
         """Whatever is logged on the way says for which task."""
         task = action.task or self._assignments().tasks.get(action.task_id)
         about = {"task": action.task_id, "service": task.service_id} if task else {"task": action.task_id}
         with bound_contextvars(**about):
-            await self._act(action)
+            await self._execute_and_report(action)
 
-    async def _act(self, action: Action) -> None:
-        if action.kind in (Kind.STOP, Kind.REMOVE):
-            self._report(Done(action=action, seen=await self._insist(action)))
+    async def _execute_and_report(self, action: TaskAction) -> None:
+        if action.kind in (ActionKind.STOP, ActionKind.REMOVE):
+            self._report(ActionResult(action=action, seen=await self._retry_until_done(action)))
             return
         try:
-            async with self._working:
-                seen = await self._do(action)
+            async with self._start_slots:
+                seen = await self._execute_timed(action)
         except (ShoalError, OSError) as error:
             log.warning("task failed", action=action.kind, error=str(error))
-            self._report(Done(action=action, error=str(error) or type(error).__name__))
+            self._report(ActionResult(action=action, error=str(error) or type(error).__name__))
         else:
-            self._report(Done(action=action, seen=seen))
+            self._report(ActionResult(action=action, seen=seen))
 
-    async def _insist(self, action: Action) -> Seen | None:
-        backoff = Backoff(*RETRY)
+    async def _retry_until_done(self, action: TaskAction) -> ObservedContainer | None:
+        backoff = Backoff(*RETRY_BACKOFF)
         while True:
             try:
-                return await self._do(action)
+                return await self._execute_timed(action)
             except (ShoalError, OSError) as error:
-                log.warning("will try again", action=action.kind, error=str(error), seconds=backoff.pause)
-            await asyncio.sleep(backoff.grow())
+                log.warning("will try again", action=action.kind, error=str(error), seconds=backoff.delay)
+            await asyncio.sleep(backoff.next_delay())
 
-    async def _do(self, action: Action) -> Seen | None:
+    async def _execute_timed(self, action: TaskAction) -> ObservedContainer | None:
         begin, outcome = time.perf_counter(), "failed"
         try:
-            seen = await self._done(action)
+            seen = await self._execute(action)
             outcome = "done"
             return seen
         finally:
-            self._measures.acted(action.kind, outcome, time.perf_counter() - begin)
+            self._metrics.record_action(action.kind, outcome, time.perf_counter() - begin)
 
-    async def _done(self, action: Action) -> Seen | None:
+    async def _execute(self, action: TaskAction) -> ObservedContainer | None:
         match action.kind:
-            case Kind.PREPARE:
+            case ActionKind.PREPARE:
                 assert action.task is not None
                 return await self._host.prepare(action.task, self._assignments())
-            case Kind.START:
+            case ActionKind.START:
                 return await self._host.start(action.task_id)
-            case Kind.RENEW:
+            case ActionKind.RENEW:
                 assert action.task is not None
                 assigned = self._assignments()
-                return await self._host.renew(assigned.tasks.get(action.task_id, action.task), assigned)
-            case Kind.STOP:
-                await self._drained()
+                return await self._host.refresh_files(assigned.tasks.get(action.task_id, action.task), assigned)
+            case ActionKind.STOP:
+                await self._wait_drained()
                 return await self._host.stop(action.task_id)
-            case Kind.REMOVE:
+            case ActionKind.REMOVE:
                 await self._host.remove(action.task_id)
                 return None

@@ -17,24 +17,24 @@ from functools import cached_property
 from pathlib import Path
 from typing import BinaryIO
 
-from common.durable import private_folder
+from common.durable import ensure_private_dir
 from common.errors import InvalidArgument, NotFound
 from common.model import Config, ContainerSpec, NodeDescription, Secret, Task
 from common.model.service import FileTarget
 from common.model.shared import Mount
 from common.wire import Assignments
 from worker.runtime.syscalls import MNT_DETACH, MS_NODEV, MS_NOEXEC, MS_NOSUID, mount, unmount
-from worker.session.templates import TemplateContext, context
+from worker.session.templates import TemplateContext, build_template_context
 from worker.session.translate import container_spec
 
-SECRETS = "/run/secrets"
-_NEWS = "news"  # beside the files of a task that has to be told of their new content
-PATIENCE = 5.0  # seconds for those who read a file that is to be renewed; some programs keep it open for ever
-_LOOK = 0.001  # seconds
+SECRETS_DIR = "/run/secrets"
+_SIGNAL_PENDING_MARKER = "news"  # beside the files of a task that has to be told of their new content
+FILE_LEASE_TIMEOUT = 5.0  # seconds for those who read a file that is to be renewed; some programs keep it open for ever
+_FILE_LEASE_POLL_INTERVAL = 0.001  # seconds
 
 
 @dataclass(frozen=True)
-class File:
+class TaskFile:
     """One file of a task: its place in the container, its owner and mode, its content."""
 
     target: FileTarget
@@ -46,52 +46,52 @@ class TaskFiles:
     """`folder` holds one mount point per task that has files."""
 
     def __init__(self, folder: Path) -> None:
-        self._folder = folder
+        self._directory = folder
 
     def write(self, task: Task, assignments: Assignments, node: NodeDescription) -> list[Mount]:
         """Make the task's files; return their mounts. Blocks shortly. Raises NotFound, InvalidArgument."""
         files = list(task_files(task, assignments, node))
         if not files:
             return []
-        place = self._folder / task.id
+        place = self._directory / task.id
         self.remove(task.id)
-        private_folder(self._folder)
+        ensure_private_dir(self._directory)
         place.mkdir(mode=0o700)
         mount("tmpfs", str(place), "tmpfs", MS_NOSUID | MS_NODEV | MS_NOEXEC, "mode=0700")
-        return [_write(place / str(number), file) for number, file in enumerate(files)]
+        return [_create_file(place / str(number), file) for number, file in enumerate(files)]
 
-    async def renew(self, task: Task, assignments: Assignments, node: NodeDescription) -> bool:
+    async def refresh(self, task: Task, assignments: Assignments, node: NodeDescription) -> bool:
         """Write what changed into the files as they are mounted. True until `told`, also after the daemon's end, where anything did."""
-        place = self._folder / task.id
+        place = self._directory / task.id
         for number, file in enumerate(task_files(task, assignments, node)):
             path = place / str(number)
             if path.read_bytes() != file.data:
-                (place / _NEWS).touch()
+                (place / _SIGNAL_PENDING_MARKER).touch()
                 await _overwrite(path, file.data)
-        return (place / _NEWS).exists()
+        return (place / _SIGNAL_PENDING_MARKER).exists()
 
-    def told(self, task_id: str) -> None:
+    def mark_signaled(self, task_id: str) -> None:
         """The task knows of its renewed files."""
-        (self._folder / task_id / _NEWS).unlink(missing_ok=True)
+        (self._directory / task_id / _SIGNAL_PENDING_MARKER).unlink(missing_ok=True)
 
     def remove(self, task_id: str) -> None:
         """Idempotent; also for a task that never had files."""
-        place = self._folder / task_id
+        place = self._directory / task_id
         while os.path.ismount(place):
             unmount(str(place), MNT_DETACH)
         if place.exists():
             shutil.rmtree(place)
 
-    def tasks(self) -> list[str]:
+    def task_ids(self) -> list[str]:
         """The tasks that have files now."""
-        return [path.name for path in self._folder.iterdir()] if self._folder.exists() else []
+        return [path.name for path in self._directory.iterdir()] if self._directory.exists() else []
 
 
-def _write(path: Path, file: File) -> Mount:
+def _create_file(path: Path, file: TaskFile) -> Mount:
     fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     try:
         os.write(fd, file.data)
-        os.fchown(fd, _owner(file.target.uid), _owner(file.target.gid))
+        os.fchown(fd, _parse_owner_id(file.target.uid), _parse_owner_id(file.target.gid))
         os.fchmod(fd, file.target.mode & 0o7777)
     finally:
         os.close(fd)
@@ -102,49 +102,51 @@ async def _overwrite(path: Path, data: bytes) -> None:
     """The same file, for that is what is mounted: the container would not see another one of its name."""
     with path.open("r+b", buffering=0) as file:
         with suppress(TimeoutError):
-            async with asyncio.timeout(PATIENCE):
-                await _lease(file)
+            async with asyncio.timeout(FILE_LEASE_TIMEOUT):
+                await _acquire_write_lease(file)
         file.write(data)
         file.truncate(len(data))
 
 
-async def _lease(file: BinaryIO) -> None:
+async def _acquire_write_lease(file: BinaryIO) -> None:
     """Return once nobody else has the file open. Who opens it from then on waits until it is closed here, so nobody reads half of it."""
     fcntl.fcntl(file, fcntl.F_SETSIG, signal.SIGURG)  # the kernel tells who waits, by SIGIO, which would end the daemon
     while True:
         with suppress(OSError):
             fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_WRLCK)
             return
-        await asyncio.sleep(_LOOK)
+        await asyncio.sleep(_FILE_LEASE_POLL_INTERVAL)
 
 
-def _owner(text: str) -> int:
+def _parse_owner_id(text: str) -> int:
     if not text.isdigit():
         raise InvalidArgument(f"owner {text!r} of a secret or config must be a number")
     return int(text)
 
 
-def task_files(task: Task, assignments: Assignments, node: NodeDescription) -> Iterator[File]:
+def task_files(task: Task, assignments: Assignments, node: NodeDescription) -> Iterator[TaskFile]:
     """Pure: the files that the task's spec asks for, templates filled in."""
     spec = container_spec(task)
     secrets = {
-        ref.secret_id: _found(assignments.secrets, ref.secret_id, "secret", ref.secret_name) for ref in spec.secrets
+        ref.secret_id: _get_assigned(assignments.secrets, ref.secret_id, "secret", ref.secret_name)
+        for ref in spec.secrets
     }
     configs = {
-        ref.config_id: _found(assignments.configs, ref.config_id, "config", ref.config_name) for ref in spec.configs
+        ref.config_id: _get_assigned(assignments.configs, ref.config_id, "config", ref.config_name)
+        for ref in spec.configs
     }
     render = _Renderer(task, spec, node, secrets, configs)
     for ref in spec.secrets:
         target = ref.file or FileTarget(name=ref.secret_name)
-        yield File(target, os.path.join(SECRETS, target.name), render.data(secrets[ref.secret_id]))
+        yield TaskFile(target, os.path.join(SECRETS_DIR, target.name), render.render(secrets[ref.secret_id]))
     for config in spec.configs:
         if config.runtime is not None:
             continue
         target = config.file or FileTarget(name=config.config_name)
-        yield File(target, os.path.join("/", target.name), render.data(configs[config.config_id]))
+        yield TaskFile(target, os.path.join("/", target.name), render.render(configs[config.config_id]))
 
 
-def _found(assigned: Mapping[str, Secret | Config], id: str, kind: str, name: str) -> Secret | Config:
+def _get_assigned(assigned: Mapping[str, Secret | Config], id: str, kind: str, name: str) -> Secret | Config:
     if id not in assigned:
         raise NotFound(f"{kind} {name or id} is not assigned to this node", (kind, name or id))
     return assigned[id]
@@ -160,33 +162,37 @@ class _Renderer:
     secrets: Mapping[str, Secret | Config]
     configs: Mapping[str, Secret | Config]
 
-    def data(self, file: Secret | Config) -> bytes:
+    def render(self, file: Secret | Config) -> bytes:
         templating = file.spec.templating
         if templating is None or not templating.name:
             return file.spec.data
         if templating.name != "golang":
             raise InvalidArgument(f"template driver {templating.name!r} is not known: use golang")
-        return self._context.expand(_text(file)).encode()
+        return self._context.expand(_decode_text(file)).encode()
 
     @cached_property
     def _context(self) -> TemplateContext:
         env = dict(line.split("=", 1) for line in reversed(self.spec.env) if "=" in line)
-        functions = {"env": lambda name: env.get(name, ""), "secret": self._secret, "config": self._config}
-        return context(self.task, self.node, functions)
+        functions = {
+            "env": lambda name: env.get(name, ""),
+            "secret": self._include_secret,
+            "config": self._include_config,
+        }
+        return build_template_context(self.task, self.node, functions)
 
-    def _secret(self, target: str) -> str:
+    def _include_secret(self, target: str) -> str:
         ids = (ref.secret_id for ref in self.spec.secrets if ref.file is not None and ref.file.name == target)
-        return self._plain(self.secrets, next(ids, ""), "secret", target)
+        return self._raw_text(self.secrets, next(ids, ""), "secret", target)
 
-    def _config(self, target: str) -> str:
+    def _include_config(self, target: str) -> str:
         ids = (ref.config_id for ref in self.spec.configs if ref.file is not None and ref.file.name == target)
-        return self._plain(self.configs, next(ids, ""), "config", target)
+        return self._raw_text(self.configs, next(ids, ""), "config", target)
 
-    def _plain(self, files: Mapping[str, Secret | Config], id: str, kind: str, target: str) -> str:
-        return _text(_found(files, id, kind, target))
+    def _raw_text(self, files: Mapping[str, Secret | Config], id: str, kind: str, target: str) -> str:
+        return _decode_text(_get_assigned(files, id, kind, target))
 
 
-def _text(file: Secret | Config) -> str:
+def _decode_text(file: Secret | Config) -> str:
     try:
         return file.spec.data.decode()
     except UnicodeDecodeError:

@@ -15,96 +15,98 @@ import structlog
 from common.errors import Conflict
 from common.model import ContainerSpec
 from common.model.service import Hook
-from worker.engine.bundle.execspec import ExecWish
+from worker.engine.bundle.execspec import ExecRequest
 from worker.engine.container.container import Container
-from worker.engine.lifecycle.commands import outcome
-from worker.engine.lifecycle.stopping import GRACE
+from worker.engine.lifecycle.commands import run_container_command
+from worker.engine.lifecycle.stopping import DEFAULT_STOP_TIMEOUT
 from worker.node.node import Engine
 
-AFTER_START, BEFORE_STOP = "shoal.post-start", "shoal.pre-stop"  # annotations
-RAN = "shoal.post-start.ran"  # the same for the run that is named first: each further one needs them again
-HOOKED = "post_start"  # the event after which a container looks different
+POST_START_ANNOTATION, PRE_STOP_ANNOTATION = "shoal.post-start", "shoal.pre-stop"  # annotations
+POST_START_DONE_ANNOTATION = (
+    "shoal.post-start.ran"  # the same for the run that is named first: each further one needs them again
+)
+POST_START_EVENT = "post_start"  # the event after which a container looks different
 
 log = structlog.get_logger()
 
 
-def _run_of(container: Container) -> str:
+def _run_id(container: Container) -> str:
     return container.state.started_at.isoformat() if container.state.started_at else ""
 
 
-def _left(container: Container) -> str:
+def _pending_post_start(container: Container) -> str:
     """The commands after the start that the present run has not had yet, as they are noted."""
     notes = container.host.annotations
-    run, _, commands = notes.get(RAN, "").partition(" ")
-    return notes.get(AFTER_START, "" if run == _run_of(container) else commands)
+    run, _, commands = notes.get(POST_START_DONE_ANNOTATION, "").partition(" ")
+    return notes.get(POST_START_ANNOTATION, "" if run == _run_id(container) else commands)
 
 
-def noted(spec: ContainerSpec) -> dict[str, str]:
-    both = {AFTER_START: spec.post_start, BEFORE_STOP: spec.pre_stop}
+def hook_annotations(spec: ContainerSpec) -> dict[str, str]:
+    both = {POST_START_ANNOTATION: spec.post_start, PRE_STOP_ANNOTATION: spec.pre_stop}
     return {name: msgspec.json.encode(hooks).decode() for name, hooks in both.items() if hooks}
 
 
-class Hooks:
+class LifecycleHooks:
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
         self._failures: dict[str, str] = {}  # by container
-        self._patience: dict[str, float] = {}  # by container: until when its stop may be put off
+        self._stop_deadlines: dict[str, float] = {}  # by container: until when its stop may be put off
 
-    def pending(self, container: Container) -> bool:
+    def is_post_start_pending(self, container: Container) -> bool:
         """Whether commands after the start are still to run."""
-        return container.running and bool(_left(container))
+        return container.running and bool(_pending_post_start(container))
 
-    def failure(self, container: Container) -> str:
+    def get_failure(self, container: Container) -> str:
         return self._failures.get(container.id, "")
 
-    def forget(self, container_id: str) -> None:
+    def clear_state(self, container_id: str) -> None:
         self._failures.pop(container_id, None)
-        self._patience.pop(container_id, None)
+        self._stop_deadlines.pop(container_id, None)
 
-    def resume(self, container: Container) -> None:
+    def recover(self, container: Container) -> None:
         """After the daemon was away: nobody knows what a command has done that ran then."""
-        if self.pending(container):
+        if self.is_post_start_pending(container):
             self._failures[container.id] = "the daemon ended before the post_start commands were through"
 
-    def started(self, container: Container) -> None:
+    def launch_post_start(self, container: Container) -> None:
         """Begin with the commands after the start; the container may be stopped meanwhile."""
-        if self.pending(container):
-            self._engine.containers.accompany(f"post_start of {container.name}", self.after_start(container))
+        if self.is_post_start_pending(container):
+            self._engine.containers.spawn_background(f"post_start of {container.name}", self.run_post_start(container))
 
-    async def after_start(self, container: Container) -> None:
-        run, commands = _run_of(container), _left(container)
-        problem = await self._run_all(container, AFTER_START, commands)
-        if not container.running or run != _run_of(container) or (problem and container.state.manually_stopped):
+    async def run_post_start(self, container: Container) -> None:
+        run, commands = _run_id(container), _pending_post_start(container)
+        problem = await self._run_all(container, POST_START_ANNOTATION, commands)
+        if not container.running or run != _run_id(container) or (problem and container.state.manually_stopped):
             return  # it was stopped meanwhile
         if problem:
             self._failures[container.id] = problem
         else:
-            notes = {name: text for name, text in container.host.annotations.items() if name != AFTER_START}
-            notes |= {RAN: f"{run} {commands}"} if commands else {}
+            notes = {name: text for name, text in container.host.annotations.items() if name != POST_START_ANNOTATION}
+            notes |= {POST_START_DONE_ANNOTATION: f"{run} {commands}"} if commands else {}
             container.set_record(host=msgspec.structs.replace(container.host, annotations=notes))
-        self._engine.events.publish("container", HOOKED, container.id, container.attributes)
+        self._engine.events.publish("container", POST_START_EVENT, container.id, container.event_attributes)
 
-    async def before_stop(self, container: Container) -> None:
+    async def run_pre_stop(self, container: Container) -> None:
         """For managers. Raises Conflict where a command fails and may be tried again."""
-        limit = self._patience.setdefault(container.id, _limit(container))
-        if problem := await self._before_stop(container, limit):
+        limit = self._stop_deadlines.setdefault(container.id, _pre_stop_deadline(container))
+        if problem := await self._run_pre_stop_until(container, limit):
             if asyncio.get_running_loop().time() < limit:
                 raise Conflict(f"not stopped yet: {problem}", ("container", container.id))
             log.warning("stopped in spite of its pre_stop commands", container=container.name, reason=problem)
 
-    async def before_users_stop(self, container: Container) -> None:
+    async def run_manual_pre_stop(self, container: Container) -> None:
         """Raises Conflict where a command fails."""
-        if problem := await self._before_stop(container, _limit(container)):
+        if problem := await self._run_pre_stop_until(container, _pre_stop_deadline(container)):
             raise Conflict(f"not stopped: {problem}", ("container", container.id))
 
-    async def _before_stop(self, container: Container, limit: float) -> str:
+    async def _run_pre_stop_until(self, container: Container, limit: float) -> str:
         """What keeps it from being stopped."""
-        commands = container.host.annotations.get(BEFORE_STOP)
-        if not commands or not container.running or self.failure(container):
+        commands = container.host.annotations.get(PRE_STOP_ANNOTATION)
+        if not commands or not container.running or self.get_failure(container):
             return ""
         try:
             async with asyncio.timeout_at(limit):
-                problem = await self._run_all(container, BEFORE_STOP, commands)
+                problem = await self._run_all(container, PRE_STOP_ANNOTATION, commands)
         except TimeoutError:
             problem = "the pre_stop commands took too long"
         return problem if container.running else ""
@@ -116,22 +118,22 @@ class Hooks:
         except msgspec.DecodeError as error:
             return f"annotation {name} cannot be read: {error}"
         for hook in hooks:
-            if problem := await self._run(container, hook):
+            if problem := await self._run_hook(container, hook):
                 words = " ".join(hook.command)
                 return f"{name.removeprefix('shoal.').replace('-', '_')} command {words!r} {problem}"
         return ""
 
-    async def _run(self, container: Container, hook: Hook) -> str:
-        wish = ExecWish(
+    async def _run_hook(self, container: Container, hook: Hook) -> str:
+        wish = ExecRequest(
             cmd=hook.command,
             user=hook.user,
             privileged=hook.privileged,
             working_dir=hook.working_dir,
             env=hook.env,
         )
-        return await outcome(self._engine.execs, container, wish)
+        return await run_container_command(self._engine.execs, container, wish)
 
 
-def _limit(container: Container) -> float:
+def _pre_stop_deadline(container: Container) -> float:
     """Until when the commands before a stop that begins now may take, by the event loop's clock."""
-    return asyncio.get_running_loop().time() + max(container.config.stop_timeout or 0, GRACE)
+    return asyncio.get_running_loop().time() + max(container.config.stop_timeout or 0, DEFAULT_STOP_TIMEOUT)

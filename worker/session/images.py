@@ -6,26 +6,30 @@ from common.errors import NotFound, ShoalError
 from common.model import Task
 from common.reference import Reference, parse_reference
 from common.wire import Assignments
-from worker.distribution.confined import asked_for
-from worker.distribution.credentials import AUTH, Credentials, in_turn, read_header
-from worker.distribution.endpoints import host_of
+from worker.distribution.confined import task_confinement
+from worker.distribution.credentials import AUTH_HEADER, Credentials, credentials_from_headers, try_credentials
+from worker.distribution.endpoints import registry_host
 from worker.node.node import Engine
 from worker.node.refusal import PullDenied
 from worker.session.translate import container_spec
 
 
-async def bring_images(engine: Engine, task: Task, assignments: Assignments) -> None:
+async def ensure_task_images(engine: Engine, task: Task, assignments: Assignments) -> None:
     """That of the container and those mounted in it. Users of stacks name them, and by no id, which could be another stack's. Raises
     NotFound with the reason."""
     spec = container_spec(task)
     for image in (spec.image, *(mount.source for mount in spec.mounts if mount.type == "image")):
-        reference = parse_reference(image).tagged()
-        accounts = accounts_for(task, assignments, reference)
-        with asked_for(confined=task.confined):
-            await _bring(engine, str(reference) if task.confined else image, reference, spec.pull_policy, accounts)
+        reference = parse_reference(image).with_default_tag()
+        accounts = select_credentials(task, assignments, reference)
+        with task_confinement(confined=task.confined):
+            await _ensure_image(
+                engine, str(reference) if task.confined else image, reference, spec.pull_policy, accounts
+            )
 
 
-async def _bring(engine: Engine, image: str, reference: Reference, policy: str, accounts: list[Credentials]) -> None:
+async def _ensure_image(
+    engine: Engine, image: str, reference: Reference, policy: str, accounts: list[Credentials]
+) -> None:
     """Pull it where the policy asks for that: by default where it is not here."""
     try:
         engine.images.find(image)
@@ -37,17 +41,17 @@ async def _bring(engine: Engine, image: str, reference: Reference, policy: str, 
         if policy == "never":
             raise NotFound(f"{missing}, and its pull policy is never", ("image", image)) from None
     try:
-        await in_turn(accounts, lambda account: engine.distribution.ensure(reference, account))
+        await try_credentials(accounts, lambda account: engine.distribution.pull_quietly(reference, account))
     except ShoalError as error:
         other = f"; `shoal registry login {reference.domain}` gives all nodes another account"
         hint = other if accounts and isinstance(error, PullDenied) else ""
         raise NotFound(f"{missing}: {error.message}{hint}", ("image", image)) from None
 
 
-def accounts_for(task: Task, assignments: Assignments, reference: Reference) -> list[Credentials]:
+def select_credentials(task: Task, assignments: Assignments, reference: Reference) -> list[Credentials]:
     """Those for the image's registry: the one that came with the service, if it is for this one, then the cluster's."""
     stored = assignments.accounts.get(task.service_id)
     headers = (stored.header, stored.registries.get(reference.domain, "")) if stored else ()
-    found = (read_header({AUTH: header}, reference.domain) for header in headers if header)
-    own = host_of(reference.domain)
-    return [account for account in found if host_of(account.server_address or reference.domain) == own]
+    found = (credentials_from_headers({AUTH_HEADER: header}, reference.domain) for header in headers if header)
+    own = registry_host(reference.domain)
+    return [account for account in found if registry_host(account.server_address or reference.domain) == own]

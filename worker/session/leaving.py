@@ -8,83 +8,83 @@ from datetime import datetime
 
 import structlog
 
-from common.compose.names import NAMESPACE, unnamed_volumes
+from common.compose.names import STACK_LABEL, anonymous_volume_pattern
 from common.errors import Conflict, NotFound
-from common.ids import mark
+from common.ids import options_fingerprint
 from common.model import Volume
-from common.within import within
-from worker.volumes.base import ANONYMOUS, VolumeInfo, Volumes
+from common.within import wait_event
+from worker.volumes.base import ANONYMOUS_LABEL, VolumeInfo, Volumes
 
 log = structlog.get_logger()
-MOST, LETTERS = (
+MAX_REPORTED_VOLUMES, MAX_TOTAL_NAME_LENGTH = (
     1000,
     64 << 10,
 )  # names that the managers are told, and how long all together: they refuse a node that tells too much
-AGAIN = 1.0  # seconds until one that is in use is tried again
+RETRY_DELAY = 1.0  # seconds until one that is in use is tried again
 
 
-class LeavingVolumes:
+class VolumeRemover:
     """`done`: ids of the wishes that are fulfilled here, for the managers."""
 
     def __init__(self, volumes: Volumes) -> None:
-        self.done: tuple[str, ...] = ()
+        self.completed_ids: tuple[str, ...] = ()
         self._volumes = volumes
-        self._listed: Sequence[
+        self._cached_listing: Sequence[
             VolumeInfo
         ] = ()  # the next three are of these: managers are told often, and little changes
-        self._left: list[str] | None = []
-        self._stacks: list[str] = []
-        self._marks: dict[str, str] | None = {}
-        self._wanted: Mapping[str, Volume] = {}
+        self._volume_names: list[str] | None = []
+        self._stack_names: list[str] = []
+        self._option_digests: dict[str, str] | None = {}
+        self._requests: Mapping[str, Volume] = {}
         self._changed = asyncio.Event()
 
-    def want(self, wishes: Mapping[str, Volume]) -> None:
-        if wishes is not self._wanted:
-            self._wanted = wishes
+    def set_desired(self, wishes: Mapping[str, Volume]) -> None:
+        if wishes is not self._requests:
+            self._requests = wishes
             self._changed.set()
 
-    def left(self) -> list[str] | None:
+    def volume_names(self) -> list[str] | None:
         """Names of those that are here and can be asked for by them; None where they are too many to tell."""
-        self._look()
-        return self._left
+        self._refresh_cache()
+        return self._volume_names
 
-    def stacks(self) -> list[str]:
+    def stack_names(self) -> list[str]:
         """Those that have a volume here, whether or not anything else is left of them."""
-        self._look()
-        return self._stacks
+        self._refresh_cache()
+        return self._stack_names
 
-    def marks(self) -> dict[str, str] | None:
+    def option_digests(self) -> dict[str, str] | None:
         """By name, of those that are `left` and were made with driver options, how these are known again."""
-        self._look()
-        return self._marks
+        self._refresh_cache()
+        return self._option_digests
 
-    def _look(self) -> None:
-        if (listed := self._volumes.list()) is self._listed:
+    def _refresh_cache(self) -> None:
+        if (listed := self._volumes.list()) is self._cached_listing:
             return
-        names = [volume.name for volume in listed if ANONYMOUS not in (volume.labels or {})]
-        marks = {volume.name: mark(volume.options) for volume in listed if volume.options}
-        few = len(names) <= MOST and sum(map(len, names)) <= LETTERS
-        self._left, self._marks = (names, marks) if few else (None, None)
-        self._stacks = sorted({stack for volume in listed if (stack := (volume.labels or {}).get(NAMESPACE))})
-        self._listed = listed
+        names = [volume.name for volume in listed if ANONYMOUS_LABEL not in (volume.labels or {})]
+        marks = {volume.name: options_fingerprint(volume.options) for volume in listed if volume.options}
+        few = len(names) <= MAX_REPORTED_VOLUMES and sum(map(len, names)) <= MAX_TOTAL_NAME_LENGTH
+        self._volume_names, self._option_digests = (names, marks) if few else (None, None)
+        self._stack_names = sorted({stack for volume in listed if (stack := (volume.labels or {}).get(STACK_LABEL))})
+        self._cached_listing = listed
 
     async def run(self) -> None:
         while True:
             self._changed.clear()
-            wanted = self._wanted
-            self.done = tuple([id for id, wish in wanted.items() if await self._is_gone(wish)])
-            await within(AGAIN if len(self.done) < len(wanted) else None, self._changed)
+            wanted = self._requests
+            self.completed_ids = tuple([id for id, wish in wanted.items() if await self._try_fulfill(wish)])
+            await wait_event(RETRY_DELAY if len(self.completed_ids) < len(wanted) else None, self._changed)
 
-    async def _is_gone(self, wish: Volume) -> bool:
+    async def _try_fulfill(self, wish: Volume) -> bool:
         names = [wish.spec.name]
-        if names == [unnamed_volumes(wish.spec.labels.get(NAMESPACE, ""))]:
-            names = [volume.name for volume in self._volumes.list() if ANONYMOUS in (volume.labels or {})]
-        return all([await self._goes(name, wish) for name in names])
+        if names == [anonymous_volume_pattern(wish.spec.labels.get(STACK_LABEL, ""))]:
+            names = [volume.name for volume in self._volumes.list() if ANONYMOUS_LABEL in (volume.labels or {})]
+        return all([await self._try_remove(name, wish) for name in names])
 
-    async def _goes(self, name: str, wish: Volume) -> bool:
+    async def _try_remove(self, name: str, wish: Volume) -> bool:
         """A volume of the same name that is another stack's, or that was made since, is not meant."""
         try:
-            if _is_meant(self._volumes.get(name), wish):
+            if _matches_request(self._volumes.get(name), wish):
                 await self._volumes.remove(name)
         except NotFound:
             return True
@@ -96,8 +96,8 @@ class LeavingVolumes:
         return True
 
 
-def _is_meant(volume: VolumeInfo, wish: Volume) -> bool:
+def _matches_request(volume: VolumeInfo, wish: Volume) -> bool:
     """A wish that names no stack is for the volume whosever it is."""
-    stack = wish.spec.labels.get(NAMESPACE)
-    same = stack is None or (volume.labels or {}).get(NAMESPACE) == stack
+    stack = wish.spec.labels.get(STACK_LABEL)
+    same = stack is None or (volume.labels or {}).get(STACK_LABEL) == stack
     return same and datetime.fromisoformat(volume.created_at) <= wish.created_at

@@ -20,22 +20,24 @@ from common import wire
 from common.errors import Unavailable
 from common.identity.client import ManagerClient
 from common.model import NodeDescription
-from common.within import within
+from common.within import wait_event
 
-PATH = "/shoal/v1/session"
-CLOSE = aiohttp.ClientWSTimeout(ws_close=0.2)  # seconds that a manager may take to say farewell
-DESCRIBE = 5.0  # seconds between looks at the node itself
-LOOKS = 4  # at the silence, within the time that it may last
-PATIENT = 5  # times as long may the only manager be silent
-ACKNOWLEDGED = 0.2  # seconds, and eight round trips: so long may a manager's host not acknowledge what was sent twice
-_ROUND_TRIP = struct.Struct("68xI")  # in the kernel's tcp_info: µs
+SESSION_PATH = "/shoal/v1/session"
+CLOSE_TIMEOUT = aiohttp.ClientWSTimeout(ws_close=0.2)  # seconds that a manager may take to say farewell
+DESCRIBE_INTERVAL = 5.0  # seconds between looks at the node itself
+POLLS_PER_SILENCE_TIMEOUT = 4  # at the silence, within the time that it may last
+SOLE_MANAGER_TIMEOUT_FACTOR = 5  # times as long may the only manager be silent
+TCP_ACK_TIMEOUT = (
+    0.2  # seconds, and eight round trips: so long may a manager's host not acknowledge what was sent twice
+)
+_TCP_INFO_RTT = struct.Struct("68xI")  # in the kernel's tcp_info: µs
 
 
-class Refused(Unavailable):
+class SessionRefused(Unavailable):
     """The manager does not want this node, whichever manager it asks."""
 
 
-class Link:
+class ManagerConnection:
     """An open session after its handshake. `welcome` is the manager's greeting, of which the rhythm may change.
 
     `sign` says what time a sign of life tells, `known` hears which of them the leader surely knows of.
@@ -50,22 +52,22 @@ class Link:
         parts: AsyncExitStack,
     ) -> None:
         self.address = address
-        self._heartbeat, self._silence = welcome.heartbeat, welcome.silence
-        self._hurry = asyncio.Event()
-        self._described = hello.description
+        self._heartbeat_interval, self._silence_timeout = welcome.heartbeat, welcome.silence
+        self._heartbeat_now = asyncio.Event()
+        self._initial_description = hello.description
         self._socket = socket
-        self._parts = parts
-        self._silent = 0  # looks since the manager was heard
-        self.sign: Callable[[], float] = lambda: 0.0
-        self.known: Callable[[float], None] = lambda at: None
+        self._exit_stack = parts
+        self._silent_polls = 0  # looks since the manager was heard
+        self.heartbeat_timestamp: Callable[[], float] = lambda: 0.0
+        self.on_leader_ack: Callable[[float], None] = lambda at: None
 
     @property
-    def hears(self) -> bool:
+    def is_responsive(self) -> bool:
         """Whether the manager was heard just now: the only one may be silent for longer before the session ends."""
-        return self._silent <= LOOKS
+        return self._silent_polls <= POLLS_PER_SILENCE_TIMEOUT
 
     async def close(self) -> None:
-        await self._parts.aclose()
+        await self._exit_stack.aclose()
 
     async def send(self, message: wire.Message) -> None:
         """Waits while the connection is slow. Raises ConnectionError where it is gone."""
@@ -77,25 +79,25 @@ class Link:
         while True:
             frame = await self._socket.receive()
             if frame.type is aiohttp.WSMsgType.CLOSE and frame.data == aiohttp.WSCloseCode.POLICY_VIOLATION:
-                raise Refused(f"the manager refused the session: {_reason(frame)}")
+                raise SessionRefused(f"the manager refused the session: {_close_reason(frame)}")
             if frame.type is not aiohttp.WSMsgType.BINARY:
-                raise ConnectionResetError(f"the manager ended the session: {_reason(frame)}")
-            self._silent = 0
+                raise ConnectionResetError(f"the manager ended the session: {_close_reason(frame)}")
+            self._silent_polls = 0
             message = wire.decode_from_manager(frame.data)
             if isinstance(message, wire.Beat):
-                self._keep(message)
+                self._handle_heartbeat(message)
             else:
                 yield message
 
-    def _keep(self, rhythm: wire.Beat) -> None:
+    def _handle_heartbeat(self, rhythm: wire.Beat) -> None:
         if rhythm.at:
-            self.known(rhythm.at)
+            self.on_leader_ack(rhythm.at)
         if rhythm.heartbeat:
-            if rhythm.heartbeat < self._heartbeat:
-                self._hurry.set()
-            self._heartbeat, self._silence = rhythm.heartbeat, rhythm.silence
+            if rhythm.heartbeat < self._heartbeat_interval:
+                self._heartbeat_now.set()
+            self._heartbeat_interval, self._silence_timeout = rhythm.heartbeat, rhythm.silence
 
-    async def beat(
+    async def send_heartbeats(
         self,
         describe: Callable[[], NodeDescription],
         urgent: Callable[[], object],
@@ -104,13 +106,13 @@ class Link:
         """Send signs of life for ever, and the node's description when it has changed: at once where `urgent` has.
         `tell` hears what was sent, first of all with the handshake."""
         loop = asyncio.get_running_loop()
-        told, seen, looked = self._described, None, loop.time()
+        told, seen, looked = self._initial_description, None, loop.time()
         tell(told)
         while True:
-            self._hurry.clear()
-            await within(self._heartbeat, self._hurry)
-            await self.send(wire.Beat(at=self.sign()))
-            if urgent() == seen and loop.time() - looked < min(DESCRIBE, 2.5 * self._silence):
+            self._heartbeat_now.clear()
+            await wait_event(self._heartbeat_interval, self._heartbeat_now)
+            await self.send(wire.Beat(at=self.heartbeat_timestamp()))
+            if urgent() == seen and loop.time() - looked < min(DESCRIBE_INTERVAL, 2.5 * self._silence_timeout):
                 continue
             seen, looked = urgent(), loop.time()
             if (now := describe()) != told:
@@ -118,28 +120,34 @@ class Link:
                 await self.send(wire.Report(description=now))
                 tell(now)
 
-    async def listen(self, alternative: Callable[[], bool]) -> None:
+    async def monitor_liveness(self, alternative: Callable[[], bool]) -> None:
         """Raises Unavailable once the manager was silent for too long: longer where there is no `alternative` to it.
 
         Looks are counted, not seconds, so that a worker that was frozen itself does not blame the manager. A host that is gone
         does not acknowledge beats: then the kernel ends the connection, long before that.
         """
-        while self._silent < (LOOKS if alternative() else PATIENT * LOOKS):
-            self._silent += 1
-            _limit_acknowledgement(self._socket.get_extra_info("socket"), limited=alternative())
-            await asyncio.sleep(self._silence / LOOKS)
-        raise Unavailable(f"nothing was heard of the manager for {self._silent * self._silence / LOOKS:.1f} seconds")
+        while self._silent_polls < (
+            POLLS_PER_SILENCE_TIMEOUT if alternative() else SOLE_MANAGER_TIMEOUT_FACTOR * POLLS_PER_SILENCE_TIMEOUT
+        ):
+            self._silent_polls += 1
+            _set_tcp_user_timeout(self._socket.get_extra_info("socket"), limited=alternative())
+            await asyncio.sleep(self._silence_timeout / POLLS_PER_SILENCE_TIMEOUT)
+        raise Unavailable(
+            f"nothing was heard of the manager for {self._silent_polls * self._silence_timeout / POLLS_PER_SILENCE_TIMEOUT:.1f} seconds"
+        )
 
 
-def _limit_acknowledgement(connection: socket.socket | None, *, limited: bool) -> None:
+def _set_tcp_user_timeout(connection: socket.socket | None, *, limited: bool) -> None:
     """The manager's process may be as busy as it likes: its kernel acknowledges. No limit, no end before the kernel's own."""
     if connection is not None and connection.family != socket.AF_UNIX:
-        info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _ROUND_TRIP.size)
-        wait = ACKNOWLEDGED + 8e-6 * _ROUND_TRIP.unpack(info)[0] if limited else 0
+        info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO_RTT.size)
+        wait = TCP_ACK_TIMEOUT + 8e-6 * _TCP_INFO_RTT.unpack(info)[0] if limited else 0
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(1000 * wait))
 
 
-async def connect(address: str, hello: wire.Hello, context: ssl.SSLContext | None, limit: float) -> Link:
+async def connect_to_manager(
+    address: str, hello: wire.Hello, context: ssl.SSLContext | None, limit: float
+) -> ManagerConnection:
     """Open a session with the manager at `address` (unix:///path, or host:port by `context`) within `limit` seconds.
 
     Raises Refused, Unavailable, TimeoutError, OSError, aiohttp.ClientError.
@@ -147,28 +155,32 @@ async def connect(address: str, hello: wire.Hello, context: ssl.SSLContext | Non
     parts = AsyncExitStack()
     try:
         async with asyncio.timeout(limit):
-            socket = await _open(address, context, parts)
+            socket = await _open_websocket(address, context, parts)
             await socket.send_bytes(wire.encode(hello))
-            return Link(address, socket, hello, await _welcome(socket), parts)
+            return ManagerConnection(address, socket, hello, await _receive_welcome(socket), parts)
     except BaseException:
         await parts.aclose()
         raise
 
 
-async def _open(address: str, context: ssl.SSLContext | None, parts: AsyncExitStack) -> aiohttp.ClientWebSocketResponse:
-    client = await parts.enter_async_context(ManagerClient(lambda: context, _impatient))
+async def _open_websocket(
+    address: str, context: ssl.SSLContext | None, parts: AsyncExitStack
+) -> aiohttp.ClientWebSocketResponse:
+    client = await parts.enter_async_context(ManagerClient(lambda: context, _create_fail_fast_socket))
     try:
-        return await parts.enter_async_context(await client.connect(address, PATH, max_msg_size=0, timeout=CLOSE))
+        return await parts.enter_async_context(
+            await client.connect_websocket(address, SESSION_PATH, max_msg_size=0, timeout=CLOSE_TIMEOUT)
+        )
     except aiohttp.WSServerHandshakeError as error:
         if error.status == 403:
-            raise Refused(
+            raise SessionRefused(
                 "this node is not in the cluster any more: it was removed. "
                 'Use "docker swarm leave --force", then "docker swarm join" to join again'
             ) from None
         raise Unavailable(f"the manager refuses this node (status {error.status})") from None
 
 
-def _impatient(address: tuple[Any, ...]) -> socket.socket:
+def _create_fail_fast_socket(address: tuple[Any, ...]) -> socket.socket:
     """A host that is not there is given up after 3 seconds, so that it is found soon after it is back; one that is there and
     slow is given its time."""
     made = socket.socket(*address[:3])
@@ -177,17 +189,17 @@ def _impatient(address: tuple[Any, ...]) -> socket.socket:
     return made
 
 
-async def _welcome(socket: aiohttp.ClientWebSocketResponse) -> wire.Welcome:
+async def _receive_welcome(socket: aiohttp.ClientWebSocketResponse) -> wire.Welcome:
     frame = await socket.receive()
     if frame.type is not aiohttp.WSMsgType.BINARY:
         refused = frame.type is aiohttp.WSMsgType.CLOSE and frame.data == aiohttp.WSCloseCode.POLICY_VIOLATION
-        kind = Refused if refused else Unavailable
-        raise kind(f"the manager refused the session: {_reason(frame)}")
+        kind = SessionRefused if refused else Unavailable
+        raise kind(f"the manager refused the session: {_close_reason(frame)}")
     message = wire.decode_from_manager(frame.data)
     if not isinstance(message, wire.Welcome):
         raise Unavailable(f"the manager began the session with {type(message).__name__}, not Welcome")
     return message
 
 
-def _reason(frame: aiohttp.WSMessage) -> str:
+def _close_reason(frame: aiohttp.WSMessage) -> str:
     return str(frame.extra or frame.data or "no reason given")

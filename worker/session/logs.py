@@ -12,8 +12,8 @@ from worker.runtime.base import LogLine
 from worker.session.agent import Agent
 from worker.session.base import TaskHost
 
-AHEAD = 512  # lines read ahead of the connection
-CHUNK = 256 * 1024  # bytes in one message, about
+READ_AHEAD_LINES = 512  # lines read ahead of the connection
+CHUNK_SIZE = 256 * 1024  # bytes in one message, about
 
 Send = Callable[[LogChunk], Awaitable[None]]
 Line = tuple[datetime, int, bytes]
@@ -31,12 +31,12 @@ class LogSender:
         self._windows: dict[str, asyncio.Semaphore] = {}
 
     def start(self, request: LogRequest) -> None:
-        task = self._group.create_task(self._answer(request), name=f"log of task {request.task_id}")
+        task = self._group.create_task(self._serve_request(request), name=f"log of task {request.task_id}")
         self._running[request.id] = task
         self._windows[request.id] = asyncio.Semaphore(LOG_WINDOW)
-        task.add_done_callback(lambda _: self._forget(request.id))
+        task.add_done_callback(lambda _: self._remove_request(request.id))
 
-    def more(self, id: str) -> None:
+    def grant_credit(self, id: str) -> None:
         """The reader took a chunk of this request."""
         if (window := self._windows.get(id)) is not None:
             window.release()
@@ -45,34 +45,34 @@ class LogSender:
         if (task := self._running.get(id)) is not None:
             task.cancel()
 
-    def _forget(self, id: str) -> None:
+    def _remove_request(self, id: str) -> None:
         del self._running[id], self._windows[id]
 
-    async def _answer(self, request: LogRequest) -> None:
+    async def _serve_request(self, request: LogRequest) -> None:
         error = ""
         try:
-            container = await self._agent.container(request.task_id, wait=request.follow)
+            container = await self._agent.get_container_id(request.task_id, wait=request.follow)
             if container is not None:
-                await self._copy(request, container)
+                await self._stream_log(request, container)
         except* (ShoalError, OSError) as failures:
             error = str(failures.exceptions[0])
         await self._send(LogChunk(id=request.id, end=True, error=error))
 
-    async def _copy(self, request: LogRequest, container: str) -> None:
+    async def _stream_log(self, request: LogRequest, container: str) -> None:
         lines = self._host.log(container).read(
             follow=request.follow, tail=request.tail, since=request.since, until=request.until
         )
-        queue: asyncio.Queue[Line | None] = asyncio.Queue(AHEAD)
+        queue: asyncio.Queue[Line | None] = asyncio.Queue(READ_AHEAD_LINES)
         async with asyncio.TaskGroup() as group:
-            group.create_task(_fill(queue, lines, request))
+            group.create_task(_enqueue_lines(queue, lines, request))
             more = True
             while more and (first := await queue.get()) is not None:
-                chunk, more = _gather(queue, first)
+                chunk, more = _collect_chunk(queue, first)
                 await self._windows[request.id].acquire()
                 await self._send(LogChunk(id=request.id, lines=chunk))
 
 
-async def _fill(queue: asyncio.Queue[Line | None], lines: AsyncIterator[LogLine], request: LogRequest) -> None:
+async def _enqueue_lines(queue: asyncio.Queue[Line | None], lines: AsyncIterator[LogLine], request: LogRequest) -> None:
     wanted = {1: request.stdout, 2: request.stderr}
     async for line in lines:
         if wanted.get(line.stream, True):
@@ -80,10 +80,10 @@ async def _fill(queue: asyncio.Queue[Line | None], lines: AsyncIterator[LogLine]
     await queue.put(None)
 
 
-def _gather(queue: asyncio.Queue[Line | None], first: Line) -> tuple[list[Line], bool]:
+def _collect_chunk(queue: asyncio.Queue[Line | None], first: Line) -> tuple[list[Line], bool]:
     """All lines that are there already, up to about CHUNK bytes; False where the log's end is among them."""
     chunk, size = [first], len(first[2])
-    while size < CHUNK and not queue.empty():
+    while size < CHUNK_SIZE and not queue.empty():
         line = queue.get_nowait()
         if line is None:
             return chunk, False

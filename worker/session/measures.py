@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections import Counter
 from dataclasses import dataclass, field
 
-from common.metrics import LATENCIES, Histogram
+from common.metrics import LATENCY_BUCKETS, Histogram
 
-SECONDS = (*LATENCIES[6:], 30.0, 60.0, 300.0)
+DURATION_BUCKETS = (*LATENCY_BUCKETS[6:], 30.0, 60.0, 300.0)
 
 
 @dataclass
-class Measures:
+class SessionMetrics:
     """`actions` by kind and outcome (done, failed), `spent` by kind; `connected` while a session lasts."""
 
     connected: bool = False
@@ -19,8 +19,8 @@ class Measures:
     actions: Counter[tuple[str, str]] = field(default_factory=Counter)
     spent: dict[str, Histogram] = field(default_factory=dict)
 
-    def acted(self, kind: str, outcome: str, seconds: float) -> None:
+    def record_action(self, kind: str, outcome: str, seconds: float) -> None:
         self.actions[kind, outcome] += 1
         if kind not in self.spent:
-            self.spent[kind] = Histogram(SECONDS)
+            self.spent[kind] = Histogram(DURATION_BUCKETS)
         self.spent[kind].observe(seconds)

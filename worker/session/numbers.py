@@ -14,22 +14,22 @@ import aiohttp
 from yarl import URL
 
 from common.errors import ShoalError, Unavailable
-from common.notation.samples import parse_selector, total
-from common.wire import NumberRequest
+from common.notation.samples import parse_selector, sum_samples
+from common.wire import MetricRequest
 from worker.engine.container.container import TASK_LABEL
 from worker.node.node import Engine
 
-PATIENCE = 3.0  # seconds
-LARGEST = 4 << 20  # bytes of an answer
+SCRAPE_TIMEOUT = 3.0  # seconds
+MAX_RESPONSE_SIZE = 4 << 20  # bytes of an answer
 
 
-async def ask(engine: Engine, request: NumberRequest) -> float | str:
+async def scrape_metric(engine: Engine, request: MetricRequest) -> float | str:
     """The number, or what is wrong."""
     try:
-        async with asyncio.timeout(PATIENCE):
-            return _number(await _get(engine, request), request.metric)
+        async with asyncio.timeout(SCRAPE_TIMEOUT):
+            return _parse_value(await _fetch(engine, request), request.metric)
     except TimeoutError:
-        return f"no answer within {PATIENCE:g} seconds"
+        return f"no answer within {SCRAPE_TIMEOUT:g} seconds"
     except aiohttp.ClientConnectorError as error:
         return os.strerror(error.os_error.errno) if error.os_error.errno else "no connection"
     except ShoalError as error:
@@ -38,13 +38,13 @@ async def ask(engine: Engine, request: NumberRequest) -> float | str:
         return str(error)
 
 
-async def _get(engine: Engine, request: NumberRequest) -> str:
+async def _fetch(engine: Engine, request: MetricRequest) -> str:
     url = URL(request.url)
     host = url.host or ""
     container = next((one for one in engine.containers.list() if one.labels.get(TASK_LABEL) == request.task), None)
     if container is None or not container.running:
         raise Unavailable("no task runs that could ask")
-    address = engine.networks.address(host, request.networks) if request.networks else "127.0.0.1"
+    address = engine.networks.resolve_address(host, request.networks) if request.networks else "127.0.0.1"
     if not address:
         raise Unavailable(f"{host} is no name of a running task on the service's networks")
     with closing(await engine.networks.open_socket(container.id, address)) as socket:
@@ -55,22 +55,22 @@ async def _get(engine: Engine, request: NumberRequest) -> str:
         ):
             if answer.status != 200:
                 raise Unavailable(f"it answers with status {answer.status}")
-            return await _text(answer.content)
+            return await _read_body(answer.content)
 
 
-async def _text(content: aiohttp.StreamReader) -> str:
+async def _read_body(content: aiohttp.StreamReader) -> str:
     found = b""
     async for part in content.iter_any():
         found += part
-        if len(found) > LARGEST:
-            raise Unavailable(f"its answer has more than {LARGEST} bytes")
+        if len(found) > MAX_RESPONSE_SIZE:
+            raise Unavailable(f"its answer has more than {MAX_RESPONSE_SIZE} bytes")
     return found.decode(errors="replace")
 
 
-def _number(text: str, metric: str) -> float:
+def _parse_value(text: str, metric: str) -> float:
     """Raises Unavailable, ValueError."""
     if metric:
-        found = total(text, parse_selector(metric))
+        found = sum_samples(text, parse_selector(metric))
         if found is None:
             raise Unavailable(f"it has no metric {metric}")
     else:

@@ -11,54 +11,54 @@ from collections.abc import Mapping
 from itertools import islice
 
 from common.model import TaskState, TaskStatus
-from common.moves import Moves
+from common.moves import ChangeSignal
 from common.wire import StatusBatch, TaskUpdate
-from common.within import within
+from common.within import wait_event
 
-GATHER = 0.01  # seconds that a batch waits for company: one commit at the manager is dearer than the wait
-PASSING = (TaskState.ACCEPTED, TaskState.PREPARING, TaskState.STARTING)
-PATIENCE = 0.25  # seconds that these wait for what comes next
-BATCH = 500  # updates in one message
+BATCH_DELAY = 0.01  # seconds that a batch waits for company: one commit at the manager is dearer than the wait
+TRANSIENT_STATES = (TaskState.ACCEPTED, TaskState.PREPARING, TaskState.STARTING)
+TRANSIENT_STATE_DELAY = 0.25  # seconds that these wait for what comes next
+MAX_BATCH_SIZE = 500  # updates in one message
 
 
-class Outbox:
+class StatusOutbox:
     """Bounded by the number of tasks: a later status of a task replaces an earlier one that was not sent."""
 
     def __init__(self) -> None:
-        self._waiting: dict[str, TaskStatus] = {}
-        self._filled = asyncio.Event()
+        self._pending: dict[str, TaskStatus] = {}
+        self._not_empty = asyncio.Event()
         self._urgent = asyncio.Event()  # something does not only pass
-        self._moves = Moves()
+        self._progress = ChangeSignal()
 
     def put(self, changes: Mapping[str, TaskStatus]) -> None:
-        self._waiting.update(changes)
-        if self._waiting:
-            self._filled.set()
-        if any(status.state not in PASSING for status in changes.values()):
+        self._pending.update(changes)
+        if self._pending:
+            self._not_empty.set()
+        if any(status.state not in TRANSIENT_STATES for status in changes.values()):
             self._urgent.set()
 
     def clear(self) -> None:
         """Who was to hear it is nobody's manager any more."""
-        self._waiting.clear()
-        self._filled.clear()
+        self._pending.clear()
+        self._not_empty.clear()
         self._urgent.clear()
-        self._moves.moved()
+        self._progress.notify()
 
-    async def sent(self) -> None:
+    async def wait_sent(self) -> None:
         """Return once all was taken that was put before this call: what is sent then comes after it."""
-        asked = set(self._waiting)
-        await self._moves.until(lambda: asked.isdisjoint(self._waiting))
+        asked = set(self._pending)
+        await self._progress.wait_until(lambda: asked.isdisjoint(self._pending))
 
-    async def take(self) -> StatusBatch:
+    async def take_batch(self) -> StatusBatch:
         """Wait for something to send."""
-        await self._filled.wait()
-        await within(PATIENCE, self._urgent)
-        await asyncio.sleep(GATHER)
-        sent = [*islice(self._waiting.items(), BATCH)]
+        await self._not_empty.wait()
+        await wait_event(TRANSIENT_STATE_DELAY, self._urgent)
+        await asyncio.sleep(BATCH_DELAY)
+        sent = [*islice(self._pending.items(), MAX_BATCH_SIZE)]
         for task_id, _ in sent:
-            del self._waiting[task_id]
-        if not self._waiting:
-            self._filled.clear()
+            del self._pending[task_id]
+        if not self._pending:
+            self._not_empty.clear()
             self._urgent.clear()
-        self._moves.moved()
+        self._progress.notify()
         return StatusBatch(updates=[TaskUpdate(task_id=task_id, status=status) for task_id, status in sent])

@@ -14,34 +14,41 @@ import msgspec
 
 from common.model import Task, TaskState, TaskStatus
 from common.wire import Assignments
-from worker.runtime.faults import CREATE
-from worker.session.actions import Action, Done, Kind
-from worker.session.base import Phase, Seen
-from worker.session.rules import Known, advance, files_of, has_all, next_action, status_of
+from worker.runtime.faults import CREATE_ERROR_PREFIX
+from worker.session.actions import ActionKind, ActionResult, TaskAction
+from worker.session.base import ContainerPhase, ObservedContainer
+from worker.session.rules import (
+    TrackedTask,
+    build_status,
+    has_dependencies,
+    next_action,
+    next_status,
+    secret_and_config_ids,
+)
 
 
 class Reconciler:
     """The worker's tasks. Every method takes one event and returns the actions that follow from it."""
 
-    def __init__(self, found: Mapping[str, Seen]) -> None:
+    def __init__(self, found: Mapping[str, ObservedContainer]) -> None:
         """`found`: the tasks' containers that are on the node already, by task id."""
-        self._found = dict(found)
-        self._known: dict[str, Known] = {}
-        self._changed: dict[str, TaskStatus] = {}
+        self._unclaimed_containers = dict(found)
+        self._tasks: dict[str, TrackedTask] = {}
+        self._status_changes: dict[str, TaskStatus] = {}
         self._assigned = Assignments()
 
-    def assign(self, assignments: Assignments, now: datetime) -> list[Action]:
+    def assign(self, assignments: Assignments, now: datetime) -> list[TaskAction]:
         """The full set of tasks: new ones are taken up, changed ones looked at, absent ones removed."""
-        absent = [task_id for task_id in self._known if task_id not in assignments.tasks]
+        absent = [task_id for task_id in self._tasks if task_id not in assignments.tasks]
         for task_id in absent:
-            self._known[task_id].task = None
-        moved = [task for task in assignments.tasks.values() if self._is_news(task, assignments)]
+            self._tasks[task_id].task = None
+        moved = [task for task in assignments.tasks.values() if self._has_changed(task, assignments)]
         for task in moved:
-            self._take(task, has_all(task, assignments))
+            self._update_task(task, has_dependencies(task, assignments))
         self._assigned = assignments
-        return self._settle([*absent, *(task.id for task in moved)], now)
+        return self._reconcile([*absent, *(task.id for task in moved)], now)
 
-    def _is_news(self, task: Task, assignments: Assignments) -> bool:
+    def _has_changed(self, task: Task, assignments: Assignments) -> bool:
         """Whether the task, or what it may need, is another object than in the set before."""
         before = self._assigned
         return (
@@ -52,129 +59,131 @@ class Reconciler:
             or before.accounts is not assignments.accounts
         )
 
-    def _take(self, task: Task, complete: bool) -> None:
-        known = self._known.get(task.id)
+    def _update_task(self, task: Task, complete: bool) -> None:
+        known = self._tasks.get(task.id)
         if known is None:
-            known = self._known[task.id] = Known(task, task.status, self._found.pop(task.id, None))
+            known = self._tasks[task.id] = TrackedTask(task, task.status, self._unclaimed_containers.pop(task.id, None))
         known.task = task
         known.complete = complete
         known.networks = tuple(a.network_id for a in task.networks_attachments)
-        if task.status.state.order > known.status.state.order or _same(task.status, known.status):
+        if task.status.state.order > known.status.state.order or _is_same_status(task.status, known.status):
             known.status = task.status
-            self._changed.pop(task.id, None)
+            self._status_changes.pop(task.id, None)
 
-    def drop_orphans(self, now: datetime) -> list[Action]:
+    def drop_orphans(self, now: datetime) -> list[TaskAction]:
         """Remove the found containers of tasks that are not assigned. Only for when a manager has confirmed the set."""
-        for task_id, seen in self._found.items():
-            self._known[task_id] = Known(None, TaskStatus(state=TaskState.ORPHANED), seen)
-        orphans, self._found = list(self._found), {}
-        return self._settle(orphans, now)
+        for task_id, seen in self._unclaimed_containers.items():
+            self._tasks[task_id] = TrackedTask(None, TaskStatus(state=TaskState.ORPHANED), seen)
+        orphans, self._unclaimed_containers = list(self._unclaimed_containers), {}
+        return self._reconcile(orphans, now)
 
-    def observe(self, task_id: str, seen: Seen | None, now: datetime) -> list[Action]:
+    def observe(self, task_id: str, seen: ObservedContainer | None, now: datetime) -> list[TaskAction]:
         """A container changed by itself, or by an action that is under way."""
-        known = self._known.get(task_id)
+        known = self._tasks.get(task_id)
         if known is None:
-            self._observe_found(task_id, seen)
+            self._observe_unclaimed(task_id, seen)
             return []
-        if known.busy is None or known.busy.kind in (Kind.START, Kind.RENEW, Kind.STOP):
+        if known.busy is None or known.busy.kind in (ActionKind.START, ActionKind.RENEW, ActionKind.STOP):
             known.seen = seen
-        return self._settle([task_id], now)
+        return self._reconcile([task_id], now)
 
-    def _observe_found(self, task_id: str, seen: Seen | None) -> None:
+    def _observe_unclaimed(self, task_id: str, seen: ObservedContainer | None) -> None:
         if seen is None:
-            self._found.pop(task_id, None)
-        elif task_id in self._found:
-            self._found[task_id] = seen
+            self._unclaimed_containers.pop(task_id, None)
+        elif task_id in self._unclaimed_containers:
+            self._unclaimed_containers[task_id] = seen
 
-    def finish(self, done: Done, now: datetime) -> list[Action]:
+    def finish_action(self, done: ActionResult, now: datetime) -> list[TaskAction]:
         """An action ended."""
         task_id = done.action.task_id
-        known = self._known[task_id]
+        known = self._tasks[task_id]
         assert known.busy is done.action
         known.busy = None
         if done.error:
-            self._fail(known, done, now)
-        elif done.action.kind is Kind.REMOVE and known.task is None:
-            del self._known[task_id]
+            self._fail_task(known, done, now)
+        elif done.action.kind is ActionKind.REMOVE and known.task is None:
+            del self._tasks[task_id]
             return []
         else:
-            known.seen = _later(known.seen, done.seen)
+            known.seen = _newer_observation(known.seen, done.seen)
             if done.action.task is not None:
-                known.files = files_of(done.action.task)
-        return self._settle([task_id], now)
+                known.files = secret_and_config_ids(done.action.task)
+        return self._reconcile([task_id], now)
 
-    def _fail(self, known: Known, done: Done, now: datetime) -> None:
+    def _fail_task(self, known: TrackedTask, done: ActionResult, now: datetime) -> None:
         if known.status.state.terminal:
             return
-        prepare = done.action.kind is Kind.PREPARE
+        prepare = done.action.kind is ActionKind.PREPARE
         state = TaskState.REJECTED if prepare else TaskState.FAILED
-        what = "renewing secrets and configs" if done.action.kind is Kind.RENEW else "starting container"
-        text = done.error if prepare else f"{what} failed: {done.error.removeprefix(f'{CREATE}: ')}"
-        self._move(done.action.task_id, known, status_of(known, state, done.action.kind.value, now, text))
+        what = "renewing secrets and configs" if done.action.kind is ActionKind.RENEW else "starting container"
+        text = done.error if prepare else f"{what} failed: {done.error.removeprefix(f'{CREATE_ERROR_PREFIX}: ')}"
+        self._set_status(done.action.task_id, known, build_status(known, state, done.action.kind.value, now, text))
 
     def take_changes(self) -> dict[str, TaskStatus]:
         """Statuses that changed since the last call, the latest of each task."""
-        changed, self._changed = self._changed, {}
+        changed, self._status_changes = self._status_changes, {}
         return changed
 
-    def unreported(self) -> dict[str, TaskStatus]:
+    def unreported_statuses(self) -> dict[str, TaskStatus]:
         """Statuses that differ from those which came with the assignments: what a manager may not know."""
         return {
             task_id: known.status
-            for task_id, known in self._known.items()
+            for task_id, known in self._tasks.items()
             if known.task is not None and known.status != known.task.status
         }
 
     def __len__(self) -> int:
         """Tasks that are known, also those that are being removed."""
-        return len(self._known)
+        return len(self._tasks)
 
     def __contains__(self, task_id: str) -> bool:
-        return task_id in self._known
+        return task_id in self._tasks
 
-    def networks(self) -> set[str]:
+    def networks_in_use(self) -> set[str]:
         """Networks of all tasks that have not ended, also of those that are being removed."""
-        return {network for known in self._known.values() if not known.over for network in known.networks}
+        return {network for known in self._tasks.values() if not known.is_finished for network in known.networks}
 
-    def started_container(self, task_id: str) -> str | None:
+    def started_container_id(self, task_id: str) -> str | None:
         """The id of the task's container, None while it was not started: only then it has a log that can be followed."""
-        known = self._known.get(task_id)
+        known = self._tasks.get(task_id)
         seen = known.seen if known is not None else None
-        return seen.container_id if seen is not None and seen.phase is not Phase.CREATED else None
+        return seen.container_id if seen is not None and seen.phase is not ContainerPhase.CREATED else None
 
-    def _settle(self, task_ids: Iterable[str], now: datetime) -> list[Action]:
+    def _reconcile(self, task_ids: Iterable[str], now: datetime) -> list[TaskAction]:
         actions = []
         for task_id in task_ids:
-            known = self._known[task_id]
-            while (status := advance(known, now)) is not None:
-                self._move(task_id, known, status)
+            known = self._tasks[task_id]
+            while (status := next_status(known, now)) is not None:
+                self._set_status(task_id, known, status)
             if known.busy is None and (kind := next_action(known)) is not None:
-                known.busy = Action(kind, task_id, known.task if kind in (Kind.PREPARE, Kind.RENEW) else None)
+                known.busy = TaskAction(
+                    kind, task_id, known.task if kind in (ActionKind.PREPARE, ActionKind.RENEW) else None
+                )
                 actions.append(known.busy)
         return actions
 
-    def _move(self, task_id: str, known: Known, status: TaskStatus) -> None:
+    def _set_status(self, task_id: str, known: TrackedTask, status: TaskStatus) -> None:
         known.status = status
-        self._changed[task_id] = status
+        self._status_changes[task_id] = status
 
     def validate(self) -> None:
         """The invariants, for tests."""
-        for task_id, known in self._known.items():
+        for task_id, known in self._tasks.items():
             assert known.busy is None or known.busy.task_id == task_id
             assert known.task is None or known.task.id == task_id
             assert known.task is None or known.status.state.order >= known.task.status.state.order
 
 
-def _same(told: TaskStatus, known: TaskStatus) -> bool:
+def _is_same_status(told: TaskStatus, known: TaskStatus) -> bool:
     """True where a manager's record says what the worker knows, with older times at most."""
     return msgspec.structs.replace(told, timestamp=known.timestamp, up_since=known.up_since) == known
 
 
-_RANK = {phase: number for number, phase in enumerate(Phase)}
+_PHASE_ORDER = {phase: number for number, phase in enumerate(ContainerPhase)}
 
 
-def _later(before: Seen | None, result: Seen | None) -> Seen | None:
+def _newer_observation(before: ObservedContainer | None, result: ObservedContainer | None) -> ObservedContainer | None:
     """An action's result, unless something later was observed while the result was on its way."""
-    if before is None or result is None or _RANK[before.phase] < _RANK[result.phase]:
+    if before is None or result is None or _PHASE_ORDER[before.phase] < _PHASE_ORDER[result.phase]:
         return result
     return before

@@ -9,62 +9,62 @@ from __future__ import annotations
 from dataclasses import dataclass
 from datetime import datetime
 
-from common.compose.unhealthy import goes_on
+from common.compose.unhealthy import keeps_running_unhealthy
 from common.model import ContainerStatus, NetworkAttachment, Task, TaskState, TaskStatus
-from common.model.task import AGAIN, UNHEALTHY, PortStatus
+from common.model.task import RESTARTING_MESSAGE, UNHEALTHY_ERROR, PortStatus
 from common.wire import Assignments
-from worker.session.actions import Action, Kind
-from worker.session.base import Phase, Seen
+from worker.session.actions import ActionKind, TaskAction
+from worker.session.base import ContainerPhase, ObservedContainer
 
 
 @dataclass
-class Known:
+class TrackedTask:
     """All that the worker knows of one task. `task` None: no longer assigned, to be removed."""
 
     task: Task | None
     status: TaskStatus
-    seen: Seen | None = None
-    busy: Action | None = None
+    seen: ObservedContainer | None = None
+    busy: TaskAction | None = None
     complete: bool = True  # everything that the task needs to be prepared is assigned too
     unhealthy: bool = False
     networks: tuple[str, ...] = ()
     files: tuple[str, ...] | None = None  # ids of the secrets and configs that the container has; None: nobody knows
 
     @property
-    def unwanted(self) -> bool:
+    def should_stop(self) -> bool:
         """True where the container must not run (any more)."""
         return self.task is None or self.task.desired_state.order >= TaskState.SHUTDOWN.order
 
     @property
-    def over(self) -> bool:
+    def is_finished(self) -> bool:
         """True where its container neither runs nor will."""
-        runs = self.busy is not None or (self.seen is not None and self.seen.phase is Phase.RUNNING)
+        runs = self.busy is not None or (self.seen is not None and self.seen.phase is ContainerPhase.RUNNING)
         return self.status.state.terminal and not runs
 
     @property
-    def held(self) -> bool:
+    def is_start_deferred(self) -> bool:
         """True where the container is to be prepared, not started."""
         return self.task is not None and self.task.desired_state.order < TaskState.STARTING.order
 
     @property
-    def goes_on(self) -> bool:
+    def tolerates_unhealthy(self) -> bool:
         """True where the container runs on while its health check fails."""
-        return self.task is not None and goes_on(self.task.service_annotations, self.task.spec)
+        return self.task is not None and keeps_running_unhealthy(self.task.service_annotations, self.task.spec)
 
     @property
-    def stale(self) -> bool:
+    def has_stale_files(self) -> bool:
         """True where a container that wants to hear of it has files of other content than it should."""
         spec = self.task.spec.container_spec if self.task and self.task.spec else None
-        return bool(spec and spec.on_change) and self.complete and files_of(self.task) != self.files
+        return bool(spec and spec.on_change) and self.complete and secret_and_config_ids(self.task) != self.files
 
 
-def files_of(task: Task | None) -> tuple[str, ...]:
+def secret_and_config_ids(task: Task | None) -> tuple[str, ...]:
     """Ids of the secrets and configs."""
     spec = task.spec.container_spec if task and task.spec else None
     return (*(ref.secret_id for ref in spec.secrets), *(ref.config_id for ref in spec.configs)) if spec else ()
 
 
-def has_all(task: Task, assignments: Assignments) -> bool:
+def has_dependencies(task: Task, assignments: Assignments) -> bool:
     """True where the secrets, configs, overlay networks and the account that the task needs are assigned with it."""
     spec = task.spec.container_spec if task.spec else None
     if spec is None:
@@ -73,119 +73,119 @@ def has_all(task: Task, assignments: Assignments) -> bool:
         all(ref.secret_id in assignments.secrets for ref in spec.secrets)
         and all(ref.config_id in assignments.configs for ref in spec.configs)
         and (not task.has_account or task.service_id in assignments.accounts)
-        and all(a.network_id in assignments.networks for a in task.networks_attachments if _assigned(a))
+        and all(a.network_id in assignments.networks for a in task.networks_attachments if _is_cluster_network(a))
     )
 
 
-def _assigned(attachment: NetworkAttachment) -> bool:
+def _is_cluster_network(attachment: NetworkAttachment) -> bool:
     """Whether the network comes with the assignments; a node's own (host, none) does not."""
     return attachment.network is None or attachment.network.spec.driver == "overlay"
 
 
-def advance(known: Known, now: datetime) -> TaskStatus | None:
+def next_status(known: TrackedTask, now: datetime) -> TaskStatus | None:
     """The next state that what is seen allows, None where the state is as far as it can be."""
     if known.status.state.terminal or known.task is None:
         return None
     if known.seen is None:
-        return _advance_unseen(known, now)
-    if known.seen.phase is Phase.CREATED:
+        return _advance_without_container(known, now)
+    if known.seen.phase is ContainerPhase.CREATED:
         return _advance_created(known, now)
-    if known.seen.phase is Phase.RUNNING:
+    if known.seen.phase is ContainerPhase.RUNNING:
         return _advance_running(known, now)
     return _advance_exited(known, now)
 
 
-def _advance_unseen(known: Known, now: datetime) -> TaskStatus | None:
+def _advance_without_container(known: TrackedTask, now: datetime) -> TaskStatus | None:
     state = known.status.state
     if known.busy is not None:
         return None
-    if known.unwanted:
-        return status_of(known, TaskState.SHUTDOWN, "shutdown", now)
+    if known.should_stop:
+        return build_status(known, TaskState.SHUTDOWN, "shutdown", now)
     if state.order >= TaskState.READY.order:
-        return status_of(known, TaskState.FAILED, "lost", now, "the task's container is gone")
+        return build_status(known, TaskState.FAILED, "lost", now, "the task's container is gone")
     if state.order < TaskState.ACCEPTED.order:
-        return status_of(known, TaskState.ACCEPTED, "accepted", now)
+        return build_status(known, TaskState.ACCEPTED, "accepted", now)
     if state is TaskState.ACCEPTED and known.complete:
-        return status_of(known, TaskState.PREPARING, "preparing", now)
+        return build_status(known, TaskState.PREPARING, "preparing", now)
     return None
 
 
-def _advance_created(known: Known, now: datetime) -> TaskStatus | None:
+def _advance_created(known: TrackedTask, now: datetime) -> TaskStatus | None:
     state = known.status.state
     if known.busy is not None:
         return None
-    if known.unwanted:
-        return status_of(known, TaskState.SHUTDOWN, "shutdown", now)
+    if known.should_stop:
+        return build_status(known, TaskState.SHUTDOWN, "shutdown", now)
     if state.order < TaskState.READY.order:
-        return status_of(known, TaskState.READY, "prepared", now)
-    if state is TaskState.READY and not known.held:
-        return status_of(known, TaskState.STARTING, "starting", now)
+        return build_status(known, TaskState.READY, "prepared", now)
+    if state is TaskState.READY and not known.is_start_deferred:
+        return build_status(known, TaskState.STARTING, "starting", now)
     if state is TaskState.RUNNING:
-        return status_of(known, TaskState.FAILED, "lost", now, "the task's container does not run")
+        return build_status(known, TaskState.FAILED, "lost", now, "the task's container does not run")
     return None
 
 
-def _advance_running(known: Known, now: datetime) -> TaskStatus | None:
+def _advance_running(known: TrackedTask, now: datetime) -> TaskStatus | None:
     assert known.seen is not None
     if known.seen.failure:
-        return status_of(known, TaskState.FAILED, "failed", now, known.seen.failure)
+        return build_status(known, TaskState.FAILED, "failed", now, known.seen.failure)
     healthy, err = known.seen.health in ("", "healthy"), ""
-    if known.seen.health == "unhealthy" and known.goes_on:
-        err = ": ".join(filter(None, (UNHEALTHY, known.seen.last_words)))
+    if known.seen.health == "unhealthy" and known.tolerates_unhealthy:
+        err = ": ".join(filter(None, (UNHEALTHY_ERROR, known.seen.last_words)))
     elif known.seen.health == "unhealthy":
         known.unhealthy = True
     if known.status.state is not TaskState.RUNNING:
-        if (healthy or err) and not known.unwanted:
-            return status_of(known, TaskState.RUNNING, "started", now, err)
+        if (healthy or err) and not known.should_stop:
+            return build_status(known, TaskState.RUNNING, "started", now, err)
         if known.status.state.order < TaskState.STARTING.order:
-            return status_of(known, TaskState.STARTING, "starting", now)
+            return build_status(known, TaskState.STARTING, "starting", now)
     if (known.status.healthy, bool(known.status.err)) != (healthy, bool(err)):
         message = known.status.message
         if known.status.state is TaskState.RUNNING:
-            message = AGAIN if known.seen.health == "starting" else "started"
-        return status_of(known, known.status.state, message, now, err)
+            message = RESTARTING_MESSAGE if known.seen.health == "starting" else "started"
+        return build_status(known, known.status.state, message, now, err)
     return None
 
 
-def _advance_exited(known: Known, now: datetime) -> TaskStatus:
+def _advance_exited(known: TrackedTask, now: datetime) -> TaskStatus:
     assert known.seen is not None
     if known.unhealthy:
-        return _failed(known, now, UNHEALTHY)
-    if known.unwanted:
-        return status_of(known, TaskState.SHUTDOWN, "shutdown", now)
+        return _exit_failure_status(known, now, UNHEALTHY_ERROR)
+    if known.should_stop:
+        return build_status(known, TaskState.SHUTDOWN, "shutdown", now)
     if (
         known.seen.ended
     ):  # by itself it would have gone on: another one follows, whatever the service's restart policy says
-        return status_of(known, TaskState.SHUTDOWN, "shutdown", now, known.seen.ended)
+        return build_status(known, TaskState.SHUTDOWN, "shutdown", now, known.seen.ended)
     if known.seen.failure:
-        return status_of(known, TaskState.FAILED, "failed", now, known.seen.failure)
+        return build_status(known, TaskState.FAILED, "failed", now, known.seen.failure)
     if known.seen.exit_code == 0:
-        return status_of(known, TaskState.COMPLETE, "finished", now)
-    return _failed(known, now, "out of memory" if known.seen.oom_killed else "")
+        return build_status(known, TaskState.COMPLETE, "finished", now)
+    return _exit_failure_status(known, now, "out of memory" if known.seen.oom_killed else "")
 
 
-def _failed(known: Known, now: datetime, reason: str) -> TaskStatus:
+def _exit_failure_status(known: TrackedTask, now: datetime, reason: str) -> TaskStatus:
     assert known.seen is not None
     text = ": ".join(filter(None, (f"task: non-zero exit ({known.seen.exit_code})", reason, known.seen.last_words)))
-    return status_of(known, TaskState.FAILED, "failed", now, text)
+    return build_status(known, TaskState.FAILED, "failed", now, text)
 
 
-def next_action(known: Known) -> Kind | None:
+def next_action(known: TrackedTask) -> ActionKind | None:
     """What brings the container closer to what is wanted, None where nothing is to be done now."""
     phase = known.seen.phase if known.seen is not None else None
-    if phase is Phase.RUNNING:
-        stop = known.unwanted or known.unhealthy or known.status.state.terminal
-        return Kind.STOP if stop else Kind.RENEW if known.stale else None
+    if phase is ContainerPhase.RUNNING:
+        stop = known.should_stop or known.unhealthy or known.status.state.terminal
+        return ActionKind.STOP if stop else ActionKind.RENEW if known.has_stale_files else None
     if known.task is None:
-        return Kind.REMOVE
+        return ActionKind.REMOVE
     if phase is None and known.status.state is TaskState.PREPARING and known.complete:
-        return Kind.PREPARE
-    if phase is Phase.CREATED and known.status.state is TaskState.STARTING:
-        return Kind.RENEW if known.stale else Kind.START
+        return ActionKind.PREPARE
+    if phase is ContainerPhase.CREATED and known.status.state is TaskState.STARTING:
+        return ActionKind.RENEW if known.has_stale_files else ActionKind.START
     return None
 
 
-def status_of(known: Known, state: TaskState, message: str, now: datetime, err: str = "") -> TaskStatus:
+def build_status(known: TrackedTask, state: TaskState, message: str, now: datetime, err: str = "") -> TaskStatus:
     seen, up_since = known.seen, _up_since(known.status, state, now)
     if seen is None:
         container = known.status.container_status

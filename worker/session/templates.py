@@ -12,9 +12,9 @@ from common.model import NodeDescription, Task
 if TYPE_CHECKING:
     from common.template import Rules
 
-WORK = 10_000_000  # what all templates of a task may cost: a tenth of a second
+TEMPLATE_COST_LIMIT = 10_000_000  # what all templates of a task may cost: a tenth of a second
 # Earlier versions took names as a shell has them, and stored services may have them: {{env HOME}}, {{secret 'key'}}.
-_BARE = re.compile(
+_LEGACY_ARGUMENT = re.compile(
     r"(\{\{-?\s*(?:index \.Service\.Labels|env|secret|config)\s+)(?:'([^'\"\\]*)'|([A-Za-z_][\w./-]*))(?=\s*(?:-\s*)?\}\})"
 )
 
@@ -35,17 +35,17 @@ class TemplateContext:
             return self.expand(head + closed) + rest
         from common.template import Template  # most tasks have none
 
-        return Template(_BARE.sub(r'\1"\2\3"', text), self._rules).render(self._fields)
+        return Template(_LEGACY_ARGUMENT.sub(r'\1"\2\3"', text), self._rules).render(self._fields)
 
     @cached_property
     def _rules(self) -> Rules:
-        from common.template import GO, Rules
+        from common.template import GO_FUNCTIONS, Rules
         from common.template.functions import join
 
-        return Rules({**GO, "join": join, **self._functions}, WORK, strict=True)
+        return Rules({**GO_FUNCTIONS, "join": join, **self._functions}, TEMPLATE_COST_LIMIT, strict=True)
 
 
-def context(
+def build_template_context(
     task: Task, node: NodeDescription, functions: Mapping[str, Callable[[str], str]] | None = None
 ) -> TemplateContext:
     """The context of one task on its node. `functions`: beyond those of all templates."""

@@ -11,11 +11,11 @@ from collections.abc import Sequence
 
 import msgspec
 
-from common.compose.names import NAMESPACE
+from common.compose.names import STACK_LABEL
 from common.errors import InvalidArgument, Unsupported
 from common.limits import INT64
 from common.model import SECOND, ContainerSpec, NetworkAttachment, PortConfig, Task, TaskSpec
-from common.model.beyond import CONTAINER
+from common.model.beyond import CONTAINER_EXTENSIONS
 from common.model.container import (
     ContainerConfig,
     EndpointIPAMConfig,
@@ -27,14 +27,16 @@ from common.model.container import (
 )
 from common.model.service import Privileges, ResourceRequirements, SELinuxContext
 from common.model.shared import GenericResource, Mount, VolumeOptions
-from common.volumelabels import LABELS
+from common.volumelabels import PLACEMENT_LABELS
 from worker.engine.container.container import SERVICE_NAME_LABEL, TASK_LABEL
 from worker.session import hooks, naming
 from worker.session.templates import TemplateContext, service_name, task_name
 
-_APART = ("security_opt", "links", "annotations")
+_SPECIAL_FIELDS = ("security_opt", "links", "annotations")
 # Beyond what Docker's services have: fields that mean the same in HostConfig.
-_SAME = [name for name in CONTAINER if name in HostConfig.__struct_fields__ and name not in _APART]
+_PASSTHROUGH_FIELDS = [
+    name for name in CONTAINER_EXTENSIONS if name in HostConfig.__struct_fields__ and name not in _SPECIAL_FIELDS
+]
 
 
 def container_config(task: Task, context: TemplateContext) -> ContainerConfig:
@@ -45,7 +47,7 @@ def container_config(task: Task, context: TemplateContext) -> ContainerConfig:
         hostname=context.expand(spec.hostname),
         domainname=spec.domainname,
         user=spec.user,
-        env=[*map(context.expand, spec.env), *generic_resources(task.assigned_generic_resources)],
+        env=[*map(context.expand, spec.env), *generic_resource_env(task.assigned_generic_resources)],
         entrypoint=spec.command or None,
         cmd=spec.args or None,
         working_dir=spec.dir,
@@ -90,7 +92,7 @@ def task_labels(task: Task) -> dict[str, str]:
     }
 
 
-def generic_resources(assigned: Sequence[GenericResource]) -> list[str]:
+def generic_resource_env(assigned: Sequence[GenericResource]) -> list[str]:
     """`DOCKER_RESOURCE_GPU=a,b` for each kind of resource that the scheduler gave to the task."""
     by_kind: dict[str, list[str]] = {}
     for resource in assigned:
@@ -105,7 +107,7 @@ def host_config(task: Task, context: TemplateContext) -> HostConfig:
     """Raises Unsupported, InvalidArgument for what this node cannot do."""
     spec = container_spec(task)
     config = HostConfig(
-        mounts=[_of_stack(mount_of(mount, context), task) for mount in spec.mounts],
+        mounts=[_with_stack_label(expand_mount(mount, context), task) for mount in spec.mounts],
         network_mode=network_mode(task),
         port_bindings=port_bindings(task),
         log_config=log_config(task.spec),
@@ -120,13 +122,13 @@ def host_config(task: Task, context: TemplateContext) -> HostConfig:
         oom_score_adj=spec.oom_score_adj,
         extra_hosts=extra_hosts(spec.hosts) or None,
         security_opt=[*security_options(spec.privileges), *spec.security_opt] or None,
-        **{name: getattr(spec, name) for name in _SAME},
-        annotations=spec.annotations | naming.annotation(spec) | hooks.noted(spec),
+        **{name: getattr(spec, name) for name in _PASSTHROUGH_FIELDS},
+        annotations=spec.annotations | naming.name_annotation(spec) | hooks.hook_annotations(spec),
     )
     return _with_dns(_with_resources(config, task.spec.resources if task.spec else None), spec)
 
 
-def mount_of(mount: Mount, context: TemplateContext) -> Mount:
+def expand_mount(mount: Mount, context: TemplateContext) -> Mount:
     """Source, target and a volume's labels, path and driver options may hold templates. An anonymous volume's target may lack its slash."""
     volume = mount.volume_options
     if volume is not None:
@@ -134,7 +136,7 @@ def mount_of(mount: Mount, context: TemplateContext) -> Mount:
         if driver is not None:
             options = {key: context.expand(value) for key, value in driver.options.items()}
             driver = msgspec.structs.replace(driver, options=options)
-        labels = {key: context.expand(value) for key, value in volume.labels.items() if key not in LABELS}
+        labels = {key: context.expand(value) for key, value in volume.labels.items() if key not in PLACEMENT_LABELS}
         subpath = context.expand(volume.subpath)
         volume = msgspec.structs.replace(volume, labels=labels, driver_config=driver, subpath=subpath)
     target = context.expand(mount.target)
@@ -146,13 +148,13 @@ def mount_of(mount: Mount, context: TemplateContext) -> Mount:
     )
 
 
-def _of_stack(mount: Mount, task: Task) -> Mount:
+def _with_stack_label(mount: Mount, task: Task) -> Mount:
     """A volume that is made for a stack says so: it stays that stack's when nothing else is left of it."""
-    stack = (task.service_annotations or {}).get(NAMESPACE)
+    stack = (task.service_annotations or {}).get(STACK_LABEL)
     if not stack or mount.type != "volume" or mount.anonymous:
         return mount
     options = mount.volume_options or VolumeOptions()
-    options = msgspec.structs.replace(options, labels={**options.labels, NAMESPACE: stack})
+    options = msgspec.structs.replace(options, labels={**options.labels, STACK_LABEL: stack})
     return msgspec.structs.replace(mount, volume_options=options)
 
 
@@ -174,24 +176,24 @@ def security_options(privileges: Privileges | None) -> list[str]:
         raise Unsupported("credential specs are for Windows only")
     options = ["no-new-privileges"] if privileges.no_new_privileges else []
     if privileges.selinux_context is not None:
-        options += _labels(privileges.selinux_context)
+        options += _selinux_options(privileges.selinux_context)
     if privileges.seccomp is not None and privileges.seccomp.mode == "unconfined":
         options.append("seccomp=unconfined")
     if privileges.seccomp is not None and privileges.seccomp.mode == "custom":
-        options.append("seccomp=" + _profile(privileges.seccomp.profile))
+        options.append("seccomp=" + _decode_seccomp_profile(privileges.seccomp.profile))
     if privileges.app_armor is not None and privileges.app_armor.mode == "disabled":
         options.append("apparmor=unconfined")
     return options
 
 
-def _labels(context: SELinuxContext) -> list[str]:
+def _selinux_options(context: SELinuxContext) -> list[str]:
     if context.disable:
         return ["label=disable"]
     wishes = {"user": context.user, "role": context.role, "type": context.type, "level": context.level}
     return [f"label={word}:{wish}" for word, wish in wishes.items() if wish]
 
 
-def _profile(encoded: str) -> str:
+def _decode_seccomp_profile(encoded: str) -> str:
     try:
         return base64.b64decode(encoded, validate=True).decode()
     except (binascii.Error, UnicodeDecodeError):
@@ -216,12 +218,12 @@ def _with_resources(config: HostConfig, resources: ResourceRequirements | None) 
         memory=memory,
         nano_cpus=limits.nano_cpus if limits else 0,
         pids_limit=(limits.pids or None) if limits else None,
-        memory_swap=_swap(memory, resources.swap_bytes),
+        memory_swap=_memory_swap_limit(memory, resources.swap_bytes),
         memory_swappiness=resources.memory_swappiness,
     )
 
 
-def _swap(memory: int, swap: int | None) -> int:
+def _memory_swap_limit(memory: int, swap: int | None) -> int:
     """The engine counts memory and swap together; -1 is unlimited."""
     if swap is None:
         return 0
@@ -236,15 +238,17 @@ def network_mode(task: Task) -> str:
     return task.networks_attachments[0].network_id if task.networks_attachments else "default"
 
 
-def networking(task: Task) -> NetworkingConfig:
+def networking_config(task: Task) -> NetworkingConfig:
     """The addresses that the control plane gave, by network id."""
     if network_mode(task) in ("host", "none", "default"):
         return NetworkingConfig()
     links = container_spec(task).links
-    return NetworkingConfig(endpoints_config={a.network_id: endpoint(a, links) for a in task.networks_attachments})
+    return NetworkingConfig(
+        endpoints_config={a.network_id: endpoint_settings(a, links) for a in task.networks_attachments}
+    )
 
 
-def endpoint(attachment: NetworkAttachment, links: Sequence[str] = ()) -> EndpointSettings:
+def endpoint_settings(attachment: NetworkAttachment, links: Sequence[str] = ()) -> EndpointSettings:
     """Without the aliases: they are the service's and lead to its VIP, not to one task."""
     plain = [address.partition("/")[0] for address in attachment.addresses]
     return EndpointSettings(

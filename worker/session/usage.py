@@ -14,35 +14,35 @@ from collections.abc import Awaitable, Callable, Mapping
 
 from common import wire
 from worker.engine.container.container import SERVICE_LABEL, TASK_LABEL
-from worker.engine.counted import Counters, Sample, of_tasks, sample
+from worker.engine.counted import UsageCounters, UsageSample, sample_node_usage, sample_task_usage
 from worker.node.node import Engine
-from worker.session.numbers import ask
+from worker.session.numbers import scrape_metric
 
-EVERY = 300  # seconds
-FIRST = 5.0  # seconds after the start, after which there is something to show
-KEPT = 12
-_NOTHING = Counters(0, 0)
+REPORT_INTERVAL = 300  # seconds
+FIRST_REPORT_DELAY = 5.0  # seconds after the start, after which there is something to show
+MAX_BUFFERED_REPORTS = 12
+_ZERO_COUNTERS = UsageCounters(0, 0)
 
 
-class UsageReports:
+class UsageReporter:
     """`run()` for as long as the worker runs, `serve()` during a session."""
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
-        self._moment = random.uniform(0.1, 0.9) * EVERY
-        self._waiting: deque[wire.Usage] = deque(maxlen=KEPT)
-        self._some = asyncio.Event()
+        self._sample_offset = random.uniform(0.1, 0.9) * REPORT_INTERVAL
+        self._pending: deque[wire.Usage] = deque(maxlen=MAX_BUFFERED_REPORTS)
+        self._not_empty = asyncio.Event()
 
     async def run(self) -> None:
-        before, pause = await sample(self._engine), FIRST
+        before, pause = await sample_node_usage(self._engine), FIRST_REPORT_DELAY
         while True:
             await asyncio.sleep(pause)
-            now, at = await sample(self._engine), int(time.time()) // EVERY * EVERY
-            self._waiting.append(report(at, before, now, self._services()))
-            self._some.set()
-            before, pause = now, at + EVERY + self._moment - time.time()
+            now, at = await sample_node_usage(self._engine), int(time.time()) // REPORT_INTERVAL * REPORT_INTERVAL
+            self._pending.append(build_usage_report(at, before, now, self._service_ids_by_task()))
+            self._not_empty.set()
+            before, pause = now, at + REPORT_INTERVAL + self._sample_offset - time.time()
 
-    def _services(self) -> dict[str, str]:
+    def _service_ids_by_task(self) -> dict[str, str]:
         labels = (container.labels for container in self._engine.containers.list())
         return {
             known[TASK_LABEL]: known[SERVICE_LABEL]
@@ -50,41 +50,41 @@ class UsageReports:
             if TASK_LABEL in known and SERVICE_LABEL in known
         }
 
-    async def loads(self, request: wire.LoadRequest) -> wire.LoadReport:
-        answers = await asyncio.gather(*(ask(self._engine, number) for number in request.numbers.values()))
-        counted = await of_tasks(self._engine, frozenset(request.tasks))
+    async def measure_load(self, request: wire.LoadRequest) -> wire.LoadReport:
+        answers = await asyncio.gather(*(scrape_metric(self._engine, number) for number in request.numbers.values()))
+        counted = await sample_task_usage(self._engine, frozenset(request.tasks))
         found = {task: (used.cpu, used.memory) for task, used in counted.items()}
         numbers = dict(zip(request.numbers, answers, strict=True))
         at = time.monotonic()
-        idle = await self._engine.networks.web.idle(request.visits) if request.visits else {}
+        idle = await self._engine.networks.web.idle_seconds(request.visits) if request.visits else {}
         return wire.LoadReport(id=request.id, at=at, tasks=found, numbers=numbers, idle=idle)
 
     async def serve(self, send: Callable[[wire.Message], Awaitable[None]]) -> None:
         while True:
-            await self._some.wait()
-            while self._waiting:
-                await send(self._waiting[0])
-                self._waiting.popleft()
-            self._some.clear()
+            await self._not_empty.wait()
+            while self._pending:
+                await send(self._pending[0])
+                self._pending.popleft()
+            self._not_empty.clear()
 
 
-def report(at: int, before: Sample, now: Sample, services: Mapping[str, str]) -> wire.Usage:
+def build_usage_report(at: int, before: UsageSample, now: UsageSample, services: Mapping[str, str]) -> wire.Usage:
     """`services`: their ids by those of tasks. A task that was not there before has counted from nothing since."""
     seconds = max(now.at - before.at, 1e-3)
-    found: dict[str, wire.Used] = {}
+    found: dict[str, wire.UsageSample] = {}
     for task, counted in now.tasks.items():
         if service := services.get(task):
             cpu, memory, network = found.get(service, (0.0, 0, 0))
-            last = before.tasks.get(task, _NOTHING)
+            last = before.tasks.get(task, _ZERO_COUNTERS)
             found[service] = (
-                round(cpu + _more(last.cpu, counted.cpu) / seconds / 1e9, 4),
+                round(cpu + _counter_delta(last.cpu, counted.cpu) / seconds / 1e9, 4),
                 memory + counted.memory,
-                network + int(_more(last.network, counted.network) / seconds),
+                network + int(_counter_delta(last.network, counted.network) / seconds),
             )
-    cpu = round(_more(before.node.cpu, now.node.cpu) / seconds / 1e9, 3)
+    cpu = round(_counter_delta(before.node.cpu, now.node.cpu) / seconds / 1e9, 3)
     return wire.Usage(at=at, node=(cpu, now.node.memory, now.disk.used if now.disk else 0), services=found)
 
 
-def _more(before: int, now: int) -> int:
+def _counter_delta(before: int, now: int) -> int:
     """A container that was started again counts from 0."""
     return now - before if now >= before else now

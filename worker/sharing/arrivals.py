@@ -5,31 +5,31 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from worker.images.layout import Layout
-from worker.node.locks import Locks
-from worker.sharing.part import Part
+from worker.images.layout import StorageLayout
+from worker.node.locks import KeyedLocks
+from worker.sharing.part import PartialBlob
 
 
-class Arrivals:
+class ActiveDownloads:
     """`locks`: who brings a blob holds its lock."""
 
-    def __init__(self, layout: Layout) -> None:
+    def __init__(self, layout: StorageLayout) -> None:
         self._layout = layout
-        self._parts: dict[str, Part] = {}
-        self.locks = Locks()
+        self._downloads: dict[str, PartialBlob] = {}
+        self.locks = KeyedLocks()
 
-    def get(self, digest: str) -> Part | None:
-        return self._parts.get(digest)
+    def get(self, digest: str) -> PartialBlob | None:
+        return self._downloads.get(digest)
 
-    def parts(self) -> list[Part]:
-        return list(self._parts.values())
+    def partial_blobs(self) -> list[PartialBlob]:
+        return list(self._downloads.values())
 
     @contextmanager
-    def receive(self, digest: str, size: int, *, public: bool) -> Iterator[Part]:
+    def register(self, digest: str, size: int, *, public: bool) -> Iterator[PartialBlob]:
         """The blob's part, which others may follow until the block ends. The caller holds its lock."""
-        part = self._parts[digest] = Part(self._layout.part(digest), digest, size, public=public)
+        part = self._downloads[digest] = PartialBlob(self._layout.partial_blob(digest), digest, size, public=public)
         try:
             yield part
         finally:
-            del self._parts[digest]
+            del self._downloads[digest]
             part.close()

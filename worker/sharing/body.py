@@ -14,12 +14,12 @@ from typing import Self
 
 import aiohttp
 
-PIECE = 1 << 18  # bytes: what asyncio takes from a socket at a time
-DELAY = 0.05  # seconds for which less than a piece is kept waiting
-_UNSEEN = 1 << 15  # bytes that may have left the socket without having arrived: a part of a TLS record
+CHUNK_SIZE = 1 << 18  # bytes: what asyncio takes from a socket at a time
+MAX_CHUNK_DELAY = 0.05  # seconds for which less than a piece is kept waiting
+_TLS_BUFFER_MARGIN = 1 << 15  # bytes that may have left the socket without having arrived: a part of a TLS record
 
 
-class Body:
+class BatchedBodyReader:
     """Iterate it for all pieces. A wait for one may be cancelled, and begun again."""
 
     def __init__(self, answer: aiohttp.ClientResponse) -> None:
@@ -27,18 +27,18 @@ class Body:
         self._length = answer.content_length
         transport = answer.connection.transport if answer.connection else None
         self._socket: socket.socket | None = transport.get_extra_info("socket") if transport else None
-        self._least = 1
+        self._low_watermark = 1
         self._content.on_eof(
-            self._end
+            self._on_eof
         )  # at once: the connection serves the next request before the last piece is taken
 
     def __aiter__(self) -> Self:
         return self
 
     async def __anext__(self) -> bytes:
-        much = self._length is None or self._length - self._content.total_bytes > PIECE + _UNSEEN
-        self._wake_at(PIECE if much else 1)
-        timer = asyncio.get_running_loop().call_later(DELAY, self._wake_at, 1)
+        much = self._length is None or self._length - self._content.total_bytes > CHUNK_SIZE + _TLS_BUFFER_MARGIN
+        self._set_low_watermark(CHUNK_SIZE if much else 1)
+        timer = asyncio.get_running_loop().call_later(MAX_CHUNK_DELAY, self._set_low_watermark, 1)
         try:
             piece = await self._content.readany()
         finally:
@@ -47,12 +47,12 @@ class Body:
             raise StopAsyncIteration
         return piece
 
-    def _wake_at(self, least: int) -> None:
-        if self._socket is not None and least != self._least:
-            self._least = least
+    def _set_low_watermark(self, least: int) -> None:
+        if self._socket is not None and least != self._low_watermark:
+            self._low_watermark = least
             with suppress(OSError):  # the connection is closed: reading tells that
                 self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, least)
 
-    def _end(self) -> None:
-        self._wake_at(1)
+    def _on_eof(self) -> None:
+        self._set_low_watermark(1)
         self._socket = None

@@ -6,25 +6,25 @@ import asyncio
 import os
 import stat
 
-from common.wire import Arriving
-from worker.images.layout import Layout
-from worker.sharing.arrivals import Arrivals
+from common.wire import IncomingBlob
+from worker.images.layout import StorageLayout
+from worker.sharing.arrivals import ActiveDownloads
 
-MOST = 2000  # blobs that a node tells of: those that came last
+MAX_REPORTED_BLOBS = 2000  # blobs that a node tells of: those that came last
 
 
-class Inventory:
-    def __init__(self, layout: Layout, arrivals: Arrivals) -> None:
-        self._folder = layout.blobs
-        self._arrivals = arrivals
+class BlobInventory:
+    def __init__(self, layout: StorageLayout, arrivals: ActiveDownloads) -> None:
+        self._blob_dir = layout.blobs
+        self._downloads = arrivals
 
-    async def look(self) -> dict[bytes, bool]:
+    async def scan(self) -> dict[bytes, bool]:
         """The raw digests of what is held → whether anybody may have it."""
-        return await asyncio.to_thread(self._look)
+        return await asyncio.to_thread(self._scan)
 
-    def _look(self) -> dict[bytes, bool]:
+    def _scan(self) -> dict[bytes, bool]:
         found = list[tuple[float, str, bool]]()
-        with os.scandir(self._folder) as entries:
+        with os.scandir(self._blob_dir) as entries:
             for entry in entries:
                 if len(entry.name) != 64:  # a file that is still written
                     continue
@@ -34,8 +34,11 @@ class Inventory:
                     continue
                 found.append((status.st_mtime, entry.name, bool(status.st_mode & stat.S_IROTH)))
         found.sort(reverse=True)
-        return {bytes.fromhex(name): public for _, name, public in found[:MOST]}
+        return {bytes.fromhex(name): public for _, name, public in found[:MAX_REPORTED_BLOBS]}
 
-    def receiving(self) -> list[Arriving]:
-        parts = self._arrivals.parts()
-        return [Arriving(bytes.fromhex(part.digest.removeprefix("sha256:")), part.public, part.leads) for part in parts]
+    def downloading(self) -> list[IncomingBlob]:
+        parts = self._downloads.partial_blobs()
+        return [
+            IncomingBlob(bytes.fromhex(part.digest.removeprefix("sha256:")), part.public, part.from_upstream)
+            for part in parts
+        ]

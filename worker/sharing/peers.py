@@ -11,59 +11,64 @@ from typing import Any
 import aiohttp
 import msgspec
 
-from common.errors import Unavailable, error_of
-from common.watched import watched
+from common.errors import Unavailable, error_from_status
+from common.watched import keepalive_socket
 from common.wire import BlobSourceReply
-from worker.node.pool import Pool
-from worker.sharing.body import Body
-from worker.sharing.part import Stream
+from worker.node.pool import LazySessionPool
+from worker.sharing.body import BatchedBodyReader
+from worker.sharing.part import BlobStream
 
-BLOBS = "/shoal/v1/blobs/"
-GRANT, STATE, DONE = "Shoal-Grant", "Shoal-State", "Shoal-Done"
-WHOLE, ARRIVING = "whole", "arriving"  # what Shoal-State says of a blob
-UNKNOWN = "page not found"  # what a node says of an endpoint that it does not have
-DIAL = 5.0  # seconds in which a node must take a connection, with its TLS
-ANSWER = 10.0  # seconds in which it must begin to answer
-STALL = 3.0  # seconds without a byte after which it is asked how far it is itself
+BLOBS_PATH = "/shoal/v1/blobs/"
+GRANT_HEADER, STATE_HEADER, DONE_HEADER = "Shoal-Grant", "Shoal-State", "Shoal-Done"
+STATE_COMPLETE, STATE_DOWNLOADING = "whole", "arriving"  # what Shoal-State says of a blob
+NOT_FOUND_MESSAGE = "page not found"  # what a node says of an endpoint that it does not have
+CONNECT_TIMEOUT = 5.0  # seconds in which a node must take a connection, with its TLS
+RESPONSE_TIMEOUT = 10.0  # seconds in which it must begin to answer
+STALL_TIMEOUT = 3.0  # seconds without a byte after which it is asked how far it is itself
 
 
-class Peers(Pool):
+class PeerClient(LazySessionPool):
     """`context` for connections to nodes."""
 
     def __init__(self, context: Callable[[], ssl.SSLContext | None]) -> None:
-        super().__init__(_session)
-        self._context = context
+        super().__init__(_create_session)
+        self._ssl_context = context
 
     @asynccontextmanager
-    async def open(self, source: BlobSourceReply, digest: str, offset: int) -> AsyncIterator[tuple[Stream, bool]]:
+    async def open_blob(
+        self, source: BlobSourceReply, digest: str, offset: int
+    ) -> AsyncIterator[tuple[BlobStream, bool]]:
         """The blob from `offset` on, and whether the node says that it has all of it. Inside `use()`."""
-        async with asyncio.timeout(ANSWER) as limit:
-            headers = {GRANT: source.grant, "Range": f"bytes={offset}-"}
-            async with self._request("GET", source, digest, headers) as answer:
+        async with asyncio.timeout(RESPONSE_TIMEOUT) as limit:
+            headers = {GRANT_HEADER: source.grant, "Range": f"bytes={offset}-"}
+            async with self._request_blob("GET", source, digest, headers) as answer:
                 if answer.status != 206:
                     raise Unavailable(f"node {source.node_id} does not give the blob {digest}: status {answer.status}")
                 limit.reschedule(None)
-                whole = answer.headers.get(STATE) == WHOLE
-                yield Stream(offset, self._chunks(answer, source, digest, offset)), whole
+                whole = answer.headers.get(STATE_HEADER) == STATE_COMPLETE
+                yield BlobStream(offset, self._read_chunks(answer, source, digest, offset)), whole
 
-    async def how_far(self, source: BlobSourceReply, digest: str) -> tuple[int, int]:
+    async def blob_progress(self, source: BlobSourceReply, digest: str) -> tuple[int, int]:
         """(bytes that the node has, bytes of the whole blob). Raises Unavailable where it has nothing of it."""
-        async with asyncio.timeout(ANSWER), self._request("HEAD", source, digest, {GRANT: source.grant}) as answer:
+        async with (
+            asyncio.timeout(RESPONSE_TIMEOUT),
+            self._request_blob("HEAD", source, digest, {GRANT_HEADER: source.grant}) as answer,
+        ):
             if answer.status != 200:
                 raise Unavailable(f"node {source.node_id} does not have the blob {digest}: status {answer.status}")
-            return int(answer.headers[DONE]), int(answer.headers["Content-Length"])
+            return int(answer.headers[DONE_HEADER]), int(answer.headers["Content-Length"])
 
-    async def _chunks(
+    async def _read_chunks(
         self, answer: aiohttp.ClientResponse, source: BlobSourceReply, digest: str, position: int
     ) -> AsyncIterator[bytes]:
         """Raises TimeoutError or Unavailable where the node does not send what it has; it may wait for more itself."""
-        body, behind = Body(answer), False
+        body, behind = BatchedBodyReader(answer), False
         while True:
             try:
-                async with asyncio.timeout(STALL):
+                async with asyncio.timeout(STALL_TIMEOUT):
                     chunk = await anext(body, b"")
             except TimeoutError:
-                done, _ = await self.how_far(source, digest)
+                done, _ = await self.blob_progress(source, digest)
                 if behind and done > position:
                     raise
                 behind = done > position
@@ -73,43 +78,43 @@ class Peers(Pool):
             position, behind = position + len(chunk), False
             yield chunk
 
-    def _request(
+    def _request_blob(
         self, method: str, source: BlobSourceReply, digest: str, headers: dict[str, str]
     ) -> aiohttp.client._RequestContextManager:
-        return self.ask(method, source.address, f"{BLOBS}{digest}", headers=headers)
+        return self.request(method, source.address, f"{BLOBS_PATH}{digest}", headers=headers)
 
-    def ask(self, method: str, address: str, path: str, **options: Any) -> aiohttp.client._RequestContextManager:
+    def request(self, method: str, address: str, path: str, **options: Any) -> aiohttp.client._RequestContextManager:
         """A request to any endpoint of the node with its peer port at `address`, with aiohttp's `options`. Inside `use()`."""
-        context = self._context()
+        context = self._ssl_context()
         if context is None:
             raise Unavailable("this node has no certificate: it is in no cluster with others, or it is locked")
         return self.session.request(method, f"https://{address}{path}", ssl=context, allow_redirects=False, **options)
 
     @asynccontextmanager
-    async def answered(
+    async def checked_request(
         self, method: str, address: str, path: str, **options: Any
     ) -> AsyncIterator[aiohttp.ClientResponse]:
         """The same for who wants nothing but a good answer. Raises what the node says instead, and Unavailable."""
         if not address:
             raise Unavailable("it takes no connections from other nodes")
-        async with self.ask(method, address, path, **options) as answer:
+        async with self.request(method, address, path, **options) as answer:
             if answer.status >= 400:
-                message = _message(await answer.read())
-                if message == UNKNOWN:
+                message = _error_message(await answer.read())
+                if message == NOT_FOUND_MESSAGE:
                     raise Unavailable("it is of an earlier release: upgrade it first")
-                raise error_of(answer.status, message)
+                raise error_from_status(answer.status, message)
             yield answer
 
 
-def _message(body: bytes) -> str:
+def _error_message(body: bytes) -> str:
     try:
         return str(msgspec.json.decode(body)["message"])
     except (ValueError, KeyError, TypeError):
         return "its answer cannot be read"
 
 
-def _session() -> aiohttp.ClientSession:
+def _create_session() -> aiohttp.ClientSession:
     """Some answers may take an hour: that the node has lost its power meanwhile, only the kernel can find out."""
-    timeout = aiohttp.ClientTimeout(total=None, sock_connect=DIAL)
-    connector = aiohttp.TCPConnector(socket_factory=watched)
+    timeout = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT)
+    connector = aiohttp.TCPConnector(socket_factory=keepalive_socket)
     return aiohttp.ClientSession(connector=connector, timeout=timeout, auto_decompress=False, read_bufsize=1 << 20)

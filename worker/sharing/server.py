@@ -22,21 +22,21 @@ from aiohttp import web
 
 from common import grants, http, reach
 from common.errors import Forbidden, InvalidArgument, NotFound, Unauthorized, Unavailable
-from common.identity.tls import Peer, Tls, peer_of
-from common.unauthenticated import close_after_answer, listening
-from worker.images.blobs import Blobs
-from worker.sharing.arrivals import Arrivals
-from worker.sharing.part import CHUNK, to_its_end
-from worker.sharing.peers import ARRIVING, BLOBS, DONE, GRANT, STATE, WHOLE
-from worker.sharing.questions import BlobQuestions, raw
+from common.identity.tls import Peer, Tls, peer_from_request
+from common.unauthenticated import close_after_response, serve_tls
+from worker.images.blobs import BlobStore
+from worker.sharing.arrivals import ActiveDownloads
+from worker.sharing.part import SEND_CHUNK_SIZE, run_in_thread_shielded
+from worker.sharing.peers import BLOBS_PATH, DONE_HEADER, GRANT_HEADER, STATE_COMPLETE, STATE_DOWNLOADING, STATE_HEADER
+from worker.sharing.questions import BlobLocator, raw_digest
 
-READ = 1 << 20  # bytes that are read from the disk at a time
-STREAMS = 256  # that are served at once
+READ_SIZE = 1 << 20  # bytes that are read from the disk at a time
+MAX_CONCURRENT_STREAMS = 256  # that are served at once
 _DIGEST = re.compile(r"sha256:[0-9a-f]{64}")
 _RANGE = re.compile(r"bytes=(\d+)-")
 
 
-class Offer(NamedTuple):
+class BlobAvailability(NamedTuple):
     """What is here of a blob: `done` of `size` bytes."""
 
     size: int
@@ -45,7 +45,7 @@ class Offer(NamedTuple):
     whole: bool
 
 
-Answer = Callable[[web.Request, Peer], Awaitable[web.StreamResponse]]
+PeerHandler = Callable[[web.Request, Peer], Awaitable[web.StreamResponse]]
 
 
 class PeerRoute(NamedTuple):
@@ -53,178 +53,178 @@ class PeerRoute(NamedTuple):
 
     method: str
     path: str
-    answer: Answer
+    answer: PeerHandler
 
 
-class Server:
+class PeerServer:
     """`containers` answers who may reach them."""
 
     def __init__(
         self,
-        blobs: Blobs,
-        arrivals: Arrivals,
-        line: BlobQuestions,
+        blobs: BlobStore,
+        arrivals: ActiveDownloads,
+        line: BlobLocator,
         containers: http.Handler | None = None,
         routes: Sequence[PeerRoute] = (),
     ) -> None:
         self._routes = routes
-        self._containers = containers
+        self._container_handler = containers
         self._blobs = blobs
-        self._arrivals = arrivals
-        self._line = line
+        self._downloads = arrivals
+        self._locator = line
         self._cluster_id = ""
-        self._open: dict[int, tuple[web.Request, str]] = {}  # by the request's identity, and who sent it
-        self._sending = 0  # blobs
-        line.on_removed = self._cut
+        self._open_requests: dict[int, tuple[web.Request, str]] = {}  # by the request's identity, and who sent it
+        self._active_streams = 0  # blobs
+        line.on_removed = self._disconnect_removed
 
     @asynccontextmanager
     async def serve(self, host: str, port: int, tls: Tls, cluster_id: str) -> AsyncIterator[int]:
         """Listen while the context is open; the port, which is another one where `port` is in use. Raises OSError."""
-        app = http.application()
-        app.middlewares.insert(0, close_after_answer)
-        app.router.add_get(BLOBS + "{digest}", self._blob)
-        if self._containers is not None:
-            app.router.add_get(reach.PATH, self._reach, allow_head=False)
+        app = http.create_application()
+        app.middlewares.insert(0, close_after_response)
+        app.router.add_get(BLOBS_PATH + "{digest}", self._serve_blob)
+        if self._container_handler is not None:
+            app.router.add_get(reach.TUNNEL_PATH, self._serve_container, allow_head=False)
         for route in self._routes:
-            app.router.add_route(route.method, route.path, partial(self._answer, route.answer))
+            app.router.add_route(route.method, route.path, partial(self._serve_route, route.answer))
         self._cluster_id = cluster_id
-        runner = http.runner(app, shutdown_timeout=0.5, handler_cancellation=True)
+        runner = http.create_runner(app, shutdown_timeout=0.5, handler_cancellation=True)
         await runner.setup()
         try:
-            at = _socket(host, port)
-            async with listening(runner, at, tls.server):
+            at = _bind_socket(host, port)
+            async with serve_tls(runner, at, tls.server):
                 yield int(at.getsockname()[1])
         finally:
-            await http.end(runner)
+            await http.shutdown_server(runner)
 
-    async def _blob(self, request: web.Request) -> web.StreamResponse:
+    async def _serve_blob(self, request: web.Request) -> web.StreamResponse:
         digest = request.match_info["digest"]
         if not _DIGEST.fullmatch(digest):
             raise InvalidArgument(f"{digest!r} is no sha256 digest")
-        asker, proved = self._admit(request, digest)
-        offer = self._offer(digest)
+        asker, proved = self._authorize_blob(request, digest)
+        offer = self._availability(digest)
         if not (offer.public or proved):
             raise Forbidden(f"blob {digest} is private: this node must first prove to its registry that it may have it")
-        headers = {STATE: WHOLE if offer.whole else ARRIVING, DONE: str(offer.done)}
+        headers = {STATE_HEADER: STATE_COMPLETE if offer.whole else STATE_DOWNLOADING, DONE_HEADER: str(offer.done)}
         if request.method == "HEAD":
             return web.Response(headers={**headers, "Content-Length": str(offer.size)})
-        start = _start(request, offer.size)
+        start = _range_start(request, offer.size)
         headers["Content-Range"] = f"bytes {start}-{offer.size - 1}/{offer.size}"
         response = web.StreamResponse(status=206, headers=headers)
         response.content_length = offer.size - start
-        if self._sending >= STREAMS:
-            raise Unavailable(f"this node serves {STREAMS} blobs already: ask another one")
-        self._sending += 1
+        if self._active_streams >= MAX_CONCURRENT_STREAMS:
+            raise Unavailable(f"this node serves {MAX_CONCURRENT_STREAMS} blobs already: ask another one")
+        self._active_streams += 1
         try:
-            with self._listed(request, asker):
-                await self._send(request, response, digest, start)
+            with self._track_request(request, asker):
+                await self._send_blob(request, response, digest, start)
         finally:
-            self._sending -= 1
+            self._active_streams -= 1
         return response
 
-    async def _reach(self, request: web.Request) -> web.StreamResponse:
-        peer, grant = self._member(request), request.headers.get(GRANT, "")
-        granted = grants.reaches_containers(self._line.grant_key, grant, peer.node_id, now=time.time())
+    async def _serve_container(self, request: web.Request) -> web.StreamResponse:
+        peer, grant = self._authenticate_peer(request), request.headers.get(GRANT_HEADER, "")
+        granted = grants.is_valid_container_grant(self._locator.grant_key, grant, peer.node_id, now=time.time())
         if peer.role != "manager" or not granted:
             raise Forbidden(
                 f"node {peer.node_id} cannot reach containers here: only managers can", ("node", peer.node_id)
             )
-        assert self._containers is not None
-        with self._listed(request, peer.node_id):
-            return await self._containers(request)
+        assert self._container_handler is not None
+        with self._track_request(request, peer.node_id):
+            return await self._container_handler(request)
 
-    async def _answer(self, answer: Answer, request: web.Request) -> web.StreamResponse:
-        peer = self._member(request)
-        with self._listed(request, peer.node_id):
+    async def _serve_route(self, answer: PeerHandler, request: web.Request) -> web.StreamResponse:
+        peer = self._authenticate_peer(request)
+        with self._track_request(request, peer.node_id):
             return await answer(request, peer)
 
-    async def _send(self, request: web.Request, response: web.StreamResponse, digest: str, start: int) -> None:
-        part = self._arrivals.get(digest)
-        self._blobs.used(digest)
-        chunks = part.follow(start) if part is not None else read(self._blobs.path(digest), start)
+    async def _send_blob(self, request: web.Request, response: web.StreamResponse, digest: str, start: int) -> None:
+        part = self._downloads.get(digest)
+        self._blobs.touch(digest)
+        chunks = part.read_from(start) if part is not None else read_file_from(self._blobs.path(digest), start)
         await response.prepare(request)
         try:
             async with aclosing(chunks):
                 async for chunk in chunks:
                     view = memoryview(chunk)
-                    for at in range(0, len(view), CHUNK):
-                        await response.write(view[at : at + CHUNK])
+                    for at in range(0, len(view), SEND_CHUNK_SIZE):
+                        await response.write(view[at : at + SEND_CHUNK_SIZE])
         except ConnectionAbortedError:  # it arrives here no more
             if request.transport is not None:
                 request.transport.abort()
             return
         await response.write_eof()
 
-    def _member(self, request: web.Request) -> Peer:
+    def _authenticate_peer(self, request: web.Request) -> Peer:
         """Who asks. Raises Unauthorized, Forbidden."""
-        peer = peer_of(request)
+        peer = peer_from_request(request)
         if peer is None:
             raise Unauthorized("a node's certificate is needed here: this port is for the nodes of the cluster")
-        if peer.cluster_id != self._cluster_id or peer.node_id in self._line.removed:
+        if peer.cluster_id != self._cluster_id or peer.node_id in self._locator.removed_nodes:
             raise Forbidden(f"node {peer.node_id} is not in this cluster", ("node", peer.node_id))
         return peer
 
-    def _admit(self, request: web.Request, digest: str) -> tuple[str, bool]:
+    def _authorize_blob(self, request: web.Request, digest: str) -> tuple[str, bool]:
         """Who asks, and whether it may have private content. Raises Unauthorized, Forbidden."""
-        peer = self._member(request)
-        grant = request.headers.get(GRANT, "")
-        proved = grants.check(self._line.grant_key, grant, peer.node_id, raw(digest), now=time.time())
+        peer = self._authenticate_peer(request)
+        grant = request.headers.get(GRANT_HEADER, "")
+        proved = grants.verify_grant(self._locator.grant_key, grant, peer.node_id, raw_digest(digest), now=time.time())
         if proved is None:
             raise Forbidden(
                 f"no manager has allowed node {peer.node_id} to have the blob {digest}", ("node", peer.node_id)
             )
         return peer.node_id, proved
 
-    def _offer(self, digest: str) -> Offer:
-        part = self._arrivals.get(digest)
+    def _availability(self, digest: str) -> BlobAvailability:
+        part = self._downloads.get(digest)
         # One that waits for its turn is not offered: who waited for it might hold the turn of what this node waits for.
-        if part is not None and part.sought:
-            return Offer(part.size, part.done, part.public, whole=False)
+        if part is not None and part.started:
+            return BlobAvailability(part.size, part.bytes_done, part.public, whole=False)
         try:
             size = self._blobs.path(digest).stat().st_size
         except FileNotFoundError:
             raise NotFound(f"blob {digest} is not on this node") from None
-        return Offer(size, size, self._blobs.is_public(digest), whole=True)
+        return BlobAvailability(size, size, self._blobs.is_public(digest), whole=True)
 
     @contextmanager
-    def _listed(self, request: web.Request, asker: str) -> Iterator[None]:
-        self._open[id(request)] = request, asker
+    def _track_request(self, request: web.Request, asker: str) -> Iterator[None]:
+        self._open_requests[id(request)] = request, asker
         try:
             yield
         finally:
-            del self._open[id(request)]
+            del self._open_requests[id(request)]
 
-    def _cut(self, removed: frozenset[str]) -> None:
+    def _disconnect_removed(self, removed: frozenset[str]) -> None:
         """Nodes that left the cluster get nothing more of what they have open."""
-        for request, asker in self._open.values():
+        for request, asker in self._open_requests.values():
             if asker in removed and request.transport is not None:
                 request.transport.abort()
 
 
-async def read(path: Path, start: int) -> AsyncGenerator[bytes, None]:
+async def read_file_from(path: Path, start: int) -> AsyncGenerator[bytes, None]:
     """The content of a file from `start` on, also where it loses its name meanwhile."""
     file = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
-        while data := await to_its_end(os.pread, file, READ, start):
+        while data := await run_in_thread_shielded(os.pread, file, READ_SIZE, start):
             start += len(data)
             yield data
     finally:
         os.close(file)
 
 
-def _socket(host: str, port: int) -> socket:
+def _bind_socket(host: str, port: int) -> socket:
     """Where the port is taken, on another one; where `host` is no address of this machine, on all of them. Raises OSError."""
     try:
-        return http.listen(host or ("::" if has_dualstack_ipv6() else "0.0.0.0"), port)
+        return http.listen_tcp(host or ("::" if has_dualstack_ipv6() else "0.0.0.0"), port)
     except OSError as error:
         if error.errno == errno.EADDRINUSE and port:
-            return _socket(host, 0)
+            return _bind_socket(host, 0)
         if host:
-            return _socket("", port)
+            return _bind_socket("", port)
         raise
 
 
-def _start(request: web.Request, size: int) -> int:
+def _range_start(request: web.Request, size: int) -> int:
     """The first byte that is wanted. Raises InvalidArgument."""
     text = request.headers.get("Range", "bytes=0-")
     found = _RANGE.fullmatch(text)

@@ -12,163 +12,167 @@ import structlog
 
 from common.errors import NotFound, ShoalError
 from common.http import Handler
-from common.lasting import lasting
+from common.lasting import supervise
 from common.settings import Settings
 from common.wire import BlobSourceReply
-from common.within import within
-from worker.images.layers import WrongDigest
-from worker.images.parts import Parts
-from worker.images.pins import Hold
-from worker.membership.addresses import joined, split
+from common.within import wait_event
+from worker.images.layers import DigestMismatch
+from worker.images.parts import ImageComponents
+from worker.images.pins import PinSet
+from worker.membership.addresses import join_host_port, split_host_port
 from worker.membership.membership import Membership
-from worker.sharing.arrivals import Arrivals
-from worker.sharing.inventory import Inventory
-from worker.sharing.part import BROKEN, Part, Stream
-from worker.sharing.peers import Peers
-from worker.sharing.questions import BlobQuestions
-from worker.sharing.server import PeerRoute, Server
-from worker.sharing.supply import ClusterSupply, Quarantine, Upstream, Want
+from worker.sharing.arrivals import ActiveDownloads
+from worker.sharing.inventory import BlobInventory
+from worker.sharing.part import CONNECTION_ERRORS, BlobStream, PartialBlob
+from worker.sharing.peers import PeerClient
+from worker.sharing.questions import BlobLocator
+from worker.sharing.server import PeerRoute, PeerServer
+from worker.sharing.supply import BlobRequest, ClusterBlobSource, PeerQuarantine, Upstream
 
-TRIM = 60.0  # seconds between looks at what is cached
-SETTLE = 2.0  # seconds that a session waits for the peer port
-RETRY = 5.0  # seconds until the port is tried again that could not be listened on
+CACHE_TRIM_INTERVAL = 60.0  # seconds between looks at what is cached
+ADDRESS_WAIT_TIMEOUT = 2.0  # seconds that a session waits for the peer port
+LISTEN_RETRY_DELAY = 5.0  # seconds until the port is tried again that could not be listened on
 
 log = structlog.get_logger()
 
 
-class Sharing:
+class BlobSharing:
     """`run()` serves other nodes for as long as this one is in a cluster. `address` is where, empty where nowhere."""
 
-    def __init__(self, settings: Settings, parts: Parts, membership: Membership | None = None) -> None:
+    def __init__(self, settings: Settings, parts: ImageComponents, membership: Membership | None = None) -> None:
         self._settings = settings
-        self._parts = parts
+        self._components = parts
         self._membership = membership
-        self._quarantine = Quarantine()
-        self.arrivals = Arrivals(parts.layout)
-        self.line = BlobQuestions(Inventory(parts.layout, self.arrivals))
-        self.peers = Peers(self._context)
+        self._quarantine = PeerQuarantine()
+        self.downloads = ActiveDownloads(parts.layout)
+        self.locator = BlobLocator(BlobInventory(parts.layout, self.downloads))
+        self.peers = PeerClient(self._ssl_context)
         self.address = ""
-        self._settled = asyncio.Event()  # whether and where it serves in its present life is known
+        self._address_known = asyncio.Event()  # whether and where it serves in its present life is known
 
     @property
     def connected(self) -> bool:
         """Whether this node is in a cluster with others, and a manager can be asked which of them has a blob."""
-        return bool(self.address) and self.line.connected
+        return bool(self.address) and self.locator.connected
 
-    def supply(self, want: Want, upstream: Upstream | None = None) -> ClusterSupply:
+    def blob_source(self, want: BlobRequest, upstream: Upstream | None = None) -> ClusterBlobSource:
         """Where a blob comes from. Use it inside `peers.use()`."""
-        return ClusterSupply(want, self.line, self.peers, self._quarantine, upstream)
+        return ClusterBlobSource(want, self.locator, self.peers, self._quarantine, upstream)
 
-    async def bring(self, hold: Hold, want: Want, size: int | None = None, upstream: Upstream | None = None) -> Path:
+    async def ensure_blob(
+        self, hold: PinSet, want: BlobRequest, size: int | None = None, upstream: Upstream | None = None
+    ) -> Path:
         """The blob in this node's store, verified, pinned by `hold`; fetched where it is not there. Without its `size` only
         nodes that have all of it are asked. Raises NotFound where neither a node nor an `upstream` has it."""
         hold.add(want.digest)
-        path = self._parts.blobs.path(want.digest)
-        async with self.arrivals.locks[want.digest], self.peers.use():
-            if want.digest not in self._parts.blobs:
-                size = await self._size(want) if size is None else size
-                await self._fetch(hold, want, size, self.supply(want, upstream))
+        path = self._components.blobs.path(want.digest)
+        async with self.downloads.locks[want.digest], self.peers.use():
+            if want.digest not in self._components.blobs:
+                size = await self._query_size(want) if size is None else size
+                await self._fetch(hold, want, size, self.blob_source(want, upstream))
         if want.public:
-            self._parts.blobs.publish([want.digest])
+            self._components.blobs.mark_public([want.digest])
         if want.cached:
-            self._parts.blobs.cache(want.digest)
-        self._parts.blobs.used(want.digest)
-        self.line.nudge()
+            self._components.blobs.mark_cached(want.digest)
+        self._components.blobs.touch(want.digest)
+        self.locator.schedule_report()
         return path
 
     @asynccontextmanager
-    async def open(self, source: BlobSourceReply, digest: str, offset: int) -> AsyncIterator[Stream]:
+    async def open(self, source: BlobSourceReply, digest: str, offset: int) -> AsyncIterator[BlobStream]:
         """A blob from `offset` on, from a node that is known to hold it."""
-        async with self.peers.use(), self.peers.open(source, digest, offset) as (stream, _):
+        async with self.peers.use(), self.peers.open_blob(source, digest, offset) as (stream, _):
             yield stream
 
-    def arriving(self, digest: str) -> Part | None:
+    def active_download(self, digest: str) -> PartialBlob | None:
         """The blob as it comes in now, if it does: to be followed."""
-        return self.arrivals.get(digest)
+        return self.downloads.get(digest)
 
-    async def settled(self, digest: str) -> None:
+    async def wait_for_download(self, digest: str) -> None:
         """Return once nobody on this node fetches the blob."""
-        async with self.arrivals.locks[digest]:
+        async with self.downloads.locks[digest]:
             return
 
-    def tell(self) -> None:
+    def announce_blobs(self) -> None:
         """What this node has is more than it was: the managers hear of it at once."""
-        self.line.nudge()
+        self.locator.schedule_report()
 
-    async def _fetch(self, hold: Hold, want: Want, size: int, supply: ClusterSupply) -> None:
-        with self.arrivals.receive(want.digest, size, public=want.public) as part:
+    async def _fetch(self, hold: PinSet, want: BlobRequest, size: int, supply: ClusterBlobSource) -> None:
+        with self.downloads.register(want.digest, size, public=want.public) as part:
             while True:
                 try:
                     await part.fetch(supply)
-                    if await part.is_right():
-                        await self._parts.blobs.adopt(hold, part.path, want.digest)
+                    if await part.matches_digest():
+                        await self._components.blobs.adopt(hold, part.path, want.digest)
                         return
-                    if not (supply.blame() or part.resumed):
+                    if not (supply.record_mismatch() or part.resumed):
                         part.path.unlink(missing_ok=True)
-                        raise WrongDigest(f"blob verification failed for digest {want.digest}: the content is another")
+                        raise DigestMismatch(
+                            f"blob verification failed for digest {want.digest}: the content is another"
+                        )
                     part.restart()
                 except BaseException:
-                    self.line.give_up(want.digest)
+                    self.locator.report_abandoned(want.digest)
                     raise
 
-    async def _size(self, want: Want) -> int:
+    async def _query_size(self, want: BlobRequest) -> int:
         for _ in range(3):
-            source = await self.line.ask(want.digest, proved=want.proved, upstream=False, joins=False)
+            source = await self.locator.find_source(want.digest, proved=want.proved, upstream=False, joins=False)
             if not source.node_id:
                 break
-            with suppress(ShoalError, *BROKEN):
-                return (await self.peers.how_far(source, want.digest))[1]
+            with suppress(ShoalError, *CONNECTION_ERRORS):
+                return (await self.peers.blob_progress(source, want.digest))[1]
         raise NotFound(f"no other node can give the blob {want.digest}")
 
-    def _context(self) -> ssl.SSLContext | None:
+    def _ssl_context(self) -> ssl.SSLContext | None:
         tls = self._membership.tls if self._membership is not None else None
         return tls.nodes if tls is not None else None
 
     # -- serving
 
-    async def announced(self) -> None:
+    async def wait_for_address(self) -> None:
         """Return once `address` is known, or soon: managers are to hear of it with all else about the node."""
-        await within(SETTLE, self._settled)
+        await wait_event(ADDRESS_WAIT_TIMEOUT, self._address_known)
 
     async def run(self, containers: Handler, routes: Sequence[PeerRoute] = ()) -> None:
         """Serve other nodes, and keep what is cached within its limit, for ever. `containers` answers managers' nodes that reach for
         tasks' containers."""
         async with asyncio.TaskGroup() as group:
-            group.create_task(lasting("cached blobs", self._trim), name="cached blobs")
-            group.create_task(self._serve_always(containers, routes), name="peer port")
+            group.create_task(supervise("cached blobs", self._trim_cache_periodically), name="cached blobs")
+            group.create_task(self._serve_forever(containers, routes), name="peer port")
 
-    async def _trim(self) -> None:
+    async def _trim_cache_periodically(self) -> None:
         while True:
-            await asyncio.sleep(TRIM)
-            await self._parts.garbage.trim()
+            await asyncio.sleep(CACHE_TRIM_INTERVAL)
+            await self._components.garbage.trim()
 
-    async def _serve_always(self, containers: Handler, routes: Sequence[PeerRoute]) -> None:
+    async def _serve_forever(self, containers: Handler, routes: Sequence[PeerRoute]) -> None:
         """At the node's address, whatever it becomes."""
         member = self._membership
         assert member is not None
-        server = Server(self._parts.blobs, self.arrivals, self.line, containers, routes)
+        server = PeerServer(self._components.blobs, self.downloads, self.locator, containers, routes)
         while True:
-            moved = asyncio.ensure_future(member.moved())
+            moved = asyncio.ensure_future(member.wait_for_identity_switch())
             try:
                 await self._serve(server, member, moved)
             except OSError as error:
                 log.error("other nodes cannot fetch images from this one", error=str(error))
-                self._settled.set()
-                await asyncio.sleep(RETRY)
+                self._address_known.set()
+                await asyncio.sleep(LISTEN_RETRY_DELAY)
             finally:
                 self.address = ""
-                self._settled.clear()
+                self._address_known.clear()
                 moved.cancel()
 
-    async def _serve(self, server: Server, member: Membership, moved: asyncio.Future[object]) -> None:
+    async def _serve(self, server: PeerServer, member: Membership, moved: asyncio.Future[object]) -> None:
         tls, identity = member.tls, member.identity
-        if tls is None or member.alone:
-            self._settled.set()
+        if tls is None or member.is_standalone:
+            self._address_known.set()
             await moved
             return
-        host, _ = split(identity.advertise)
+        host, _ = split_host_port(identity.advertise)
         async with server.serve(host, self._settings.peers_port, tls, identity.cluster_id) as port:
-            self.address = joined(host, port)
-            self._settled.set()
+            self.address = join_host_port(host, port)
+            self._address_known.set()
             log.info("serving blobs to other nodes", address=self.address)
             await moved

@@ -15,14 +15,16 @@ import structlog
 
 from common.errors import NotFound, ShoalError, Unavailable
 from common.wire import BlobSourceReply
-from worker.node.refusal import Refusal
-from worker.sharing.part import Stream
-from worker.sharing.peers import Peers
-from worker.sharing.questions import BlobQuestions
+from worker.node.refusal import RegistryError
+from worker.sharing.part import BlobStream
+from worker.sharing.peers import PeerClient
+from worker.sharing.questions import BlobLocator
 
-WRONG = 2  # times that a blob may turn out to be wrong; then it comes from the upstream alone
-TRIES = 8  # nodes that may fail one blob; then it comes from the upstream alone
-QUARANTINE = 3600.0  # seconds for which nothing is fetched from a node that gave wrong bytes for a blob that it has
+MAX_DIGEST_MISMATCHES = 2  # times that a blob may turn out to be wrong; then it comes from the upstream alone
+MAX_FAILED_PEERS = 8  # nodes that may fail one blob; then it comes from the upstream alone
+QUARANTINE_DURATION = (
+    3600.0  # seconds for which nothing is fetched from a node that gave wrong bytes for a blob that it has
+)
 
 log = structlog.get_logger()
 
@@ -30,14 +32,14 @@ log = structlog.get_logger()
 class Upstream(Protocol):
     """A blob's registry."""
 
-    def open(self, digest: str, offset: int) -> AbstractAsyncContextManager[Stream]: ...
+    def open(self, digest: str, offset: int) -> AbstractAsyncContextManager[BlobStream]: ...
 
-    async def failed(self, error: Exception, *, progressed: bool) -> None:
+    async def handle_failure(self, error: Exception, *, progressed: bool) -> None:
         """Return after a pause where trying again may help, else raise."""
 
 
 @dataclass(frozen=True)
-class Want:
+class BlobRequest:
     """A blob that is wanted. `proved`: the upstream itself has shown that it may be had; `public`: by anybody, so that it may be
     given to anybody. With `joins` others may get it from here while it arrives. `cached`: it stays while there is room for it, although
     no image names it."""
@@ -49,109 +51,119 @@ class Want:
     cached: bool = False
 
 
-class Quarantine:
+class PeerQuarantine:
     """Nodes that gave wrong bytes."""
 
     def __init__(self) -> None:
-        self._until: dict[str, float] = {}
+        self._expiry_times: dict[str, float] = {}
 
     def add(self, node: str) -> None:
-        self._until[node] = time.monotonic() + QUARANTINE
+        self._expiry_times[node] = time.monotonic() + QUARANTINE_DURATION
 
     def nodes(self) -> list[str]:
         now = time.monotonic()
-        self._until = {node: until for node, until in self._until.items() if until > now}
-        return list(self._until)
+        self._expiry_times = {node: until for node, until in self._expiry_times.items() if until > now}
+        return list(self._expiry_times)
 
 
-class ClusterSupply:
+class ClusterBlobSource:
     """A Supply (part.py) of one blob. Use it inside `peers.use()`."""
 
     def __init__(
-        self, want: Want, line: BlobQuestions, peers: Peers, quarantine: Quarantine, upstream: Upstream | None = None
+        self,
+        want: BlobRequest,
+        line: BlobLocator,
+        peers: PeerClient,
+        quarantine: PeerQuarantine,
+        upstream: Upstream | None = None,
     ) -> None:
-        self._want = want
-        self._line = line
+        self._request = want
+        self._locator = line
         self._peers = peers
         self._quarantine = quarantine
         self._upstream = upstream
-        self._may_ask_upstream = upstream is not None
+        self._can_use_upstream = upstream is not None
         self._source: BlobSourceReply | None = None
-        self._avoid: list[str] = []
-        self._given: dict[str, bool] = {}  # nodes that gave bytes → whether they said to have all
+        self._excluded_nodes: list[str] = []
+        self._contributors: dict[str, bool] = {}  # nodes that gave bytes → whether they said to have all
         self._failure: Exception | None = None
-        self._wrong = 0
+        self._mismatch_count = 0
 
     @asynccontextmanager
-    async def open(self, offset: int) -> AsyncIterator[Stream]:
+    async def open(self, offset: int) -> AsyncIterator[BlobStream]:
         if self._source is None:
-            self._source = await self._choose()
+            self._source = await self._choose_source()
         if self._source.node_id:
-            async with self._peers.open(self._source, self._want.digest, offset) as (stream, whole):
-                self._given[self._source.node_id] = whole
+            async with self._peers.open_blob(self._source, self._request.digest, offset) as (stream, whole):
+                self._contributors[self._source.node_id] = whole
                 yield stream
         else:
             assert self._upstream is not None
-            async with self._upstream.open(self._want.digest, offset) as stream:
+            async with self._upstream.open(self._request.digest, offset) as stream:
                 yield stream._replace(upstream=True)
 
-    async def failed(self, error: Exception, *, progressed: bool) -> bool:
+    async def handle_failure(self, error: Exception, *, progressed: bool) -> bool:
         source, self._source = self._source, None
         if source is None:
             raise error
         if source.node_id:
-            log.info("another node failed a blob", digest=self._want.digest, peer=source.node_id, error=_words(error))
-            self._avoid.append(source.node_id)
+            log.info(
+                "another node failed a blob",
+                digest=self._request.digest,
+                peer=source.node_id,
+                error=_describe_error(error),
+            )
+            self._excluded_nodes.append(source.node_id)
             return False
         assert self._upstream is not None
         try:
-            await self._upstream.failed(error, progressed=progressed)
-        except (Refusal, ShoalError) as final:
-            self._failure, self._may_ask_upstream = final, False
+            await self._upstream.handle_failure(error, progressed=progressed)
+        except (RegistryError, ShoalError) as final:
+            self._failure, self._can_use_upstream = final, False
             return True
         self._source = source
         return False
 
-    def blame(self) -> bool:
+    def record_mismatch(self) -> bool:
         """The bytes were wrong. True where it makes sense to fetch them once more: not all came from the upstream.
 
         A node that said to have all of it is to blame; one that only passed on what it got may have been deceived itself.
         """
-        guilty = [node for node, whole in self._given.items() if whole]
+        guilty = [node for node, whole in self._contributors.items() if whole]
         for node in guilty:
-            log.warning("a node gave wrong bytes for a blob", digest=self._want.digest, peer=node)
+            log.warning("a node gave wrong bytes for a blob", digest=self._request.digest, peer=node)
             self._quarantine.add(node)
-        self._wrong += 1
-        suspects = bool(self._given)
-        self._avoid += self._given
-        self._given.clear()
+        self._mismatch_count += 1
+        suspects = bool(self._contributors)
+        self._excluded_nodes += self._contributors
+        self._contributors.clear()
         self._source = None
         return suspects
 
-    async def _choose(self) -> BlobSourceReply:
-        source = await self._ask()
-        if source.node_id or (source.upstream and self._may_ask_upstream):
+    async def _choose_source(self) -> BlobSourceReply:
+        source = await self._query_managers()
+        if source.node_id or (source.upstream and self._can_use_upstream):
             return source
         if self._failure is not None:
             raise self._failure
-        raise NotFound(f"no other node can give the blob {self._want.digest}")
+        raise NotFound(f"no other node can give the blob {self._request.digest}")
 
-    async def _ask(self) -> BlobSourceReply:
-        want = self._want
-        if len(self._avoid) < TRIES and self._wrong < WRONG:
+    async def _query_managers(self) -> BlobSourceReply:
+        want = self._request
+        if len(self._excluded_nodes) < MAX_FAILED_PEERS and self._mismatch_count < MAX_DIGEST_MISMATCHES:
             try:
-                return await self._line.ask(
+                return await self._locator.find_source(
                     want.digest,
                     proved=want.proved,
                     public=want.public,
-                    avoid={*self._avoid, *self._quarantine.nodes()},
-                    upstream=self._may_ask_upstream,
+                    avoid={*self._excluded_nodes, *self._quarantine.nodes()},
+                    upstream=self._can_use_upstream,
                     joins=want.joins,
                 )
             except Unavailable:
                 pass
-        return BlobSourceReply(id="", upstream=self._may_ask_upstream)
+        return BlobSourceReply(id="", upstream=self._can_use_upstream)
 
 
-def _words(error: Exception) -> str:
+def _describe_error(error: Exception) -> str:
     return str(error) or type(error).__name__

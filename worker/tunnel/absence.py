@@ -9,35 +9,35 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from common import http
-from common.checkup import ABSENCE, UNKNOWN, WARNING, Absence, Finding
+from common.checkup import STOP_IMPACT_PATH, UNKNOWN, WARNING, Finding, StopImpact
 from common.errors import ShoalError
-from common.reach import WHERE, NodePlace
-from worker.engine.counted import Sample
-from worker.membership.manager import Manager
+from common.reach import LOCATE_PATH, NodeLocation
+from worker.engine.counted import UsageSample
+from worker.membership.manager import ManagerApi
 from worker.tunnel import usage
-from worker.tunnel.pool import Pool
+from worker.tunnel.pool import TunnelPool
 
-PATH = "/shoal/v1/cluster/nodes/{id}/absence"
-LIMIT = 15.0  # seconds
+OK_TO_STOP_PATH = "/shoal/v1/cluster/nodes/{id}/absence"
+NODE_TIMEOUT = 15.0  # seconds
 
 
-def routes(manager: Manager, pool: Pool) -> list[web.RouteDef]:
-    async def absence(request: web.Request) -> web.Response:
-        manager.require()
+def routes(manager: ManagerApi, pool: TunnelPool) -> list[web.RouteDef]:
+    async def get_stop_impact(request: web.Request) -> web.Response:
+        manager.require_local_manager()
         name = quote(request.match_info["id"], safe="")
-        told = msgspec.json.decode(await manager.ask("GET", f"{ABSENCE}/{name}"), type=Absence)
-        places = msgspec.json.decode(await manager.ask("GET", WHERE), type=list[NodePlace])
+        told = msgspec.json.decode(await manager.call("GET", f"{STOP_IMPACT_PATH}/{name}"), type=StopImpact)
+        places = msgspec.json.decode(await manager.call("GET", LOCATE_PATH), type=list[NodeLocation])
         there = [place for place in places if place.node_id == told.node_id and told.state != "down"]
-        for _, answer in await pool.get_all(there, usage.PATH, LIMIT):
-            told = with_containers(told, answer)
-        return http.answer(told)
+        for _, answer in await pool.get_all(there, usage.NODE_USAGE_PATH, NODE_TIMEOUT):
+            told = add_container_findings(told, answer)
+        return http.json_response(told)
 
-    return [web.get(PATH, absence)]
+    return [web.get(OK_TO_STOP_PATH, get_stop_impact)]
 
 
-def with_containers(told: Absence, answer: object) -> Absence:
+def add_container_findings(told: StopImpact, answer: object) -> StopImpact:
     """`answer`: the node's Sample, or the ShoalError that says why there is none."""
-    known = None if isinstance(answer, ShoalError) else msgspec.convert(answer, Sample).others
+    known = None if isinstance(answer, ShoalError) else msgspec.convert(answer, UsageSample).others
     if known is None:
         why = answer.message if isinstance(answer, ShoalError) else "it runs an older Shoal"
         text = f"nobody knows which containers outside of services run there: {why}"

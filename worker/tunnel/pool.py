@@ -10,21 +10,25 @@ from typing import Any, NamedTuple
 import aiohttp
 import msgspec
 
-from common.errors import NotFound, ShoalError, Unavailable, error_of
-from common.reach import PATH, NodePlace
-from common.reasons import reason
-from common.watched import reset_at_close, watched
+from common.errors import NotFound, ShoalError, Unavailable, error_from_status
+from common.reach import TUNNEL_PATH, NodeLocation
+from common.reasons import describe_request_error
+from common.watched import keepalive_socket, reset_on_close
 from worker.membership.membership import Membership
-from worker.sharing.peers import DIAL, GRANT
-from worker.tunnel.stream import PIECE, Remote, Stream, until_gone
+from worker.sharing.peers import CONNECT_TIMEOUT, GRANT_HEADER
+from worker.tunnel.stream import CHUNK_SIZE, TunnelStream, WebSocketStream, abort_on_disconnect
 
-END = 0.2  # seconds that an answer may take to end after who asked has gone, as clients do that have read all of it
-IDLE = 15.0  # seconds that a connection stays open for the next request: to open one takes longer than most requests
-AT_ONCE = 32  # nodes that are asked for one answer
-Connect = Callable[[], AbstractAsyncContextManager[Stream]]
+DRAIN_TIMEOUT = (
+    0.2  # seconds that an answer may take to end after who asked has gone, as clients do that have read all of it
+)
+IDLE_TIMEOUT = (
+    15.0  # seconds that a connection stays open for the next request: to open one takes longer than most requests
+)
+MAX_CONCURRENT_NODES = 32  # nodes that are asked for one answer
+LocalConnector = Callable[[], AbstractAsyncContextManager[TunnelStream]]
 
 
-class NotServed(NotFound):
+class TunnelNotServed(NotFound):
     """The node is of an earlier release, or serves no other nodes."""
 
 
@@ -39,41 +43,41 @@ class _Connection(NamedTuple):
         return not self.carrier.closed and connection is not None and connection.fileno() >= 0
 
     async def close(self) -> None:
-        reset_at_close(self.carrier.get_extra_info("socket"))
+        reset_on_close(self.carrier.get_extra_info("socket"))
         await self.session.close()
 
 
-class Pool:
+class TunnelPool:
     """`own` connects to this node's own end."""
 
-    def __init__(self, membership: Membership, own: Connect) -> None:
+    def __init__(self, membership: Membership, own: LocalConnector) -> None:
         self._membership = membership
-        self._own = own
+        self._connect_local = own
         self._idle: dict[_Connection, asyncio.TimerHandle] = {}  # with what closes it
         self._closing: set[asyncio.Task[None]] = set()
 
     @asynccontextmanager
-    async def connect(self, place: NodePlace) -> AsyncIterator[Stream]:
+    async def connect(self, place: NodeLocation) -> AsyncIterator[TunnelStream]:
         """For one request, whose answer is read to its end. Raises NotServed, Unavailable."""
         if place.node_id == self._membership.node_id:
-            async with self._own() as own:
+            async with self._connect_local() as own:
                 yield own
             return
-        connection = self._waiting(place) or await self._open(place)
-        stream = Remote(connection.carrier)
+        connection = self._take_idle(place) or await self._open(place)
+        stream = WebSocketStream(connection.carrier)
         try:
-            async with until_gone(connection.carrier.get_extra_info("socket")):
+            async with abort_on_disconnect(connection.carrier.get_extra_info("socket")):
                 yield stream
                 await stream.finish()
         except BaseException as error:
-            if isinstance(error, ConnectionError) and await _ends(stream):
-                self._keep(connection)
+            if isinstance(error, ConnectionError) and await _try_drain(stream):
+                self._return_to_pool(connection)
             else:
                 await connection.close()
             raise
-        self._keep(connection)
+        self._return_to_pool(connection)
 
-    async def get(self, place: NodePlace, target: str) -> Any:
+    async def get(self, place: NodeLocation, target: str) -> Any:
         """The JSON that the node has there. Raises what it answers, NotServed, Unavailable."""
         data = bytearray()
         async with self.connect(place) as stream:
@@ -86,26 +90,28 @@ class Pool:
         except (IndexError, ValueError):
             raise Unavailable("its answer was cut short") from None
         if status != 200:
-            raise error_of(status, document["message"])
+            raise error_from_status(status, document["message"])
         return document
 
-    async def get_all(self, places: Sequence[NodePlace], target: str, limit: float) -> list[tuple[NodePlace, Any]]:
+    async def get_all(
+        self, places: Sequence[NodeLocation], target: str, limit: float
+    ) -> list[tuple[NodeLocation, Any]]:
         """What each node has there, or the ShoalError that says why not; `limit` in seconds for one of them."""
-        free = asyncio.Semaphore(AT_ONCE)
+        free = asyncio.Semaphore(MAX_CONCURRENT_NODES)
 
-        async def ask(place: NodePlace) -> tuple[NodePlace, Any]:
+        async def query_node(place: NodeLocation) -> tuple[NodeLocation, Any]:
             try:
                 async with free, asyncio.timeout(limit):
                     return place, await self.get(place, target)
             except ShoalError as error:
                 return place, error
             except OSError as error:
-                return place, Unavailable(reason(error))
+                return place, Unavailable(describe_request_error(error))
 
-        return await asyncio.gather(*map(ask, places))
+        return await asyncio.gather(*map(query_node, places))
 
-    def _keep(self, connection: _Connection) -> None:
-        self._idle[connection] = asyncio.get_running_loop().call_later(IDLE, self._expire, connection)
+    def _return_to_pool(self, connection: _Connection) -> None:
+        self._idle[connection] = asyncio.get_running_loop().call_later(IDLE_TIMEOUT, self._expire, connection)
 
     async def close(self) -> None:
         for connection, timer in self._idle.items():
@@ -114,7 +120,7 @@ class Pool:
         self._idle.clear()
         await asyncio.gather(*self._closing)
 
-    def _waiting(self, place: NodePlace) -> _Connection | None:
+    def _take_idle(self, place: NodeLocation) -> _Connection | None:
         found = next((one for one in self._idle if one.node_id == place.node_id and one.is_open), None)
         if found is not None:
             self._idle.pop(found).cancel()
@@ -126,34 +132,38 @@ class Pool:
         self._closing.add(task)
         task.add_done_callback(self._closing.discard)
 
-    async def _open(self, place: NodePlace) -> _Connection:
+    async def _open(self, place: NodeLocation) -> _Connection:
         tls = self._membership.tls
         if tls is None or not (place.address and place.grant):
-            raise NotServed(f"node {place.host} is down, or serves no other nodes", ("node", place.node_id))
+            raise TunnelNotServed(f"node {place.host} is down, or serves no other nodes", ("node", place.node_id))
         session = aiohttp.ClientSession(
-            connector=aiohttp.TCPConnector(socket_factory=watched, ssl=tls.nodes),
-            timeout=aiohttp.ClientTimeout(total=None, sock_connect=DIAL),
+            connector=aiohttp.TCPConnector(socket_factory=keepalive_socket, ssl=tls.nodes),
+            timeout=aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT),
         )
         try:
-            async with asyncio.timeout(2 * DIAL):
-                headers, url = {GRANT: place.grant}, f"https://{place.address}{PATH}"
-                carrier = await session.ws_connect(url, headers=headers, max_msg_size=2 * PIECE)
+            async with asyncio.timeout(2 * CONNECT_TIMEOUT):
+                headers, url = {GRANT_HEADER: place.grant}, f"https://{place.address}{TUNNEL_PATH}"
+                carrier = await session.ws_connect(url, headers=headers, max_msg_size=2 * CHUNK_SIZE)
                 return _Connection(place.node_id, session, carrier)
         except BaseException as error:
             await session.close()
             if isinstance(error, aiohttp.WSServerHandshakeError):
                 if error.status == 404:
-                    raise NotServed(f"node {place.host} is of an earlier release", ("node", place.node_id)) from None
+                    raise TunnelNotServed(
+                        f"node {place.host} is of an earlier release", ("node", place.node_id)
+                    ) from None
                 raise Unavailable(f"node {place.host} refuses this one (status {error.status})") from None
             if isinstance(error, aiohttp.ClientError | OSError):
-                raise Unavailable(f"node {place.host} cannot be reached at {place.address} ({reason(error)})") from None
+                raise Unavailable(
+                    f"node {place.host} cannot be reached at {place.address} ({describe_request_error(error)})"
+                ) from None
             raise
 
 
-async def _ends(stream: Remote) -> bool:
+async def _try_drain(stream: WebSocketStream) -> bool:
     """Whether another request can follow soon."""
     with suppress(ConnectionError, TimeoutError):
-        async with asyncio.timeout(END):
+        async with asyncio.timeout(DRAIN_TIMEOUT):
             await stream.finish()
             return True
     return False

@@ -8,14 +8,16 @@ from contextlib import aclosing
 import msgspec
 
 from common import caller
-from common.errors import Unavailable, error_of
-from common.reach import NodePlace
-from worker.sharing.peers import UNKNOWN
-from worker.tunnel.pool import NotServed, Pool
-from worker.tunnel.stream import Stream
+from common.errors import Unavailable, error_from_status
+from common.reach import NodeLocation
+from worker.sharing.peers import NOT_FOUND_MESSAGE
+from worker.tunnel.pool import TunnelNotServed, TunnelPool
+from worker.tunnel.stream import TunnelStream
 
 
-async def posted(pool: Pool, place: NodePlace, path: str, body: msgspec.Struct) -> AsyncGenerator[bytes, None]:
+async def post_to_node(
+    pool: TunnelPool, place: NodeLocation, path: str, body: msgspec.Struct
+) -> AsyncGenerator[bytes, None]:
     """Raises what the node answers, NotServed and Unavailable."""
     data = msgspec.json.encode(body)
     lines = [
@@ -23,22 +25,22 @@ async def posted(pool: Pool, place: NodePlace, path: str, body: msgspec.Struct) 
         "Host: node",
         "Content-Type: application/json",
         f"Content-Length: {len(data)}",
-        *(f"{name}: {text}" for name, text in caller.headers().items()),
+        *(f"{name}: {text}" for name, text in caller.caller_headers().items()),
     ]
     try:
         async with pool.connect(place) as stream:
             await stream.send("\r\n".join([*lines, "", ""]).encode() + data)
-            status, rest = await _begun(stream)
-            async with aclosing(_lines(stream, rest)) as answer:
+            status, rest = await _read_response_head(stream)
+            async with aclosing(_read_lines(stream, rest)) as answer:
                 if status != 200:
-                    raise _refusal(status, b"\n".join([line async for line in answer]), place)
+                    raise _error_from_response(status, b"\n".join([line async for line in answer]), place)
                 async for line in answer:
                     yield line
     except ConnectionError as error:
         raise Unavailable(f"the connection to node {place.host} has ended ({error}): try again") from None
 
 
-async def _begun(stream: Stream) -> tuple[int, bytes]:
+async def _read_response_head(stream: TunnelStream) -> tuple[int, bytes]:
     """The answer's status, and what came behind its head."""
     data = b""
     while b"\r\n\r\n" not in data:
@@ -49,7 +51,7 @@ async def _begun(stream: Stream) -> tuple[int, bytes]:
     return int(head.split()[1]), rest
 
 
-async def _lines(stream: Stream, rest: bytes) -> AsyncGenerator[bytes, None]:
+async def _read_lines(stream: TunnelStream, rest: bytes) -> AsyncGenerator[bytes, None]:
     while piece := await stream.read():
         *whole, rest = (rest + piece).split(b"\n")
         for line in whole:
@@ -58,11 +60,11 @@ async def _lines(stream: Stream, rest: bytes) -> AsyncGenerator[bytes, None]:
         yield rest
 
 
-def _refusal(status: int, body: bytes, place: NodePlace) -> Exception:
+def _error_from_response(status: int, body: bytes, place: NodeLocation) -> Exception:
     try:
         message = str(msgspec.json.decode(body)["message"])
     except (ValueError, KeyError, TypeError):
         message = f"status {status}"
-    if status == 404 and message == UNKNOWN:
-        return NotServed(f"node {place.host} is of an earlier release: upgrade it first", ("node", place.node_id))
-    return error_of(status, f"node {place.host}: {message}")
+    if status == 404 and message == NOT_FOUND_MESSAGE:
+        return TunnelNotServed(f"node {place.host} is of an earlier release: upgrade it first", ("node", place.node_id))
+    return error_from_status(status, f"node {place.host}: {message}")

@@ -20,21 +20,21 @@ from aiohttp import web
 from common import caller
 from common.caller import VIEW
 from common.errors import NotFound, Unavailable
-from common.http import Handler, answer, has_begun
-from common.reach import WHERE, ContainerPlace, NodePlace
-from common.rights import DUPLEX, TUNNEL, is_marked
-from worker.api.confined import check_entering
-from worker.api.http import Hijacked, route_of, take_over
+from common.http import Handler, has_response_started, json_response
+from common.reach import LOCATE_PATH, ContainerLocation, NodeLocation
+from common.rights import DUPLEX, TUNNEL, has_route_flag
+from worker.api.confined import check_container_entry
+from worker.api.http import HijackedConnection, route_name, take_over_connection
 from worker.membership.membership import Membership
-from worker.tunnel.listing import find
-from worker.tunnel.pool import NotServed, Pool
-from worker.tunnel.stream import PIECE, Stream, join, until_gone
+from worker.tunnel.listing import find_standalone_container
+from worker.tunnel.pool import TunnelNotServed, TunnelPool
+from worker.tunnel.stream import CHUNK_SIZE, TunnelStream, abort_on_disconnect, relay_streams
 
-Ask = Callable[..., Awaitable[Any]]  # the manager's JSON at a path, or a default where there is none here
-EXECS = 10_000  # that are remembered, the newest ones
-EXEC_KNOWN, CONTAINER_KNOWN = 60.0, 1.0  # seconds for which a manager is not asked again where one is
-_MADE = re.compile(rb'"Id":\s*"([0-9a-f]+)"')
-_OWN = {
+ManagerQuery = Callable[..., Awaitable[Any]]  # the manager's JSON at a path, or a default where there is none here
+MAX_CACHED_EXECS = 10_000  # that are remembered, the newest ones
+EXEC_CACHE_TTL, CONTAINER_CACHE_TTL = 60.0, 1.0  # seconds for which a manager is not asked again where one is
+_EXEC_ID_PATTERN = re.compile(rb'"Id":\s*"([0-9a-f]+)"')
+_STRIPPED_HEADERS = {
     "connection",
     "content-length",
     "transfer-encoding",
@@ -42,103 +42,105 @@ _OWN = {
     "expect",
     "authorization",
     "cookie",
-    caller.HEADER.lower(),
+    caller.CALLER_HEADER.lower(),
 }  # headers of the client's connection, or between him and this node alone
-_INSPECT, _EXEC = "GET /containers/{id}/json", "POST /containers/{id}/exec"
-_UNKNOWN = b'"page not found"'  # what a node says of an endpoint that it does not have
+_INSPECT_ENDPOINT, _EXEC_ENDPOINT = "GET /containers/{id}/json", "POST /containers/{id}/exec"
+_UNKNOWN_ENDPOINT_BODY = b'"page not found"'  # what a node says of an endpoint that it does not have
 
 
-class _Seen(NamedTuple):
+class _CachedLocation(NamedTuple):
     """What a manager has told `asker`, good `until` a moment on the clock."""
 
-    place: ContainerPlace
+    place: ContainerLocation
     asker: caller.Caller
     until: float
 
     @property
-    def is_good(self) -> bool:
-        return self.asker == caller.present() and time.monotonic() < self.until
+    def is_valid(self) -> bool:
+        return self.asker == caller.current() and time.monotonic() < self.until
 
 
-def _seen(place: ContainerPlace, seconds: float) -> _Seen:
-    return _Seen(place, caller.present(), time.monotonic() + seconds)
+def _cache_entry(place: ContainerLocation, seconds: float) -> _CachedLocation:
+    return _CachedLocation(place, caller.current(), time.monotonic() + seconds)
 
 
-class Proxy:
+class TunnelProxy:
     """`answer` is the middleware."""
 
-    def __init__(self, ask: Ask, membership: Membership, pool: Pool) -> None:
-        self._ask = ask
+    def __init__(self, ask: ManagerQuery, membership: Membership, pool: TunnelPool) -> None:
+        self._query_manager = ask
         self._membership = membership
         self._pool = pool
-        self._execs: OrderedDict[str, _Seen] = OrderedDict()  # by their ids
-        self._inspected: dict[str, _Seen] = {}  # the last container: clients look at one before they use it
+        self._exec_locations: OrderedDict[str, _CachedLocation] = OrderedDict()  # by their ids
+        self._last_inspected: dict[
+            str, _CachedLocation
+        ] = {}  # the last container: clients look at one before they use it
 
     @web.middleware
-    async def answer(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+    async def middleware(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         try:
             return await handler(request)
         except NotFound as error:
             name = next((name for kind, name in error.objects if kind in ("container", "exec")), "")
-            if has_begun(request):
+            if has_response_started(request):
                 raise
-            place = await self._place(name)
+            place = await self._locate(name)
             if place is None or (place.node_id == self._membership.node_id and place.container_id.startswith(name)):
                 raise
-            endpoint = route_of(request)
+            endpoint = route_name(request)
             where = f"this task's container is {place.task_name} on node {place.host}"
             if not place.task_id:
                 where = f"it is on node {place.host}"
-            check_entering(endpoint, place)
-            if endpoint == _INSPECT and place.task_id and place.task_id.startswith(name):
+            check_container_entry(endpoint, place)
+            if endpoint == _INSPECT_ENDPOINT and place.task_id and place.task_id.startswith(name):
                 # `docker inspect` shows the task, which it asks for next.
                 raise NotFound(f"{error.message}: {where}: use that name", *error.objects) from None
-            if not is_marked(endpoint, TUNNEL):
+            if not has_route_flag(endpoint, TUNNEL):
                 hint = "use that name" if place.node_id == self._membership.node_id else "ask there"
                 raise NotFound(f"{error.message}: {where}: {hint}", *error.objects) from None
-            if endpoint == _INSPECT:
-                self._inspected = {name: _seen(place, CONTAINER_KNOWN)}
-                if caller.present().role == VIEW:
-                    return await self._redacted(request, place)
-            return await self._hand_on(request, endpoint, place, f"{error.message}: {where}")
+            if endpoint == _INSPECT_ENDPOINT:
+                self._last_inspected = {name: _cache_entry(place, CONTAINER_CACHE_TTL)}
+                if caller.current().role == VIEW:
+                    return await self._inspect_redacted(request, place)
+            return await self._forward(request, endpoint, place, f"{error.message}: {where}")
 
-    async def _place(self, name: str) -> ContainerPlace | None:
-        seen = self._execs.get(name) or self._inspected.pop(name, None)
-        if seen is not None and seen.is_good:
+    async def _locate(self, name: str) -> ContainerLocation | None:
+        seen = self._exec_locations.get(name) or self._last_inspected.pop(name, None)
+        if seen is not None and seen.is_valid:
             return seen.place
         asked = (seen.place.task_id or seen.place.container_id) if seen else name
-        found = await self._ask(f"{WHERE}/{quote(asked, safe='')}", None) if name else None
+        found = await self._query_manager(f"{LOCATE_PATH}/{quote(asked, safe='')}", None) if name else None
         if found is not None:
-            return msgspec.convert(found, ContainerPlace)
-        return await self._of_no_task(asked) if name and caller.present().role == caller.ADMIN else None
+            return msgspec.convert(found, ContainerLocation)
+        return await self._locate_standalone(asked) if name and caller.current().role == caller.ADMIN else None
 
-    async def _of_no_task(self, name: str) -> ContainerPlace | None:
-        found = msgspec.convert(await self._ask(WHERE, [], open="1"), list[NodePlace])
+    async def _locate_standalone(self, name: str) -> ContainerLocation | None:
+        found = msgspec.convert(await self._query_manager(LOCATE_PATH, [], open="1"), list[NodeLocation])
         places = [place for place in found if place.node_id != self._membership.node_id]
-        return await find(self._pool, places, name) if places else None
+        return await find_standalone_container(self._pool, places, name) if places else None
 
-    async def _redacted(self, request: web.Request, place: ContainerPlace) -> web.Response:
+    async def _inspect_redacted(self, request: web.Request, place: ContainerLocation) -> web.Response:
         """As an answer of this node, of which the role view sees a part."""
-        return answer(await self._pool.get(place, _target(request, _INSPECT, place)))
+        return json_response(await self._pool.get(place, _rewrite_target(request, _INSPECT_ENDPOINT, place)))
 
-    async def _hand_on(
-        self, request: web.Request, endpoint: str, place: ContainerPlace, sentence: str
+    async def _forward(
+        self, request: web.Request, endpoint: str, place: ContainerLocation, sentence: str
     ) -> web.StreamResponse:
         """Raises NotFound where the node cannot be asked, with the `sentence` that says where the container is."""
-        client: Hijacked | None = None
+        client: HijackedConnection | None = None
         try:
-            async with self._pool.connect(place) as stream, until_gone(request.get_extra_info("socket")):
-                await _send(request, _head(request, endpoint, place), stream)
-                answer, is_whole = await _begin(stream, endpoint, place.host)
-                client = take_over(request)
-                if endpoint == _EXEC:
-                    self._remember(answer, place)
-                asker = _Client(client, two_ways=is_marked(endpoint, DUPLEX))
+            async with self._pool.connect(place) as stream, abort_on_disconnect(request.get_extra_info("socket")):
+                await _send_request(request, _build_request_head(request, endpoint, place), stream)
+                answer, is_whole = await _read_response_start(stream, endpoint, place.host)
+                client = take_over_connection(request)
+                if endpoint == _EXEC_ENDPOINT:
+                    self._cache_exec_location(answer, place)
+                asker = _HijackedClient(client, two_ways=has_route_flag(endpoint, DUPLEX))
                 if answer:
                     await asker.send(answer)
                 if not is_whole:
-                    await join(asker, stream)
-        except NotServed as error:
+                    await relay_streams(asker, stream)
+        except TunnelNotServed as error:
             why = f", because {error.message}" if place.address else ""
             raise NotFound(f"{sentence}: ask there{why}", ("container", place.container_id)) from None
         except Unavailable as error:
@@ -148,83 +150,85 @@ class Proxy:
                 raise Unavailable(f"{sentence}, and the connection to it has ended ({error}): try again") from None
         return client
 
-    def _remember(self, answer: bytes, place: ContainerPlace) -> None:
+    def _cache_exec_location(self, answer: bytes, place: ContainerLocation) -> None:
         """It names the new exec."""
-        if made := _MADE.search(answer):
-            self._execs[made[1].decode()] = _seen(place, EXEC_KNOWN)
-            if len(self._execs) > EXECS:
-                self._execs.popitem(last=False)
+        if made := _EXEC_ID_PATTERN.search(answer):
+            self._exec_locations[made[1].decode()] = _cache_entry(place, EXEC_CACHE_TTL)
+            if len(self._exec_locations) > MAX_CACHED_EXECS:
+                self._exec_locations.popitem(last=False)
 
 
-async def _begin(stream: Stream, endpoint: str, host: str) -> tuple[bytes, bool]:
+async def _read_response_start(stream: TunnelStream, endpoint: str, host: str) -> tuple[bytes, bool]:
     """The answer's beginning, and whether it is all of it. Raises NotServed."""
-    if is_marked(endpoint, DUPLEX):
+    if has_route_flag(endpoint, DUPLEX):
         return b"", False  # the client may send before it hears anything
     answer = await stream.read()
     is_missing = answer.startswith(b"HTTP/1.1 404")
-    if not (is_missing or endpoint == _EXEC):
+    if not (is_missing or endpoint == _EXEC_ENDPOINT):
         return answer, not answer
     while piece := await stream.read():
         answer += piece
-    if is_missing and _UNKNOWN in answer:
-        raise NotServed(f"node {host} is of an earlier release")
+    if is_missing and _UNKNOWN_ENDPOINT_BODY in answer:
+        raise TunnelNotServed(f"node {host} is of an earlier release")
     return answer, True
 
 
-class _Client:
+class _HijackedClient:
     """Who asked, from when the answer's head comes."""
 
-    def __init__(self, client: Hijacked, *, two_ways: bool) -> None:
+    def __init__(self, client: HijackedConnection, *, two_ways: bool) -> None:
         self._client = client
-        self._two_ways = two_ways
-        self._begun = False
+        self._is_duplex = two_ways
+        self._response_started = False
 
     async def read(self) -> bytes:
         data = await self._client.read()
-        if not (data or self._two_ways):
+        if not (data or self._is_duplex):
             raise ConnectionResetError("the client went away")
         return data
 
     async def send(self, data: bytes) -> None:
         await self._client.send(data)
-        if self._two_ways and not self._begun:
-            await self._client.fetched()
-        self._begun = True
+        if self._is_duplex and not self._response_started:
+            await self._client.wait_until_headers_read()
+        self._response_started = True
 
-    async def end(self) -> None:
+    async def write_eof(self) -> None:
         """The connection is closed once the handler has returned."""
 
-    async def gone(self) -> None:
+    async def wait_disconnected(self) -> None:
         await asyncio.Event().wait()  # the socket is watched for that
 
 
-def _target(request: web.Request, endpoint: str, place: ContainerPlace) -> str:
+def _rewrite_target(request: web.Request, endpoint: str, place: ContainerLocation) -> str:
     parts = request.rel_url.raw_path.split("/")
     if "/containers/{id}" in endpoint:
         parts[parts.index("containers") + 1] = place.container_id
     return "/".join(parts) + (f"?{request.rel_url.raw_query_string}" if request.rel_url.raw_query_string else "")
 
 
-def _head(request: web.Request, endpoint: str, place: ContainerPlace) -> bytes:
+def _build_request_head(request: web.Request, endpoint: str, place: ContainerLocation) -> bytes:
     """The client's own, but for the container's name, what is said of the connection, and what proves who asks."""
     upgrade = "upgrade" in request.headers.get("Connection", "").lower()
     lines = [
-        f"{request.method} {_target(request, endpoint, place)} HTTP/1.1".encode(),
+        f"{request.method} {_rewrite_target(request, endpoint, place)} HTTP/1.1".encode(),
         b"Connection: " + (b"Upgrade" if upgrade else b"close"),
     ]
-    lines += [name + b": " + text for name, text in request.raw_headers if name.decode().lower() not in _OWN]
-    lines += [f"{name}: {text}".encode() for name, text in caller.headers().items()]
+    lines += [
+        name + b": " + text for name, text in request.raw_headers if name.decode().lower() not in _STRIPPED_HEADERS
+    ]
+    lines += [f"{name}: {text}".encode() for name, text in caller.caller_headers().items()]
     return b"\r\n".join(lines) + b"\r\n"
 
 
-async def _send(request: web.Request, head: bytes, stream: Stream) -> None:
+async def _send_request(request: web.Request, head: bytes, stream: TunnelStream) -> None:
     """The head has still to say how long the body is. A server that takes no more of it has answered: the client is read to its end."""
     if request.method != "PUT":
         data = await request.read()
         await stream.send(head + b"Content-Length: %d\r\n\r\n" % len(data) + data)
         return
     await stream.send(head + b"Transfer-Encoding: chunked\r\n\r\n")
-    async for piece in request.content.iter_chunked(PIECE):
+    async for piece in request.content.iter_chunked(CHUNK_SIZE):
         with suppress(ConnectionError):
             await stream.send(b"%x\r\n" % len(piece) + piece + b"\r\n")
     with suppress(ConnectionError):

@@ -15,16 +15,16 @@ from aiohttp import web
 
 from common import caller, http
 from common.errors import Forbidden
-from common.http import Handler, answer
-from common.rights import TUNNEL, is_marked
-from common.watched import watch
+from common.http import Handler, json_response
+from common.rights import TUNNEL, has_route_flag
+from common.watched import enable_keepalive
 from worker.api.audit import AuditLog
-from worker.api.server import application, runner_of
+from worker.api.server import create_api_app, create_api_runner
 from worker.engine.container.container import TASK_LABEL
 from worker.node.node import Engine
-from worker.tunnel.stream import PIECE, Local, Remote, join, until_gone
+from worker.tunnel.stream import CHUNK_SIZE, LocalStream, WebSocketStream, abort_on_disconnect, relay_streams
 
-LIST = "GET /containers/json"
+LIST_ENDPOINT = "GET /containers/json"
 
 
 class TunnelServer:
@@ -34,7 +34,7 @@ class TunnelServer:
         self._runner = runner
 
     @asynccontextmanager
-    async def connect(self) -> AsyncIterator[Local]:
+    async def connect(self) -> AsyncIterator[LocalStream]:
         loop = asyncio.get_running_loop()
         here, there = socket.socketpair()
         try:
@@ -43,63 +43,69 @@ class TunnelServer:
             here.close()
             there.close()
             raise
-        stream = Local(*await asyncio.open_unix_connection(sock=here, limit=PIECE))
+        stream = LocalStream(*await asyncio.open_unix_connection(sock=here, limit=CHUNK_SIZE))
         try:
             yield stream
         finally:
             stream.close()
 
     async def serve(self, request: web.Request) -> web.StreamResponse:
-        carrier = web.WebSocketResponse(compress=False, max_msg_size=2 * PIECE, timeout=1.0)
+        carrier = web.WebSocketResponse(compress=False, max_msg_size=2 * CHUNK_SIZE, timeout=1.0)
         await carrier.prepare(request)
         if (connection := request.get_extra_info("socket")) is not None:
-            watch(connection)
+            enable_keepalive(connection)
         with suppress(ConnectionError):
-            async with until_gone(connection):
-                while first := await Remote(carrier).read():
-                    asker = Remote(carrier, first)
+            async with abort_on_disconnect(connection):
+                while first := await WebSocketStream(carrier).read():
+                    asker = WebSocketStream(carrier, first)
                     async with self.connect() as server:
-                        await join(asker, server)
+                        await relay_streams(asker, server)
                     await asker.finish()
         await carrier.close()
         return carrier
 
 
 @asynccontextmanager
-async def serving(
+async def run_tunnel_server(
     engine: Engine, routes: Iterable[web.RouteDef], audit: AuditLog | None
 ) -> AsyncIterator[TunnelServer]:
     """`routes` are all of the Engine API."""
 
     @web.middleware
-    async def of_tasks(request: web.Request, handler: Handler) -> web.StreamResponse:
-        caller.enter(caller.told(request.headers))
+    async def restrict_to_tasks(request: web.Request, handler: Handler) -> web.StreamResponse:
+        caller.set_caller(caller.caller_from_headers(request.headers))
         if (name := request.match_info.get("id")) is not None:
-            _check(engine, request, name)
+            _check_task_container(engine, request, name)
         response = await handler(request)
-        if request.path.endswith(LIST.split()[1]) and isinstance(response, web.Response) and response.status == 200:
+        if (
+            request.path.endswith(LIST_ENDPOINT.split()[1])
+            and isinstance(response, web.Response)
+            and response.status == 200
+        ):
             found = msgspec.json.decode(response.text or "[]")
-            return answer([container for container in found if TASK_LABEL in container["Labels"]])
+            return json_response([container for container in found if TASK_LABEL in container["Labels"]])
         return response
 
     everything = engine.settings.managers_reach == "all"
-    app = application([route for route in routes if is_marked(f"{route.method} {route.path}", TUNNEL)], audit=audit)
-    app.middlewares.append(_asked if everything else of_tasks)
-    runner = runner_of(app)
+    app = create_api_app(
+        [route for route in routes if has_route_flag(f"{route.method} {route.path}", TUNNEL)], audit=audit
+    )
+    app.middlewares.append(_adopt_caller if everything else restrict_to_tasks)
+    runner = create_api_runner(app)
     await runner.setup()
     try:
         yield TunnelServer(runner)
     finally:
-        await http.end(runner)
+        await http.shutdown_server(runner)
 
 
 @web.middleware
-async def _asked(request: web.Request, handler: Handler) -> web.StreamResponse:
-    caller.enter(caller.told(request.headers))
+async def _adopt_caller(request: web.Request, handler: Handler) -> web.StreamResponse:
+    caller.set_caller(caller.caller_from_headers(request.headers))
     return await handler(request)
 
 
-def _check(engine: Engine, request: web.Request, name: str) -> None:
+def _check_task_container(engine: Engine, request: web.Request, name: str) -> None:
     """Raises Forbidden, NotFound."""
     resource = request.match_info.route.resource
     of_exec = resource is not None and "/exec/{id}" in resource.canonical

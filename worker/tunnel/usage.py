@@ -19,125 +19,128 @@ from msgspec.structs import replace
 
 from common import caller, http
 from common.caller import DEPLOY
-from common.reach import WHERE, NodePlace
-from worker.engine.answered import Answers, rates, together
-from worker.engine.counted import Counters, Sample, sample
-from worker.membership.manager import Manager
+from common.reach import LOCATE_PATH, NodeLocation
+from worker.engine.answered import HttpStats, http_rates, merge_http_stats
+from worker.engine.counted import UsageCounters, UsageSample, sample_node_usage
+from worker.membership.manager import ManagerApi
 from worker.node.node import Engine
-from worker.tunnel.pool import Pool
+from worker.tunnel.pool import TunnelPool
 
-PATH = "/shoal/v1/usage"
-CLUSTER = "/shoal/v1/cluster/usage"
-EVERY = 4.0  # seconds, in which connections to other nodes stay open
-_FIRST = 1.0  # seconds between the first two looks: rates need two
+NODE_USAGE_PATH = "/shoal/v1/usage"
+CLUSTER_USAGE_PATH = "/shoal/v1/cluster/usage"
+SAMPLE_INTERVAL = 4.0  # seconds, in which connections to other nodes stay open
+_INITIAL_SAMPLE_INTERVAL = 1.0  # seconds between the first two looks: rates need two
 
 T = TypeVar("T")
-Samples = Mapping[str, Sample]  # by the nodes' ids
+NodeSamples = Mapping[str, UsageSample]  # by the nodes' ids
 
 
 def routes(engine: Engine) -> list[web.RouteDef]:
-    return [web.get(PATH, partial(_of_this_node, engine))]
+    return [web.get(NODE_USAGE_PATH, partial(_get_node_usage, engine))]
 
 
-async def _of_this_node(engine: Engine, _: web.Request) -> web.Response:
-    return http.answer(await sample(engine))
+async def _get_node_usage(engine: Engine, _: web.Request) -> web.Response:
+    return http.json_response(await sample_node_usage(engine))
 
 
 class ClusterUsage:
-    def __init__(self, manager: Manager, pool: Pool) -> None:
+    def __init__(self, manager: ManagerApi, pool: TunnelPool) -> None:
         self._manager = manager
         self._pool = pool
-        self._turn = asyncio.Lock()
-        self._before: Samples = {}
-        self._present: Samples = {}
-        self._due = 0.0  # when the next look is
+        self._sample_lock = asyncio.Lock()
+        self._previous: NodeSamples = {}
+        self._current: NodeSamples = {}
+        self._next_sample_at = 0.0  # when the next look is
 
     def routes(self) -> list[web.RouteDef]:
-        return [web.get(CLUSTER, self._follow)]
+        return [web.get(CLUSTER_USAGE_PATH, self._stream_usage)]
 
-    async def _follow(self, request: web.Request) -> web.StreamResponse:
-        self._manager.require()
-        return await http.stream(request, self._lines(), "application/x-ndjson")
+    async def _stream_usage(self, request: web.Request) -> web.StreamResponse:
+        self._manager.require_local_manager()
+        return await http.stream_response(request, self._usage_lines(), "application/x-ndjson")
 
-    async def _lines(self) -> AsyncGenerator[bytes, None]:
-        own = Own(self._manager.get)
+    async def _usage_lines(self) -> AsyncGenerator[bytes, None]:
+        own = UsageScopeFilter(self._manager.get)
         while True:
-            async with self._turn:
-                if time.monotonic() >= self._due:
-                    await self._look()
-                before, present = self._before, self._present
-            yield line(before, await own.of(present))
-            await asyncio.sleep(self._due - time.monotonic())
+            async with self._sample_lock:
+                if time.monotonic() >= self._next_sample_at:
+                    await self._refresh_samples()
+                before, present = self._previous, self._current
+            yield encode_usage_line(before, await own.filter_samples(present))
+            await asyncio.sleep(self._next_sample_at - time.monotonic())
 
-    async def _look(self) -> None:
+    async def _refresh_samples(self) -> None:
         """Whoever comes first looks for all; nobody did for a while where the next look is long due."""
-        before = self._present if time.monotonic() < self._due + EVERY else {}
-        found = await self._ask_all()
-        self._before, self._present = before, found
-        self._due = time.monotonic() + (EVERY if before else _FIRST)
+        before = self._current if time.monotonic() < self._next_sample_at + SAMPLE_INTERVAL else {}
+        found = await self._sample_all_nodes()
+        self._previous, self._current = before, found
+        self._next_sample_at = time.monotonic() + (SAMPLE_INTERVAL if before else _INITIAL_SAMPLE_INTERVAL)
 
-    async def _ask_all(self) -> Samples:
-        places = msgspec.json.decode(await self._manager.ask("GET", WHERE), type=list[NodePlace])
+    async def _sample_all_nodes(self) -> NodeSamples:
+        places = msgspec.json.decode(await self._manager.call("GET", LOCATE_PATH), type=list[NodeLocation])
         found = {}
-        for place, told in await self._pool.get_all(places, PATH, EVERY / 2):
+        for place, told in await self._pool.get_all(places, NODE_USAGE_PATH, SAMPLE_INTERVAL / 2):
             with suppress(msgspec.ValidationError):  # a node that does not answer, or is of another release
-                found[place.node_id] = msgspec.convert(told, Sample)
+                found[place.node_id] = msgspec.convert(told, UsageSample)
         return found
 
 
-class Own:
+class UsageScopeFilter:
     """For one stream: of the role deploy it has the tasks and services of its stacks alone. The manager is asked when there are others
     than before."""
 
     def __init__(self, ask: Callable[..., Awaitable[Any]]) -> None:
-        self._ask = ask
-        self._known: dict[str, set[str]] = {}
-        self._seen: dict[str, set[str]] = {}
+        self._query_manager = ask
+        self._checked_keys: dict[str, set[str]] = {}
+        self._visible_keys: dict[str, set[str]] = {}
 
-    async def of(self, samples: Samples) -> Samples:
-        if caller.present().role != DEPLOY:
+    async def filter_samples(self, samples: NodeSamples) -> NodeSamples:
+        if caller.current().role != DEPLOY:
             return samples
-        tasks = await self._own("/tasks", {id for one in samples.values() for id in one.tasks})
-        services = await self._own("/services", {name for one in samples.values() for name in one.web})
+        tasks = await self._get_visible("/tasks", {id for one in samples.values() for id in one.tasks})
+        services = await self._get_visible("/services", {name for one in samples.values() for name in one.web})
         return {
-            id: replace(one, tasks=_chosen(one.tasks, tasks), web=_chosen(one.web, services))
+            id: replace(one, tasks=_select_keys(one.tasks, tasks), web=_select_keys(one.web, services))
             for id, one in samples.items()
         }
 
-    async def _own(self, path: str, there: set[str]) -> set[str]:
+    async def _get_visible(self, path: str, there: set[str]) -> set[str]:
         """By ids and names."""
-        if not there <= self._known.get(path, set()):
-            found = await self._ask(path, [])
-            self._seen[path] = {name for one in found for name in (one["ID"], one.get("Spec", {}).get("Name"))}
-            self._known[path] = there
-        return self._seen.get(path, set())
+        if not there <= self._checked_keys.get(path, set()):
+            found = await self._query_manager(path, [])
+            self._visible_keys[path] = {name for one in found for name in (one["ID"], one.get("Spec", {}).get("Name"))}
+            self._checked_keys[path] = there
+        return self._visible_keys.get(path, set())
 
 
-def _chosen(counted: Mapping[str, T], own: Collection[str]) -> dict[str, T]:
+def _select_keys(counted: Mapping[str, T], own: Collection[str]) -> dict[str, T]:
     return {name: one for name, one in counted.items() if name in own}
 
 
-def line(before: Samples, now: Samples) -> bytes:
+def encode_usage_line(before: NodeSamples, now: NodeSamples) -> bytes:
     """Processors in use, bytes of memory, and bytes each second: of what was there at both looks. `disks`: bytes that are used and free.
     `web`: what services answered at their web addresses."""
     nodes, tasks = {}, {}
-    web: defaultdict[str, list[Answers]] = defaultdict(list)
+    web: defaultdict[str, list[HttpStats]] = defaultdict(list)
     disks = {id: present.disk for id, present in now.items() if present.disk}
     for id, present in now.items():
         if (last := before.get(id)) is None or (seconds := present.at - last.at) <= 0:
             continue
-        nodes[id] = _used(last.node, present.node, seconds)[:2]
+        nodes[id] = _usage_rates(last.node, present.node, seconds)[:2]
         for task, counted in present.tasks.items():
             if task in last.tasks:
-                tasks[task] = _used(last.tasks[task], counted, seconds)
+                tasks[task] = _usage_rates(last.tasks[task], counted, seconds)
         for service, answers in present.web.items():
             if service in last.web:
-                web[service].append(rates(last.web[service], answers, seconds))
+                web[service].append(http_rates(last.web[service], answers, seconds))
     told = {"at": int(time.time()), "tasks": tasks, "nodes": nodes, "disks": disks}
-    return msgspec.json.encode({**told, "web": {service: together(found) for service, found in web.items()}}) + b"\n"
+    return (
+        msgspec.json.encode({**told, "web": {service: merge_http_stats(found) for service, found in web.items()}})
+        + b"\n"
+    )
 
 
-def _used(before: Counters, now: Counters, seconds: float) -> tuple[float, int, int, int]:
+def _usage_rates(before: UsageCounters, now: UsageCounters, seconds: float) -> tuple[float, int, int, int]:
     """A container that was started again counts from 0."""
     return (
         round(max(now.cpu - before.cpu, 0) / seconds / 1e9, 3),

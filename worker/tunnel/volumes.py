@@ -9,100 +9,113 @@ from typing import Any, TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from common.compose.names import NAMESPACE
+from common.compose.names import STACK_LABEL
 from common.errors import Forbidden, InvalidArgument, Unavailable
-from common.reach import NodePlace
-from common.saving import HOME, WORK, Restored, Site, Work
+from common.reach import NodeLocation
+from common.saving import BACKUP_SITE_PATH, RESTORED_VOLUME_PATH, BackupSite, BackupSiteRequest, RestoredVolume
 from worker.api.backups import (
-    PATH,
+    VOLUMES_PATH,
     BackupRequest,
+    BackupRequestBase,
     CheckRequest,
-    Here,
-    Messages,
-    Request,
+    LocalBackupExecutor,
+    ProgressMessages,
     RestoreRequest,
     SnapshotsRequest,
 )
-from worker.backups.backups import Backups
-from worker.backups.targets import Targets
+from worker.backups.backups import BackupOperations
+from worker.backups.targets import TargetStore
 from worker.engine.container.container import TASK_LABEL
-from worker.membership.manager import Manager
+from worker.membership.manager import ManagerApi
 from worker.node.node import Engine
-from worker.tunnel.pool import Pool
-from worker.tunnel.posting import posted
+from worker.tunnel.pool import TunnelPool
+from worker.tunnel.posting import post_to_node
 
-R = TypeVar("R", bound=Request)
+R = TypeVar("R", bound=BackupRequestBase)
 
 
-class Anywhere:
+class BackupRouter:
     """For this node's users. Without a manager here, everything is done by this node."""
 
-    def __init__(self, here: Here, targets: Targets, manager: Manager, pool: Pool, own: Callable[[], str]) -> None:
-        self._here = here
+    def __init__(
+        self,
+        here: LocalBackupExecutor,
+        targets: TargetStore,
+        manager: ManagerApi,
+        pool: TunnelPool,
+        own: Callable[[], str],
+    ) -> None:
+        self._local = here
         self._targets = targets
         self._manager = manager
         self._pool = pool
-        self._own = own
+        self._local_node_id = own
 
-    def back_up(self, asked: BackupRequest) -> Messages:
-        return self._done(asked, "backup", self._here.back_up, asked.volume, strict=True)
+    def back_up(self, asked: BackupRequest) -> ProgressMessages:
+        return self._dispatch(asked, "backup", self._local.back_up, asked.volume, strict=True)
 
-    async def restore(self, asked: RestoreRequest) -> Messages:
+    async def restore(self, asked: RestoreRequest) -> ProgressMessages:
         """The volume's home is where it was restored, if that was lost."""
         name = asked.to or asked.volume
-        place, asked = await self._located(asked, asked.volume, restored=name)
-        async with aclosing(self._told(place, "restore", asked) if place else self._here.restore(asked)) as messages:
+        place, asked = await self._choose_node(asked, asked.volume, restored=name)
+        async with aclosing(
+            self._run_remotely(place, "restore", asked) if place else self._local.restore(asked)
+        ) as messages:
             async for message in messages:
                 yield message
-        if self._manager.wanted:
-            node_id = place.node_id if place else self._own()
-            await self._manager.ask("POST", HOME, Restored(volume=name, node_id=node_id))
+        if self._manager.has_local_manager:
+            node_id = place.node_id if place else self._local_node_id()
+            await self._manager.call("POST", RESTORED_VOLUME_PATH, RestoredVolume(volume=name, node_id=node_id))
 
-    def check(self, asked: CheckRequest) -> Messages:
-        return self._done(asked, "check", self._here.check, "")
+    def check(self, asked: CheckRequest) -> ProgressMessages:
+        return self._dispatch(asked, "check", self._local.check, "")
 
     async def snapshots(self, asked: SnapshotsRequest) -> Any:
-        place, asked = await self._located(asked, asked.volume if asked.target.startswith("/") else "")
+        place, asked = await self._choose_node(asked, asked.volume if asked.target.startswith("/") else "")
         if place is None:
-            return await self._here.snapshots(asked)
-        async with aclosing(posted(self._pool, place, f"{PATH}/snapshots", asked)) as lines:
+            return await self._local.snapshots(asked)
+        async with aclosing(post_to_node(self._pool, place, f"{VOLUMES_PATH}/snapshots", asked)) as lines:
             return msgspec.json.decode(b"".join([line async for line in lines]))
 
-    async def _done(
-        self, asked: R, what: str, here: Callable[[R], Messages], volume: str, *, strict: bool = False
-    ) -> Messages:
-        place, asked = await self._located(asked, volume, strict=strict)
-        async with aclosing(self._told(place, what, asked) if place else here(asked)) as messages:
+    async def _dispatch(
+        self, asked: R, what: str, here: Callable[[R], ProgressMessages], volume: str, *, strict: bool = False
+    ) -> ProgressMessages:
+        place, asked = await self._choose_node(asked, volume, strict=strict)
+        async with aclosing(self._run_remotely(place, what, asked) if place else here(asked)) as messages:
             async for message in messages:
                 yield message
 
-    async def _told(self, place: NodePlace, what: str, asked: Request) -> AsyncGenerator[dict[str, Any], None]:
-        async with aclosing(posted(self._pool, place, f"{PATH}/{what}", asked)) as lines:
+    async def _run_remotely(
+        self, place: NodeLocation, what: str, asked: BackupRequestBase
+    ) -> AsyncGenerator[dict[str, Any], None]:
+        async with aclosing(post_to_node(self._pool, place, f"{VOLUMES_PATH}/{what}", asked)) as lines:
             async for line in lines:
                 yield msgspec.json.decode(line, type=dict[str, Any])
 
-    async def _located(
+    async def _choose_node(
         self, asked: R, volume: str, *, strict: bool = False, restored: str = ""
-    ) -> tuple[NodePlace | None, R]:
+    ) -> tuple[NodeLocation | None, R]:
         """The node that does it, None for this one, and the request with the target's account. Raises NotFound, Conflict."""
         if asked.on:
-            self._manager.require()
-        elif not self._manager.wanted:
+            self._manager.require_local_manager()
+        elif not self._manager.has_local_manager:
             return None, asked
-        work = Work(volume=volume, node=asked.on, target=asked.target, strict=strict, restored=restored)
+        work = BackupSiteRequest(volume=volume, node=asked.on, target=asked.target, strict=strict, restored=restored)
         try:
-            site = msgspec.json.decode(await self._manager.ask("POST", WORK, work, wait=False), type=Site)
+            site = msgspec.json.decode(
+                await self._manager.call("POST", BACKUP_SITE_PATH, work, wait=False), type=BackupSite
+            )
         except Unavailable:
             if asked.on:
                 raise
             return None, asked
         if site.target is not None:
             asked = replace(asked, target=site.target.name, account=site.target)
-        if site.place is None or site.place.node_id == self._own():
+        if site.place is None or site.place.node_id == self._local_node_id():
             return None, asked
-        return site.place, asked if asked.account else self._with_account(asked, site.place)
+        return site.place, asked if asked.account else self._attach_credentials(asked, site.place)
 
-    def _with_account(self, asked: R, place: NodePlace) -> R:
+    def _attach_credentials(self, asked: R, place: NodeLocation) -> R:
         """What this node alone knows of the target."""
         target = self._targets.find(asked.target)
         if not (asked.key or target.key):
@@ -113,35 +126,37 @@ class Anywhere:
         return replace(asked, account=target)
 
 
-class ForOthers(Here):
+class PeerBackupHandler(LocalBackupExecutor):
     """What managers' nodes may have done here: with volumes of services, unless this node's owner lets them reach all."""
 
-    def __init__(self, backups: Backups, engine: Engine) -> None:
+    def __init__(self, backups: BackupOperations, engine: Engine) -> None:
         super().__init__(backups)
         self._engine = engine
 
-    def back_up(self, asked: BackupRequest) -> Messages:
-        if not self._is_open(asked.volume):
+    def back_up(self, asked: BackupRequest) -> ProgressMessages:
+        if not self._is_accessible(asked.volume):
             raise Forbidden(f"volume {asked.volume} is of no service: it is saved on its own node only")
-        return super().back_up(_with_account(asked))
+        return super().back_up(_require_credentials(asked))
 
-    def restore(self, asked: RestoreRequest) -> Messages:
-        return super().restore(_with_account(asked))
+    def restore(self, asked: RestoreRequest) -> ProgressMessages:
+        return super().restore(_require_credentials(asked))
 
-    def check(self, asked: CheckRequest) -> Messages:
-        return super().check(_with_account(asked))
+    def check(self, asked: CheckRequest) -> ProgressMessages:
+        return super().check(_require_credentials(asked))
 
     async def snapshots(self, asked: SnapshotsRequest) -> Any:
-        return await super().snapshots(_with_account(asked))
+        return await super().snapshots(_require_credentials(asked))
 
-    def _is_open(self, name: str) -> bool:
-        if self._engine.settings.managers_reach == "all" or NAMESPACE in (self._engine.volumes.get(name).labels or {}):
+    def _is_accessible(self, name: str) -> bool:
+        if self._engine.settings.managers_reach == "all" or STACK_LABEL in (
+            self._engine.volumes.get(name).labels or {}
+        ):
             return True
         tasks = (container for container in self._engine.containers.list() if TASK_LABEL in container.labels)
         return any(point.name == name for container in tasks for point in container.record.mounts)
 
 
-def _with_account(asked: R) -> R:
+def _require_credentials(asked: R) -> R:
     """This node's own targets are for its own users."""
     if asked.account is None:
         raise Forbidden("a target's account is missing: it comes from the node that was asked")

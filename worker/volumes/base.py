@@ -12,7 +12,7 @@ import msgspec
 
 from common.errors import NotFound
 
-ANONYMOUS = "com.docker.volume.anonymous"  # the label by which Docker's clients know an anonymous volume
+ANONYMOUS_LABEL = "com.docker.volume.anonymous"  # the label by which Docker's clients know an anonymous volume
 FIRST_CREATED = "shoal.first-created"  # label of a moved, promoted or restored volume: when its original was created
 
 
@@ -69,7 +69,7 @@ class Volumes(Protocol):
     async def acquire(self, name: str, container_id: str) -> Path:
         """Mount it where its options ask for that, remember its user; return the folder to bind."""
 
-    async def rest(self, name: str, container_id: str) -> None:
+    async def deactivate(self, name: str, container_id: str) -> None:
         """Its user runs no more, and may run again. Unmounts it where nobody else needs it mounted. Idempotent."""
 
     async def release(self, name: str, container_id: str) -> None:
@@ -80,7 +80,7 @@ class Volumes(Protocol):
     async def remove(self, name: str, *, force: bool = False) -> None:
         """Conflict where a container uses it."""
 
-    async def fill(self, name: str, source: Path, subpath: str = "") -> None:
+    async def populate(self, name: str, source: Path, subpath: str = "") -> None:
         """Copy an image's folder into a volume that is still empty (what `volume-nocopy` switches off)."""
 
     async def recover(self, users: Mapping[str, Sequence[str]], running: Collection[str]) -> None:

@@ -20,55 +20,55 @@ from typing import Any
 
 import msgspec
 
-from common.durable import sync_folder, write_file
+from common.durable import sync_directory, write_file
 from common.errors import Conflict, InvalidArgument, NotFound
 from common.ids import check_name, hex_id
 from common.settings import Settings
 from worker.images.differences import disk_usage
 from worker.images.jobs import run_job
-from worker.images.layout import disk_errors, remove_tree
+from worker.images.layout import remove_tree, translate_disk_full
 from worker.images.overlay import mounts_below
 from worker.node.events import EventBus
-from worker.node.locks import Locks
+from worker.node.locks import KeyedLocks
 from worker.runtime.syscalls import MNT_DETACH, UMOUNT_NOFOLLOW, open_in_root, syncfs, unmount
-from worker.volumes.base import ANONYMOUS, VolumeInfo, check_driver
-from worker.volumes.notes import HOME, ON_ITS_WAY, Given, Note, read_note
-from worker.volumes.options import check_options, mount_volume
+from worker.volumes.base import ANONYMOUS_LABEL, VolumeInfo, check_driver
+from worker.volumes.notes import EPOCH_FILE, TRANSITION_DIR, EpochRecord, VolumeHandover, read_epoch_record
+from worker.volumes.options import mount_volume, validate_volume_options
 
 
 class LocalVolumes:
     def __init__(self, settings: Settings, events: EventBus) -> None:
-        self._folder = settings.root / "volumes"
+        self._directory = settings.root / "volumes"
         self._events = events
         self._volumes: dict[str, VolumeInfo] = {}
-        self._listed: Sequence[VolumeInfo] | None = None  # until one comes or goes
-        self._notes: dict[str, Note] = {}
+        self._list_cache: Sequence[VolumeInfo] | None = None  # until one comes or goes
+        self._epoch_records: dict[str, EpochRecord] = {}
         self._users: dict[str, set[str]] = {}
-        self._busy: dict[str, set[str]] = {}  # those who need it mounted
+        self._active_users: dict[str, set[str]] = {}  # those who need it mounted
         self._mounted: set[str] = set()
-        self._locks = Locks()  # of making, mounting and removing each volume
+        self._locks = KeyedLocks()  # of making, mounting and removing each volume
 
     async def start_up(self) -> None:
         """Find the volumes and what of them is mounted; remove what a crash left half made or half removed."""
-        self._folder.mkdir(parents=True, exist_ok=True, mode=0o711)
-        for folder in [*self._folder.iterdir()]:
-            if folder == self.copies:
+        self._directory.mkdir(parents=True, exist_ok=True, mode=0o711)
+        for folder in [*self._directory.iterdir()]:
+            if folder == self.replicas_dir:
                 continue
             record = folder / "volume.json"
             if folder.name.startswith(".") or not record.exists():
-                await self._bury(folder)
+                await self._unmount_and_delete(folder)
                 continue
             found = msgspec.json.decode(record.read_bytes(), type=VolumeInfo)
             if found.name != folder.name:
-                folder = folder.rename(self._folder / found.name)  # it was being set aside
+                folder = folder.rename(self._directory / found.name)  # it was being set aside
             self._volumes[folder.name] = msgspec.structs.replace(found, status=found.status or msgspec.UNSET)
-            if note := read_note(folder):
-                self._notes[folder.name] = note
-        self._mounted = {point.parent.name for point in mounts_below(self._folder) if point.name == "_data"}
+            if note := read_epoch_record(folder):
+                self._epoch_records[folder.name] = note
+        self._mounted = {point.parent.name for point in mounts_below(self._directory) if point.name == "_data"}
 
     @property
-    def copies(self) -> Path:
-        return self._folder / ".copies"
+    def replicas_dir(self) -> Path:
+        return self._directory / ".copies"
 
     async def close(self) -> None:
         """Volumes stay mounted for the containers that run on."""
@@ -85,9 +85,9 @@ class LocalVolumes:
         labels = dict(labels or {})
         if not name:
             name = hex_id()
-            labels.setdefault(ANONYMOUS, "")
+            labels.setdefault(ANONYMOUS_LABEL, "")
         _check_name(name)
-        wanted = check_options(options or {})
+        wanted = validate_volume_options(options or {})
         async with self._locks[name]:
             known = self._volumes.get(name)
             if known is None:
@@ -99,21 +99,21 @@ class LocalVolumes:
         return known
 
     @asynccontextmanager
-    async def restored(
+    async def restore_into(
         self, name: str, *, set_aside: bool = False, labels: Mapping[str, str] | None = None
     ) -> AsyncIterator[Path]:
         """A folder for the content of a new volume, which is there once the block has ended well. Raises Conflict where there is one, and
         it is not to be set aside, or is in use."""
         _check_name(name)
-        self._check_idle(name) if set_aside else self._check_free(name)
-        aside = self._folder / f".new-{hex_id()[:12]}"
+        self._require_idle(name) if set_aside else self._require_name_free(name)
+        aside = self._directory / f".new-{hex_id()[:12]}"
         try:
             await asyncio.to_thread((aside / "_data").mkdir, parents=True, mode=0o755)
             yield aside / "_data"
             if set_aside and name in self._volumes:
                 await self.set_aside(name, self.number_of(name) or 1)
             async with self._locks[name]:
-                self._check_free(name)
+                self._require_name_free(name)
                 await self._create(name, {}, dict(labels or {}), aside)
         finally:
             await remove_tree(aside)
@@ -123,73 +123,76 @@ class LocalVolumes:
     number_of: Callable[[str], int] = staticmethod(lambda name: 0)
     """The number of the home that a new volume of this name is in; 0 where it has none here."""
 
-    def notes(self) -> Mapping[str, Note]:
+    def epoch_records(self) -> Mapping[str, EpochRecord]:
         """By volume, of those that have one."""
-        return self._notes
+        return self._epoch_records
 
-    def numbers(self) -> Mapping[str, int]:
+    def epochs(self) -> Mapping[str, int]:
         """Of which of its homes each volume's data is."""
-        return {name: note.number for name, note in self._notes.items() if not note.former}
+        return {name: note.number for name, note in self._epoch_records.items() if not note.former}
 
-    def note(self, name: str, number: int, given: Given | None = None) -> None:
+    def record_epoch(self, name: str, number: int, given: VolumeHandover | None = None) -> None:
         """The volume's data is that of its home with this number."""
-        note = Note(number=number, given=given)
-        if self._notes.get(name) != note:
-            self._write_note(name, note)
+        note = EpochRecord(number=number, given=given)
+        if self._epoch_records.get(name) != note:
+            self._write_epoch_record(name, note)
 
-    def _write_note(self, name: str, note: Note) -> None:
-        with disk_errors("the volume"):
-            write_file(self._folder / name / HOME, msgspec.json.encode(note))
-        self._notes[name] = note
+    def _write_epoch_record(self, name: str, note: EpochRecord) -> None:
+        with translate_disk_full("the volume"):
+            write_file(self._directory / name / EPOCH_FILE, msgspec.json.encode(note))
+        self._epoch_records[name] = note
 
-    async def take_over(self, name: str, content: Path, labels: Mapping[str, str]) -> None:
+    async def create_from_replica(self, name: str, content: Path, labels: Mapping[str, str]) -> None:
         """The folder `content`, which lies in one of its own below `copies`, becomes the volume's data in one step. Raises Conflict."""
         async with self._locks[name]:
-            self._check_free(name)
-            aside = content.with_name(ON_ITS_WAY)
+            self._require_name_free(name)
+            aside = content.with_name(TRANSITION_DIR)
             await asyncio.to_thread(aside.mkdir, exist_ok=True)
             if content.exists():
                 os.rename(content, aside / "_data")
             await self._create(name, {}, dict(labels), aside)
 
-    async def give_away(self, name: str, place: Path) -> None:
+    async def move_out(self, name: str, place: Path) -> None:
         """The volume's whole folder is at `place` then, in one step, and there is no volume of this name. Raises Conflict where a container
         runs with it."""
         async with self._locks[name]:
             self.get(name)
-            self._check_idle(name)
-            os.rename(self._folder / name, place)
-            sync_folder(self._folder)
+            self._require_idle(name)
+            os.rename(self._directory / name, place)
+            sync_directory(self._directory)
             del self._volumes[name]
-            self._notes.pop(name, None)
-            self._listed = None
-        self._event("destroy", name)
+            self._epoch_records.pop(name, None)
+            self._list_cache = None
+        self._publish_event("destroy", name)
 
     async def set_aside(self, name: str, number: int) -> str:
         """Give the volume another name, as its data is that of a home before the one with this number. Raises Conflict where a container
         runs with it."""
         async with self._locks[name]:
             info = self.get(name)
-            self._check_idle(name)
+            self._require_idle(name)
             names = (f"{name[:230]}.before-{number}{count}" for count in ("", *(f"-{more}" for more in range(2, 1000))))
             new = next(free for free in names if free not in self._volumes)
-            self._write_note(name, Note(number=self._notes[name].number if name in self._notes else 0, former=name))
-            known = msgspec.structs.replace(info, name=new, mountpoint=str(self._data(new)))
-            write_file(self._folder / name / "volume.json", msgspec.json.encode(known))
-            os.rename(self._folder / name, self._folder / new)
-            sync_folder(self._folder)
+            self._write_epoch_record(
+                name,
+                EpochRecord(number=self._epoch_records[name].number if name in self._epoch_records else 0, former=name),
+            )
+            known = msgspec.structs.replace(info, name=new, mountpoint=str(self._data_dir(new)))
+            write_file(self._directory / name / "volume.json", msgspec.json.encode(known))
+            os.rename(self._directory / name, self._directory / new)
+            sync_directory(self._directory)
             del self._volumes[name]
-            self._volumes[new], self._listed = known, None
-            self._notes[new] = self._notes.pop(name)
-        self._event("destroy", name)
-        self._event("create", new)
+            self._volumes[new], self._list_cache = known, None
+            self._epoch_records[new] = self._epoch_records.pop(name)
+        self._publish_event("destroy", name)
+        self._publish_event("create", new)
         return new
 
-    def _check_idle(self, name: str) -> None:
-        if users := self._busy.get(name):
+    def _require_idle(self, name: str) -> None:
+        if users := self._active_users.get(name):
             raise Conflict(f"volume {name} is in use - [{', '.join(sorted(users))}]", ("volume", name))
 
-    def _check_free(self, name: str) -> None:
+    def _require_name_free(self, name: str) -> None:
         if name in self._volumes:
             raise Conflict(f"a volume named {name} already exists, and nothing is written over it", ("volume", name))
 
@@ -198,32 +201,32 @@ class LocalVolumes:
     ) -> VolumeInfo:
         info = VolumeInfo(
             name=name,
-            mountpoint=str(self._data(name)),
+            mountpoint=str(self._data_dir(name)),
             created_at=datetime.now(UTC).isoformat(timespec="seconds").replace("+00:00", "Z"),
             labels=labels or None,
             options=options or None,
         )
         number = self.number_of(name)
-        with disk_errors("the volume"):
-            await asyncio.to_thread(self._make, info, content, number)
+        with translate_disk_full("the volume"):
+            await asyncio.to_thread(self._create_on_disk, info, content, number)
         if number:
-            self._notes[name] = Note(number=number)
-        self._volumes[name], self._listed = info, None
-        self._event("create", name)
+            self._epoch_records[name] = EpochRecord(number=number)
+        self._volumes[name], self._list_cache = info, None
+        self._publish_event("create", name)
         return info
 
-    def _make(self, info: VolumeInfo, content: Path | None, number: int) -> None:
-        aside = content or self._folder / f".new-{info.name}"
+    def _create_on_disk(self, info: VolumeInfo, content: Path | None, number: int) -> None:
+        aside = content or self._directory / f".new-{info.name}"
         if content is None:
             (aside / "_data").mkdir(parents=True, mode=0o755)
         else:
-            _sync(content)
+            _sync_filesystem(content)
         os.chmod(aside, 0o711)
         if number:
-            write_file(aside / HOME, msgspec.json.encode(Note(number=number)))
+            write_file(aside / EPOCH_FILE, msgspec.json.encode(EpochRecord(number=number)))
         write_file(aside / "volume.json", msgspec.json.encode(info))
-        os.rename(aside, self._folder / info.name)
-        sync_folder(self._folder)
+        os.rename(aside, self._directory / info.name)
+        sync_directory(self._directory)
 
     def get(self, name: str) -> VolumeInfo:
         try:
@@ -235,42 +238,42 @@ class LocalVolumes:
         return self._volumes.keys()
 
     def list(self) -> Sequence[VolumeInfo]:
-        if self._listed is None:
-            self._listed = tuple(sorted(self._volumes.values(), key=lambda info: info.name))
-        return self._listed
+        if self._list_cache is None:
+            self._list_cache = tuple(sorted(self._volumes.values(), key=lambda info: info.name))
+        return self._list_cache
 
     async def acquire(self, name: str, container_id: str) -> Path:
         async with self._locks[name]:
             info = self.get(name)
             if info.options and name not in self._mounted:
-                await mount_volume(info.options, self._data(name))
+                await mount_volume(info.options, self._data_dir(name))
                 self._mounted.add(name)
             self._users.setdefault(name, set()).add(container_id)
-            busy = self._busy.setdefault(name, set())
+            busy = self._active_users.setdefault(name, set())
             if container_id not in busy:
                 busy.add(container_id)
-                self._event("mount", name, container=container_id, destination=info.mountpoint)
-        return self._data(name)
+                self._publish_event("mount", name, container=container_id, destination=info.mountpoint)
+        return self._data_dir(name)
 
-    async def rest(self, name: str, container_id: str) -> None:
+    async def deactivate(self, name: str, container_id: str) -> None:
         async with self._locks[name]:
-            if not _drop(self._busy, name, container_id):
+            if not _remove_user(self._active_users, name, container_id):
                 return
-            if name not in self._busy:
+            if name not in self._active_users:
                 await self._unmount(name)
-        self._event("unmount", name, container=container_id)
+        self._publish_event("unmount", name, container=container_id)
 
     async def release(self, name: str, container_id: str) -> None:
-        await self.rest(name, container_id)
-        _drop(self._users, name, container_id)
+        await self.deactivate(name, container_id)
+        _remove_user(self._users, name, container_id)
 
     async def _unmount(self, name: str) -> None:
         if name in self._mounted:
-            await asyncio.to_thread(unmount, str(self._data(name)), MNT_DETACH | UMOUNT_NOFOLLOW)
+            await asyncio.to_thread(unmount, str(self._data_dir(name)), MNT_DETACH | UMOUNT_NOFOLLOW)
             self._mounted.discard(name)
 
     @asynccontextmanager
-    async def undisturbed(self, name: str) -> AsyncIterator[None]:
+    async def lock_volume(self, name: str) -> AsyncIterator[None]:
         """Whoever begins or ends to use it waits while the block runs."""
         async with self._locks[name]:
             yield
@@ -286,24 +289,24 @@ class LocalVolumes:
             if users := self.users(name):
                 raise Conflict(f"remove {name}: volume is in use - [{', '.join(users)}]", ("volume", name))
             await self._unmount(name)
-            grave = self._folder / f".old-{hex_id()[:16]}"
-            os.rename(self._folder / name, grave)
+            grave = self._directory / f".old-{hex_id()[:16]}"
+            os.rename(self._directory / name, grave)
             del self._volumes[name]
-            self._notes.pop(name, None)
-            self._listed = None
-        self._event("destroy", name)
+            self._epoch_records.pop(name, None)
+            self._list_cache = None
+        self._publish_event("destroy", name)
         await remove_tree(grave)
 
-    async def _bury(self, folder: Path) -> None:
+    async def _unmount_and_delete(self, folder: Path) -> None:
         for point in mounts_below(folder):
             await asyncio.to_thread(unmount, str(point), MNT_DETACH | UMOUNT_NOFOLLOW)
         await remove_tree(folder)
 
-    async def fill(self, name: str, source: Path, subpath: str = "") -> None:
+    async def populate(self, name: str, source: Path, subpath: str = "") -> None:
         """`source` has no link in it: the caller resolved it inside the image's root. A folder of the host's keeps owner and mode."""
         options = self.get(name).options or {}
         hosts_own = {"bind", "rbind"} & set(options.get("o", "").split(","))
-        with _opened(self._data(name), subpath) as target:
+        with _open_subdirectory(self._data_dir(name), subpath) as target:
             if target is not None and not await asyncio.to_thread(os.listdir, target):
                 # By the descriptor: a container that uses the volume may put a link in the folder's place.
                 folder = f"/proc/{os.getpid()}/fd/{target}"
@@ -311,27 +314,29 @@ class LocalVolumes:
 
     async def recover(self, users: Mapping[str, Sequence[str]], running: Collection[str]) -> None:
         self._users = {name: set(containers) for name, containers in users.items() if containers}
-        self._busy = {name: busy for name, containers in users.items() if (busy := {*containers}.intersection(running))}
-        for name in self._mounted - self._busy.keys():
+        self._active_users = {
+            name: busy for name, containers in users.items() if (busy := {*containers}.intersection(running))
+        }
+        for name in self._mounted - self._active_users.keys():
             await self._unmount(name)
 
     async def disk_usage(self) -> Sequence[dict[str, Any]]:
         """As GET /system/df shows volumes: sizes in bytes, -1 for what is mounted from elsewhere."""
-        return [msgspec.to_builtins(await self._measured(info)) for info in self.list()]
+        return [msgspec.to_builtins(await self._with_usage(info)) for info in self.list()]
 
-    async def _measured(self, info: VolumeInfo) -> VolumeInfo:
-        size = -1 if info.options else await asyncio.to_thread(disk_usage, self._data(info.name))
+    async def _with_usage(self, info: VolumeInfo) -> VolumeInfo:
+        size = -1 if info.options else await asyncio.to_thread(disk_usage, self._data_dir(info.name))
         usage = {"Size": size, "RefCount": len(self._users.get(info.name, ()))}
         return msgspec.structs.replace(info, usage_data=usage)
 
-    def _data(self, name: str) -> Path:
-        return self._folder / name / "_data"
+    def _data_dir(self, name: str) -> Path:
+        return self._directory / name / "_data"
 
-    def _event(self, action: str, name: str, **attributes: str) -> None:
+    def _publish_event(self, action: str, name: str, **attributes: str) -> None:
         self._events.publish("volume", action, name, {"driver": "local", **attributes})
 
 
-def _sync(folder: Path) -> None:
+def _sync_filesystem(folder: Path) -> None:
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         syncfs(descriptor)
@@ -339,7 +344,7 @@ def _sync(folder: Path) -> None:
         os.close(descriptor)
 
 
-def _drop(users: dict[str, set[str]], name: str, container_id: str) -> bool:
+def _remove_user(users: dict[str, set[str]], name: str, container_id: str) -> bool:
     """False where it is none of them."""
     found = users.get(name, set())
     if container_id not in found:
@@ -351,7 +356,7 @@ def _drop(users: dict[str, set[str]], name: str, container_id: str) -> bool:
 
 
 @contextmanager
-def _opened(folder: Path, subpath: str) -> Iterator[int | None]:
+def _open_subdirectory(folder: Path, subpath: str) -> Iterator[int | None]:
     """The folder inside another one, links resolved there; None where there is none."""
     top = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     inside = None

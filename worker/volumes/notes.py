@@ -7,11 +7,11 @@ from pathlib import Path
 
 import msgspec
 
-HOME = "home.json"
-ON_ITS_WAY = "volume"  # a volume's folder beside a copy, while one becomes the other
+EPOCH_FILE = "home.json"
+TRANSITION_DIR = "volume"  # a volume's folder beside a copy, while one becomes the other
 
 
-class Given(msgspec.Struct, frozen=True):
+class VolumeHandover(msgspec.Struct, frozen=True):
     """Node `to` has all that the volume had at this moment, and is to be its home with this number."""
 
     to: str
@@ -19,16 +19,16 @@ class Given(msgspec.Struct, frozen=True):
     at: datetime
 
 
-class Note(msgspec.Struct, frozen=True, kw_only=True):
+class EpochRecord(msgspec.Struct, frozen=True, kw_only=True):
     """`former`: the name of the volume whose data this was, before it was set aside. `given`: until somebody uses the volume again."""
 
     number: int
     former: str = ""
-    given: Given | None = None
+    given: VolumeHandover | None = None
 
 
-def read_note(folder: Path) -> Note | None:
+def read_epoch_record(folder: Path) -> EpochRecord | None:
     try:
-        return msgspec.json.decode((folder / HOME).read_bytes(), type=Note)
+        return msgspec.json.decode((folder / EPOCH_FILE).read_bytes(), type=EpochRecord)
     except FileNotFoundError:
         return None

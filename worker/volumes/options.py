@@ -12,31 +12,31 @@ from pathlib import Path
 
 from common.errors import InvalidArgument, ShoalError, Unsupported
 
-_NEEDS = {"device": ("type",), "type": ("device",), "o": ("device", "type")}
-_PASSWORD = re.compile(r"(^|,)(pass\w*|secret)=")
-_TYPE = re.compile(r"[a-z0-9][a-z0-9_.-]*")
+_REQUIRED_WITH = {"device": ("type",), "type": ("device",), "o": ("device", "type")}
+_PASSWORD_PATTERN = re.compile(r"(^|,)(pass\w*|secret)=")
+_FS_TYPE_PATTERN = re.compile(r"[a-z0-9][a-z0-9_.-]*")
 
 
-def check_options(options: Mapping[str, str]) -> dict[str, str]:
+def validate_volume_options(options: Mapping[str, str]) -> dict[str, str]:
     """The options as they are kept. Raises InvalidArgument with Docker's sentences; what is not known is refused."""
     if "size" in options:
         raise Unsupported(
             "the volume option 'size' needs project quotas, which are not supported: use type=tmpfs with o=size=…"
         )
     for name, value in options.items():
-        if name not in _NEEDS:
+        if name not in _REQUIRED_WITH:
             raise InvalidArgument(f'invalid option: "{name}"')
-        for other in _NEEDS[name]:
+        for other in _REQUIRED_WITH[name]:
             if not options.get(other):
                 raise InvalidArgument(f'missing required option: "{other}"')
         if "\0" in value:
             raise InvalidArgument(f"the volume option {name!r} contains a zero byte")
-    if options and not _TYPE.fullmatch(options["type"]):
+    if options and not _FS_TYPE_PATTERN.fullmatch(options["type"]):
         raise InvalidArgument(f"invalid volume type {options['type']!r}")
     return dict(options)
 
 
-def mount_words(options: Mapping[str, str]) -> tuple[str, str]:
+def mount_arguments(options: Mapping[str, str]) -> tuple[str, str]:
     """Device and options in mount(8)'s words. It wants NFS's server before the path, where Docker has it in `addr=`."""
     device, words = options["device"], [word for word in options.get("o", "").split(",") if word]
     if options["type"] in ("nfs", "nfs4") and device.startswith(":"):
@@ -47,28 +47,30 @@ def mount_words(options: Mapping[str, str]) -> tuple[str, str]:
 
 
 @contextmanager
-def _command(options: Mapping[str, str], target: Path) -> Iterator[list[str]]:
+def _mount_command(options: Mapping[str, str], target: Path) -> Iterator[list[str]]:
     """mount(8). All users may read its arguments, so a password comes to it by a table in memory, as /etc/fstab is one."""
-    device, words = mount_words(options)
-    if not _PASSWORD.search(words):
+    device, words = mount_arguments(options)
+    if not _PASSWORD_PATTERN.search(words):
         yield ["mount", "-t", options["type"], *(["-o", words] if words else []), "--", device, str(target)]
         return
     table = os.memfd_create("mount")
     try:
-        os.write(table, " ".join(map(_in_table, (device, str(target), options["type"], words))).encode() + b"\n")
+        os.write(
+            table, " ".join(map(_escape_fstab_field, (device, str(target), options["type"], words))).encode() + b"\n"
+        )
         yield ["mount", "-T", f"/proc/{os.getpid()}/fd/{table}", "--", str(target)]
     finally:
         os.close(table)
 
 
-def _in_table(word: str) -> str:
+def _escape_fstab_field(word: str) -> str:
     """As fstab(5) has it: what would end a word is written in octal."""
     return re.sub(r"[\s\\#]", lambda found: f"\\{ord(found[0]):03o}", word)
 
 
 async def mount_volume(options: Mapping[str, str], target: Path) -> None:
     """Mount what the options say at `target`; mount(8) knows every file system's own words. Raises ShoalError with its reason."""
-    with _command(options, target) as command:
+    with _mount_command(options, target) as command:
         process = await asyncio.create_subprocess_exec(*command, stdin=DEVNULL, stdout=DEVNULL, stderr=PIPE)
         _, complaint = await process.communicate()
     if process.returncode:

@@ -8,123 +8,125 @@ from __future__ import annotations
 from collections.abc import Container, Iterable, Iterator, Mapping
 from urllib.parse import urlsplit, urlunsplit
 
-from common.model import WebAddress
+from common.model import WebRoute
 from worker.web import words
-from worker.web.plan import Plan, listed
-from worker.web.sites import Pool, Site
-from worker.web.slots import FREE, Server
+from worker.web.plan import ProxyPlan, userlist_id
+from worker.web.sites import ServicePool, Site
+from worker.web.slots import FREE_SLOT, ServerSlot
 
-PAGES, LOGIN = "pages", "login.sock"
-_NOWHERE = "0.0.0.0:1 disabled"
-_IN_A_LINE = 30  # arguments; HAProxy takes 64
-_COMPRESSED = (
+PAGES_DIR, LOGIN_SOCKET = "pages", "login.sock"
+_DISABLED_SERVER = "0.0.0.0:1 disabled"
+_MAX_ARGUMENTS_PER_LINE = 30  # arguments; HAProxy takes 64
+_COMPRESSIBLE_TYPES = (
     "text/html text/plain text/css text/xml text/javascript application/javascript application/json application/xml "
     "application/manifest+json application/wasm image/svg+xml"
 )
-_PERIODS = {"s": "1s", "m": "1m", "h": "1h"}
+_RATE_PERIODS = {"s": "1s", "m": "1m", "h": "1h"}
 
 
-def backend(plan: Plan, site: Site, servers: Mapping[tuple[str, str], Server]) -> str:
+def render_http_backend(plan: ProxyPlan, site: Site, servers: Mapping[tuple[str, str], ServerSlot]) -> str:
     address = site.address
     return "\n".join(
         (
             f"backend {site.name}",
-            *_scheme(address),
-            *_refused(plan, address),
-            *_waiting(site),
-            *_changed(address),
-            *_answers(plan, address),
-            *_ways(address),
-            *_servers(plan, site, servers),
+            *_https_redirect_rules(address),
+            *_access_rules(plan, address),
+            *_scale_from_zero_rules(site),
+            *_rewrite_rules(address),
+            *_response_rules(plan, address),
+            *_transport_rules(address),
+            *_server_lines(plan, site, servers),
             *(f"  {line}" for line in address.raw),
         )
     )
 
 
-def passing(plan: Plan, site: Site, servers: Mapping[tuple[str, str], Server]) -> str:
+def render_passthrough_backend(plan: ProxyPlan, site: Site, servers: Mapping[tuple[str, str], ServerSlot]) -> str:
     """Bytes as they come."""
     return "\n".join(
         (
             f"backend {site.name}",
             "  mode tcp",
-            *_allowed(site.address, "tcp-request content reject"),
-            *_servers(plan, site, servers),
+            *_allowlist_rules(site.address, "tcp-request content reject"),
+            *_server_lines(plan, site, servers),
             *(f"  {line}" for line in site.address.raw),
         )
     )
 
 
-def userlists(plan: Plan) -> Iterator[str]:
-    for id, data in plan.accounts.items():
+def render_userlists(plan: ProxyPlan) -> Iterator[str]:
+    for id, data in plan.userlists.items():
         lines = data.decode(errors="replace").splitlines()
         users = {name: secret for name, _, secret in (line.strip().partition(":") for line in lines) if name and secret}
-        listed = (f"  user {words.word(name)} password {words.word(secret)}" for name, secret in users.items())
-        yield "\n".join((f"userlist {words.name(id)}", *listed))
-        yield f"backend .{words.name(id)}\n  stick-table type binary len 32 size 10k expire 10m store gpt0"
+        listed = (
+            f"  user {words.quote_word(name)} password {words.quote_word(secret)}" for name, secret in users.items()
+        )
+        yield "\n".join((f"userlist {words.sanitize_name(id)}", *listed))
+        yield f"backend .{words.sanitize_name(id)}\n  stick-table type binary len 32 size 10k expire 10m store gpt0"
 
 
-def _scheme(address: WebAddress) -> Iterator[str]:
+def _https_redirect_rules(address: WebRoute) -> Iterator[str]:
     if address.tls == "" and not address.redirect:
         yield "  http-request redirect prefix https://%[var(txn.host)] code 308 unless { var(txn.scheme) -m str https }"
 
 
-def _allowed(address: WebAddress, refusal: str) -> Iterator[str]:
-    for first in range(0, len(address.allow), _IN_A_LINE):
-        yield f"  acl allowed src {' '.join(words.word(one) for one in address.allow[first : first + _IN_A_LINE])}"
+def _allowlist_rules(address: WebRoute, refusal: str) -> Iterator[str]:
+    for first in range(0, len(address.allow), _MAX_ARGUMENTS_PER_LINE):
+        yield f"  acl allowed src {' '.join(words.quote_word(one) for one in address.allow[first : first + _MAX_ARGUMENTS_PER_LINE])}"
     if address.allow:
         yield f"  {refusal} unless allowed"
 
 
-def _refused(plan: Plan, address: WebAddress) -> Iterator[str]:
-    yield from _allowed(address, "http-request deny deny_status 403")
+def _access_rules(plan: ProxyPlan, address: WebRoute) -> Iterator[str]:
+    yield from _allowlist_rules(address, "http-request deny deny_status 403")
     if address.maintenance:
         yield "  http-request deny deny_status 503"
     if address.rate:
         most, _, period = address.rate.partition("/")
-        span = _PERIODS.get(period, "1s")
+        span = _RATE_PERIODS.get(period, "1s")
         yield f"  stick-table type ipv6 size 100k expire {span} store http_req_rate({span})"
         yield "  http-request track-sc0 src,ipmask(32,64)"
         yield f"  http-request deny deny_status 429 if {{ sc_http_req_rate(0) gt {most} }}"
-    yield from _accounts(plan, address)
+    yield from _basic_auth_rules(plan, address)
     if address.login:
-        yield f"  http-request lua.login {' '.join(words.word(part) for part in _login(plan, address.login))}"
+        yield f"  http-request lua.login {' '.join(words.quote_word(part) for part in _forward_auth_target(plan, address.login))}"
     if address.max_body:
         yield f"  http-request use-service lua.too_large if {{ req.body_size gt {address.max_body} }}"
         yield f"  http-request set-var(txn.most) int({address.max_body})"
         yield "  filter lua.limit"
 
 
-def _accounts(plan: Plan, address: WebAddress) -> Iterator[str]:
+def _basic_auth_rules(plan: ProxyPlan, address: WebRoute) -> Iterator[str]:
     """A password that was right is not computed again for a while."""
-    id, known = listed(address), plan.accounts
+    id, known = userlist_id(address), plan.userlists
     if not id:
         return
     if id not in known:
         yield "  http-request deny deny_status 503"  # nobody comes in while it is not known who may
         return
-    name = words.name(id)
+    name = words.sanitize_name(id)
     good = f"{{ sc1_get_gpt0 gt 0 }} || {{ http_auth({name}) }}"
-    if is_of_lua(known[id]):
+    if has_lua_only_hashes(known[id]):
         good += f" || {{ lua.account({name}) -m bool }}"
     yield f"  http-request track-sc1 req.hdr(authorization),digest(sha256) table .{name}"
-    yield f"  http-request auth realm {words.word(address.host)} unless {good}"
+    yield f"  http-request auth realm {words.quote_word(address.host)} unless {good}"
     yield "  http-request sc-set-gpt0(1) 1"
 
 
-def is_of_lua(accounts: bytes) -> bool:
+def has_lua_only_hashes(accounts: bytes) -> bool:
     """Whether there are hashes that crypt(3) does not know."""
     return b":$apr1$" in accounts or b":{SHA}" in accounts
 
 
-def _login(plan: Plan, url: str) -> tuple[str, str]:
+def _forward_auth_target(plan: ProxyPlan, url: str) -> tuple[str, str]:
     """The URL with the way to it, where this is an address of our own: names need not lead here from here."""
     parts = urlsplit(url)
-    if any(parts.hostname == site.address.host for site in plan.http):
-        return urlunsplit(parts._replace(scheme="http")), f"unix@/{LOGIN}"
+    if any(parts.hostname == site.address.host for site in plan.http_sites):
+        return urlunsplit(parts._replace(scheme="http")), f"unix@/{LOGIN_SOCKET}"
     return url, "-"
 
 
-def _waiting(site: Site) -> Iterator[str]:
+def _scale_from_zero_rules(site: Site) -> Iterator[str]:
     """For the task that the request brings. A process that another one has followed hears of none any more: its clients ask again."""
     if site.wakes and not site.address.redirect:
         none = f"{{ nbsrv({site.name}) eq 0 }}"
@@ -132,35 +134,35 @@ def _waiting(site: Site) -> Iterator[str]:
         yield f"  http-request redirect prefix %[var(txn.scheme)]://%[req.hdr(host)] code 307 if {none} {{ stopping }}"
 
 
-def _changed(address: WebAddress) -> Iterator[str]:
+def _rewrite_rules(address: WebRoute) -> Iterator[str]:
     if address.strip and address.path:
-        length = len(words.path(address.path)) + 1
+        length = len(words.encode_path(address.path)) + 1
         yield f"  http-request set-path /%[var(txn.path),bytes({length})]"
-        yield f"  http-request set-header X-Forwarded-Prefix {words.literal(words.path(address.path))}"
+        yield f"  http-request set-header X-Forwarded-Prefix {words.quote_format(words.encode_path(address.path))}"
     if address.redirect:
-        yield f"  http-request redirect prefix {words.literal(address.redirect.rstrip('/'))} code 307"
-    yield from _headers("http-request", address.request_headers)
+        yield f"  http-request redirect prefix {words.quote_format(address.redirect.rstrip('/'))} code 307"
+    yield from _header_rules("http-request", address.request_headers)
 
 
-def _headers(rule: str, headers: Mapping[str, str]) -> Iterator[str]:
+def _header_rules(rule: str, headers: Mapping[str, str]) -> Iterator[str]:
     for name, value in headers.items():
         if value:
-            yield f"  {rule} set-header {words.word(name)} {words.literal(value)}"
+            yield f"  {rule} set-header {words.quote_word(name)} {words.quote_format(value)}"
         else:
-            yield f"  {rule} del-header {words.word(name)}"
+            yield f"  {rule} del-header {words.quote_word(name)}"
 
 
-def _answers(plan: Plan, address: WebAddress) -> Iterator[str]:
+def _response_rules(plan: ProxyPlan, address: WebRoute) -> Iterator[str]:
     """The address's own pages stand for its tasks' as well."""
     for status, id in address.errors.items():
         if id in plan.settings.pages:
-            page = f'status {status} content-type "text/html; charset=utf-8" file {PAGES}/{words.name(id)}'
+            page = f'status {status} content-type "text/html; charset=utf-8" file {PAGES_DIR}/{words.sanitize_name(id)}'
             yield f"  http-error {page}"
             yield f"  http-response return {page} if {{ status {status} }}"
-    yield from _headers("http-after-response", address.headers)
+    yield from _header_rules("http-after-response", address.headers)
 
 
-def _ways(address: WebAddress) -> Iterator[str]:
+def _transport_rules(address: WebRoute) -> Iterator[str]:
     """Only what may be asked twice is asked twice; streams last."""
     yield "  http-request disable-l7-retry unless { method GET HEAD OPTIONS }"
     if address.timeout:
@@ -170,36 +172,38 @@ def _ways(address: WebAddress) -> Iterator[str]:
     if address.compress:
         yield "  filter compression"
         yield "  compression algo gzip"
-        yield f"  compression type {_COMPRESSED}"
+        yield f"  compression type {_COMPRESSIBLE_TYPES}"
     if address.sticky:
         secure = " secure" if address.tls == "" else ""
         yield f"  cookie shoal insert indirect nocache httponly{secure} dynamic attr SameSite=Lax"
-        yield f"  dynamic-cookie-key {words.word(address.at)}"
+        yield f"  dynamic-cookie-key {words.quote_word(address.host_path)}"
 
 
-def more(sites: Iterable[Site], before: Container[tuple[str, str]], after: Iterable[tuple[str, str]]) -> Iterator[str]:
+def add_server_commands(
+    sites: Iterable[Site], before: Container[tuple[str, str]], after: Iterable[tuple[str, str]]
+) -> Iterator[str]:
     """Commands of HAProxy's runtime API for servers that were not there `before`. HAProxy refuses them where the backend is new, too."""
     pools = {(site.name, pool.service): pool for site in sites for pool in site.pools}
     for site, name in after:
         if (site, name) not in before:
-            yield f"add server {site}/{name} {_NOWHERE}{_options(pools[site, _service(name)])}"
+            yield f"add server {site}/{name} {_DISABLED_SERVER}{_server_options(pools[site, _service_id(name)])}"
 
 
-def _servers(plan: Plan, site: Site, servers: Mapping[tuple[str, str], Server]) -> Iterator[str]:
-    options = {pool.service: _options(pool) for pool in site.pools}
+def _server_lines(plan: ProxyPlan, site: Site, servers: Mapping[tuple[str, str], ServerSlot]) -> Iterator[str]:
+    options = {pool.service: _server_options(pool) for pool in site.pools}
     for source in plan.sources[:1]:
         yield f"  source {source}"
     for name in plan.servers.get(site.name, ()):
-        server = servers.get((site.name, name), FREE)
-        place = f"{server.place} weight {server.weight}" if server.place else _NOWHERE
-        yield f"  server {name} {place}{options[_service(name)]}"
+        server = servers.get((site.name, name), FREE_SLOT)
+        place = f"{server.place} weight {server.weight}" if server.place else _DISABLED_SERVER
+        yield f"  server {name} {place}{options[_service_id(name)]}"
 
 
-def _service(server: str) -> str:
+def _service_id(server: str) -> str:
     return server.rpartition(".")[0]
 
 
-def _options(pool: Pool) -> str:
+def _server_options(pool: ServicePool) -> str:
     through = pool.address.tls == "passthrough"
     ways = {"h2c": " proto h2", "https": " ssl verify none alpn h2,http/1.1 sni var(txn.host)"}
     headers = {"v1": " send-proxy", "v2": " send-proxy-v2"}

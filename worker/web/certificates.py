@@ -10,17 +10,17 @@ from functools import lru_cache
 import structlog
 
 from common.errors import InvalidArgument
-from common.identity.building import load_pair, private_text, text_of
-from common.model import Certificate, WebAddress
-from common.webaddresses import is_here
-from worker.web.authority import Authority, provisional
-from worker.web.plan import Needs
+from common.identity.building import certificate_to_pem, load_chain_and_key, private_key_to_pem
+from common.model import Certificate, WebRoute
+from common.webaddresses import is_private_hostname
+from worker.web.authority import LocalCA, make_placeholder_certificate
+from worker.web.plan import ProxyInputs
 
 log = structlog.get_logger()
 
 
-def certificates(
-    names: Mapping[str, WebAddress], needs: Needs, there: Mapping[str, bytes], authority: Authority
+def select_certificates(
+    names: Mapping[str, WebRoute], needs: ProxyInputs, there: Mapping[str, bytes], authority: LocalCA
 ) -> dict[str, bytes]:
     """PEM with its key for each of the names. `there`: what they have now. It stays until something better is known: after a restart,
     managers may be silent for a while."""
@@ -28,36 +28,36 @@ def certificates(
     found = {}
     for name, address in names.items():
         found[name] = (
-            _pem(needs.certificates.get(address.certificate))
-            or _pem(known.get(name))
-            or _pem(known.get(f"*.{name.partition('.')[2]}"))
-            or _own(name, there.get(name, b""), authority)
+            _to_pem(needs.certificates.get(address.certificate))
+            or _to_pem(known.get(name))
+            or _to_pem(known.get(f"*.{name.partition('.')[2]}"))
+            or _fallback_certificate(name, there.get(name, b""), authority)
         )
     return found
 
 
-def _pem(one: Certificate | None) -> bytes:
-    return clean(f"{one.chain}\n{one.key}") if one else b""
+def _to_pem(one: Certificate | None) -> bytes:
+    return normalize_pem(f"{one.chain}\n{one.key}") if one else b""
 
 
-def _own(name: str, there: bytes, authority: Authority) -> bytes:
-    if not is_here(name):
-        return there or provisional(name)
-    return there if there and authority.issued(there) else authority.issue(name)
+def _fallback_certificate(name: str, there: bytes, authority: LocalCA) -> bytes:
+    if not is_private_hostname(name):
+        return there or make_placeholder_certificate(name)
+    return there if there and authority.is_current(there) else authority.issue(name)
 
 
 @lru_cache(maxsize=4096)
-def clean(pem: str) -> bytes:
+def normalize_pem(pem: str) -> bytes:
     """The same chain and key, with nothing else and no empty line between; b"" where they are none, do not fit or are too weak."""
     try:
-        chain, key = load_pair(pem)
+        chain, key = load_chain_and_key(pem)
     except InvalidArgument:
         return b""
-    made = "".join((*map(text_of, chain), private_text(key))).encode()
-    return made if _is_taken(made) else b""
+    made = "".join((*map(certificate_to_pem, chain), private_key_to_pem(key))).encode()
+    return made if _is_accepted_by_openssl(made) else b""
 
 
-def _is_taken(pem: bytes) -> bool:
+def _is_accepted_by_openssl(pem: bytes) -> bool:
     """Whether OpenSSL shows it to clients. HAProxy takes no address at all where it refuses one certificate, as for a short key."""
     with open(os.memfd_create("certificate"), "wb") as file:
         file.write(pem)

@@ -17,34 +17,41 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from common.webaddresses import MARKED, to_prove
+from common.webaddresses import CLUSTER_PROBE_PATH, acme_hostnames
 from worker.web import accesslog, words
-from worker.web.backends import LOGIN, PAGES, backend, is_of_lua, passing, userlists
-from worker.web.plan import Plan, names
+from worker.web.backends import (
+    LOGIN_SOCKET,
+    PAGES_DIR,
+    has_lua_only_hashes,
+    render_http_backend,
+    render_passthrough_backend,
+    render_userlists,
+)
+from worker.web.plan import ProxyPlan, tls_hostnames
 from worker.web.sites import Site
-from worker.web.slots import Server
-from worker.web.spares import ANY, is_plain
+from worker.web.slots import ServerSlot
+from worker.web.spares import DEFAULT_SITE, has_default_settings
 
-CONFIG, JAIL = "haproxy.cfg", "jail"
-_INNER, _CLEAR = "inner.sock", "clear.sock"  # to the frontend, with TLS and without
+CONFIG_FILE, CHROOT_DIR = "haproxy.cfg", "jail"
+_TLS_SOCKET, _CLEARTEXT_SOCKET = "inner.sock", "clear.sock"  # to the frontend, with TLS and without
 # Sockets by which HAProxy asks itself, or the process that follows it: in JAIL, by their variables.
-INSIDE = {"INNER": _INNER, "CLEAR": _CLEAR, "LOGIN": LOGIN}
-ROUTES, PROVED = "routes", "proved"
-THROUGH, TRUSTED, BACKENDS, REFUSED = "through", "trusted", "backends", "refused"
-CERTIFICATES, LUA, _ACCOUNTS = "certificates", "shoal.lua", "accounts"
-SHOWN = f"{CERTIFICATES}/list"
-_END = "/?"  # no path has it: it begins the query
-_BUFFER, _BESIDE = 16384, 4096  # bytes of a buffer, and what it has to hold beside a page
-_LARGEST = 1 << 20
-_TLS = f" ssl strict-sni alpn h2,http/1.1 crt-list {SHOWN}"
-_FORWARDED = {
+INTERNAL_SOCKETS = {"INNER": _TLS_SOCKET, "CLEAR": _CLEARTEXT_SOCKET, "LOGIN": LOGIN_SOCKET}
+ROUTES_MAP, ACME_HOSTS_MAP = "routes", "proved"
+PASSTHROUGH_MAP, TRUSTED_PROXIES_FILE, BACKENDS_FILE, RAW_ERRORS_FILE = "through", "trusted", "backends", "refused"
+CERTIFICATES_DIR, LUA_SCRIPT, _USERLISTS_DIR = "certificates", "shoal.lua", "accounts"
+CRT_LIST_FILE = f"{CERTIFICATES_DIR}/list"
+_PATH_END = "/?"  # no path has it: it begins the query
+_MIN_BUFFER_SIZE, _BUFFER_HEADROOM = 16384, 4096  # bytes of a buffer, and what it has to hold beside a page
+_MAX_BUFFER_SIZE = 1 << 20
+_TLS_BIND_OPTIONS = f" ssl strict-sni alpn h2,http/1.1 crt-list {CRT_LIST_FILE}"
+_FORWARDED_HEADERS = {
     "X-Forwarded-For": "src",
     "X-Real-IP": "src",
     "X-Forwarded-Proto": "var(txn.scheme)",
     "X-Forwarded-Host": "req.hdr(host)",
 }
-_HOST = "http-request set-var(txn.host) req.hdr(host),field(1,:),lower,rtrim(.)"
-_NORMAL = (
+_SET_HOST_RULE = "http-request set-var(txn.host) req.hdr(host),field(1,:),lower,rtrim(.)"
+_URI_NORMALIZERS = (
     *("fragment-strip", "percent-to-uppercase", "path-merge-slashes"),
     *("path-strip-dot", "path-strip-dotdot full"),
 )
@@ -55,102 +62,113 @@ _CIPHERS = ":".join(
 )
 
 
-def files(plan: Plan, servers: Mapping[tuple[str, str], Server]) -> dict[str, bytes]:
+def render_files(plan: ProxyPlan, servers: Mapping[tuple[str, str], ServerSlot]) -> dict[str, bytes]:
     """By their names in the folder where HAProxy starts."""
-    return {CONFIG: _text(plan, servers, (*plan.sites, *plan.spare)), **_fixed(plan), **tables(plan)}
+    return {
+        CONFIG_FILE: _render_config(plan, servers, (*plan.sites, *plan.spare)),
+        **_static_files(plan),
+        **render_maps(plan),
+    }
 
 
-def shape(plan: Plan) -> bytes:
+def config_fingerprint(plan: ProxyPlan) -> bytes:
     """A first line for CONFIG, which differs where HAProxy cannot change to the plan while it runs."""
-    own = [site for site in plan.sites if site.wakes or not is_plain(site.address)]
+    own = [site for site in plan.sites if site.wakes or not has_default_settings(site.address)]
     sticky = {site.name: plan.servers.get(site.name, []) for site in own if site.address.sticky}
-    made = _fixed(plan) | {CONFIG: _text(replace(plan, servers=sticky), {}, (*own, ANY))}
+    made = _static_files(plan) | {CONFIG_FILE: _render_config(replace(plan, servers=sticky), {}, (*own, DEFAULT_SITE))}
     digest = hashlib.sha256()
     for name, data in made.items():
         digest.update(f"{name} {len(data)} ".encode() + data)
     return f"# {digest.hexdigest()}\n".encode()
 
 
-def shape_of(config: bytes) -> bytes:
+def read_fingerprint(config: bytes) -> bytes:
     """That of a configuration that HAProxy lives by."""
     return config[: config.find(b"\n") + 1]
 
 
-def tables(plan: Plan) -> dict[str, bytes]:
+def render_maps(plan: ProxyPlan) -> dict[str, bytes]:
     """The files whose lines HAProxy takes anew while it runs (changing.py): a key and its value. BACKENDS is for the next daemon."""
-    hosts = names(plan.sites)
+    hosts = tls_hostnames(plan.sites)
     made = {
-        ROUTES: _lines(f"{at} {to}" for at, to in _routes(plan).items()),
-        SHOWN: _lines(f"{certificate(host)} {host}" for host in hosts),
+        ROUTES_MAP: _join_lines(f"{at} {to}" for at, to in _route_map(plan).items()),
+        CRT_LIST_FILE: _join_lines(f"{certificate_path(host)} {host}" for host in hosts),
     }
     if plan.settings.thumbprint:  # HAProxy knows no table that nothing asks
-        made[PROVED] = _lines(f"{host} yes" for host in to_prove(site.address for site in plan.sites))
-    backends = msgspec.json.encode({site.address.at: site.name for site in plan.sites})
-    return {name: text.encode() for name, text in made.items()} | {BACKENDS: backends}
+        made[ACME_HOSTS_MAP] = _join_lines(
+            f"{host} yes" for host in acme_hostnames(site.address for site in plan.sites)
+        )
+    backends = msgspec.json.encode({site.address.host_path: site.name for site in plan.sites})
+    return {name: text.encode() for name, text in made.items()} | {BACKENDS_FILE: backends}
 
 
-def certificate(host: str) -> str:
+def certificate_path(host: str) -> str:
     """The file with the certificate and the key for this name."""
-    return f"{CERTIFICATES}/{words.name(host)}.pem"
+    return f"{CERTIFICATES_DIR}/{words.sanitize_name(host)}.pem"
 
 
-def without_raw(plan: Plan, config: bytes, refusal: str) -> tuple[Plan, str]:
+def drop_rejected_raw_lines(plan: ProxyPlan, config: bytes, refusal: str) -> tuple[ProxyPlan, str]:
     """The plan without the raw lines for which HAProxy refuses `config`, and whose address has them; "" where they are not to blame.
 
     It names the line, or the backend.
     """
-    line = re.search(rf"{CONFIG}:(\d+)\]", refusal)
+    line = re.search(rf"{CONFIG_FILE}:(\d+)\]", refusal)
     above = config.decode().splitlines()[: int(line[1])] if line else []
     section = next((one.split()[1] for one in reversed(above) if one.startswith("backend ")), "")
     for site in plan.sites:
         if site.address.raw and (site.name == section or f"'{site.name}'" in refusal):
             bare = replace(site.pools[0], address=replace(site.address, raw=[]))
             kept = tuple(replace(one, pools=(bare, *one.pools[1:])) if one is site else one for one in plan.sites)
-            return replace(plan, sites=kept), site.address.at
+            return replace(plan, sites=kept), site.address.host_path
     return plan, ""
 
 
-def reason(refusal: str) -> str:
+def strip_error_location(refusal: str) -> str:
     """HAProxy's word without the place in a file that nobody wrote."""
     return re.sub(r"^.*\[[^]]*\] *: *", "", refusal)
 
 
-def _fixed(plan: Plan) -> dict[str, bytes]:
+def _static_files(plan: ProxyPlan) -> dict[str, bytes]:
     made = {
-        THROUGH: _lines(f"{site.address.host} {site.name}" for site in plan.through).encode(),
-        TRUSTED: _lines(_networks(plan.settings.trusted)).encode(),
+        PASSTHROUGH_MAP: _join_lines(f"{site.address.host} {site.name}" for site in plan.passthrough_sites).encode(),
+        TRUSTED_PROXIES_FILE: _join_lines(_valid_cidrs(plan.settings.trusted)).encode(),
     }
-    made |= {f"{PAGES}/{words.name(id)}": page for id, page in plan.settings.pages.items()}
-    return made | (_lua(plan) if _needs_lua(plan) else {})
+    made |= {f"{PAGES_DIR}/{words.sanitize_name(id)}": page for id, page in plan.settings.pages.items()}
+    return made | (_lua_files(plan) if _needs_lua(plan) else {})
 
 
-def _needs_lua(plan: Plan) -> bool:
-    asks = any(site.wakes or site.address.login or site.address.max_body for site in plan.http)
-    return asks or any(map(is_of_lua, plan.accounts.values()))
+def _needs_lua(plan: ProxyPlan) -> bool:
+    asks = any(site.wakes or site.address.login or site.address.max_body for site in plan.http_sites)
+    return asks or any(map(has_lua_only_hashes, plan.userlists.values()))
 
 
-def _lua(plan: Plan) -> dict[str, bytes]:
+def _lua_files(plan: ProxyPlan) -> dict[str, bytes]:
     """The script, with the accounts whose hashes it knows."""
-    known = {words.name(id): data for id, data in plan.accounts.items() if is_of_lua(data)}
-    listed = {f"{_ACCOUNTS}/list": _lines(known).encode(), LUA: Path(__file__).with_name(LUA).read_bytes()}
-    return listed | {f"{_ACCOUNTS}/{id}": data for id, data in known.items()}
+    known = {words.sanitize_name(id): data for id, data in plan.userlists.items() if has_lua_only_hashes(data)}
+    listed = {
+        f"{_USERLISTS_DIR}/list": _join_lines(known).encode(),
+        LUA_SCRIPT: Path(__file__).with_name(LUA_SCRIPT).read_bytes(),
+    }
+    return listed | {f"{_USERLISTS_DIR}/{id}": data for id, data in known.items()}
 
 
-def _routes(plan: Plan) -> dict[str, str]:
+def _route_map(plan: ProxyPlan) -> dict[str, str]:
     """Backends, or the URL of another host, by the beginning of what is looked up: HOST, path and _END."""
-    return {f"{host}/": to for host, to in _others(plan).items()} | {_at(site): site.name for site in plan.http}
+    return {f"{host}/": to for host, to in _redirect_hosts(plan).items()} | {
+        _route_key(site): site.name for site in plan.http_sites
+    }
 
 
-def _at(site: Site) -> str:
-    host, path = site.address.host, words.path(site.address.path)
-    return f"{host}{path or '/'}{_END}" if site.address.exact else f"{host}{path}/"
+def _route_key(site: Site) -> str:
+    host, path = site.address.host, words.encode_path(site.address.path)
+    return f"{host}{path or '/'}{_PATH_END}" if site.address.exact else f"{host}{path}/"
 
 
-def _lines(lines: Iterable[str]) -> str:
+def _join_lines(lines: Iterable[str]) -> str:
     return "".join(f"{line}\n" for line in lines)
 
 
-def _networks(texts: Iterable[str]) -> Iterator[str]:
+def _valid_cidrs(texts: Iterable[str]) -> Iterator[str]:
     for text in texts:
         try:
             yield str(ip_network(text, strict=False))
@@ -158,43 +176,47 @@ def _networks(texts: Iterable[str]) -> Iterator[str]:
             continue  # of a later release
 
 
-def _others(plan: Plan) -> dict[str, str]:
+def _redirect_hosts(plan: ProxyPlan) -> dict[str, str]:
     """Hosts whose every request is led to another one: their further names, and HTTP of those that speak TLS themselves."""
-    found = {site.address.host: f"https://{site.address.host}" for site in plan.through}
+    found = {site.address.host: f"https://{site.address.host}" for site in plan.passthrough_sites}
     for site in plan.sites:
         scheme = "http" if site.address.tls == "off" else "https"
         found |= dict.fromkeys(site.address.also, f"{scheme}://{site.address.host}")
     return found
 
 
-def _text(plan: Plan, servers: Mapping[tuple[str, str], Server], sites: Iterable[Site]) -> bytes:
+def _render_config(plan: ProxyPlan, servers: Mapping[tuple[str, str], ServerSlot], sites: Iterable[Site]) -> bytes:
     return ("\n\n".join(_sections(plan, servers, sites)) + "\n").encode()
 
 
-def _sections(plan: Plan, servers: Mapping[tuple[str, str], Server], sites: Iterable[Site]) -> Iterator[str]:
-    yield _global(plan)
+def _sections(plan: ProxyPlan, servers: Mapping[tuple[str, str], ServerSlot], sites: Iterable[Site]) -> Iterator[str]:
+    yield _global_section(plan)
     yield _DEFAULTS
-    if through := [*plan.through]:
-        yield _names_first(plan)
-    yield _frontend(plan, inner=bool(through))
-    if any(site.address.login for site in plan.http):
-        yield _own()
-    yield _elsewhere()
-    yield _successor()
-    yield from userlists(plan)
+    if through := [*plan.passthrough_sites]:
+        yield _sni_frontend(plan)
+    yield _http_frontend(plan, inner=bool(through))
+    if any(site.address.login for site in plan.http_sites):
+        yield _forward_auth_frontend()
+    yield _default_backend()
+    yield _successor_backend()
+    yield from render_userlists(plan)
     for site in sites:
-        make = passing if site.address.tls == "passthrough" else backend
+        make = render_passthrough_backend if site.address.tls == "passthrough" else render_http_backend
         yield make(plan, site, servers)
 
 
-def _global(plan: Plan) -> str:
+def _global_section(plan: ProxyPlan) -> str:
     longest = max((len(page) for page in plan.settings.pages.values()), default=0)
-    buffer = next(size for size in (_BUFFER << n for n in range(20)) if size >= longest + _BESIDE or size >= _LARGEST)
-    lua = f"  lua-load {LUA}\n" if _needs_lua(plan) else ""
+    buffer = next(
+        size
+        for size in (_MIN_BUFFER_SIZE << n for n in range(20))
+        if size >= longest + _BUFFER_HEADROOM or size >= _MAX_BUFFER_SIZE
+    )
+    lua = f"  lua-load {LUA_SCRIPT}\n" if _needs_lua(plan) else ""
     return f"""global
   expose-experimental-directives
   stats socket "fd@${{ADMIN}}" level admin
-  chroot {JAIL}
+  chroot {CHROOT_DIR}
   uid 65534
   gid 65534
   maxconn "${{CONNECTIONS}}"
@@ -220,61 +242,61 @@ _DEFAULTS = """defaults
   timeout tunnel 24d"""
 
 
-def _bind(variable: str, count: int, *inside: str, options: str = "") -> Iterator[str]:
+def _bind_line(variable: str, count: int, *inside: str, options: str = "") -> Iterator[str]:
     """One line for all: each has its own copies of all certificates."""
     if variables := [*(f"{variable}{number}" for number in range(count)), *inside]:
         places = ",".join(f"fd@${{{name}}}" for name in variables)
         yield f'  bind "{places}"{options}'
 
 
-def _names_first(plan: Plan) -> str:
+def _sni_frontend(plan: ProxyPlan) -> str:
     """Connections with TLS, before anybody has read them."""
     return "\n".join(
         (
             "frontend names",
             "  mode tcp",
-            *_bind("SECURE", plan.secure),
-            *_proxies(plan),
+            *_bind_line("SECURE", plan.secure),
+            *_proxy_protocol_rules(plan),
             "  tcp-request inspect-delay 10s",
             "  tcp-request content set-var(sess.name) req.ssl_sni,lower",
             "  tcp-request content reject if { var(sess.name) -m end .localhost } !{ src 127.0.0.0/8 ::1 }",
             "  tcp-request content accept if { req.ssl_hello_type 1 }",
-            f"  use_backend %[var(sess.name),map_str({THROUGH})] if {{ var(sess.name),map_str({THROUGH}) -m found }}",
+            f"  use_backend %[var(sess.name),map_str({PASSTHROUGH_MAP})] if {{ var(sess.name),map_str({PASSTHROUGH_MAP}) -m found }}",
             "  default_backend .inner",
             "",
             "backend .inner",
             "  mode tcp",
-            f"  server inner unix@/{_INNER} send-proxy-v2",
+            f"  server inner unix@/{_TLS_SOCKET} send-proxy-v2",
         )
     )
 
 
-def _proxies(plan: Plan) -> Iterator[str]:
+def _proxy_protocol_rules(plan: ProxyPlan) -> Iterator[str]:
     if plan.settings.proxy_protocol:
-        yield f"  tcp-request connection expect-proxy layer4 if {{ src -f {TRUSTED} }}"
+        yield f"  tcp-request connection expect-proxy layer4 if {{ src -f {TRUSTED_PROXIES_FILE} }}"
 
 
-def _frontend(plan: Plan, *, inner: bool) -> str:
+def _http_frontend(plan: ProxyPlan, *, inner: bool) -> str:
     """What comes by a socket of INSIDE has no address, and begins with its client's."""
     return "\n".join(
         (
             "frontend web",
-            *_bind("PLAIN", plan.plain, "CLEAR"),
-            *_bind("SECURE", 0 if inner else plan.secure, "INNER", options=_TLS),
+            *_bind_line("PLAIN", plan.plain, "CLEAR"),
+            *_bind_line("SECURE", 0 if inner else plan.secure, "INNER", options=_TLS_BIND_OPTIONS),
             "  tcp-request connection expect-proxy layer4 unless { src -m found }",
-            *_proxies(plan),
-            *_handed_on(),
-            *_who(plan),
-            f"  {_HOST}",
-            *(accesslog.rules() if plan.logged else ()),
-            *_proof(plan),
-            *_near(),
-            *_where(),
+            *_proxy_protocol_rules(plan),
+            *_handoff_rules(),
+            *_client_identity_rules(plan),
+            f"  {_SET_HOST_RULE}",
+            *(accesslog.log_directives() if plan.logged else ()),
+            *_challenge_rules(plan),
+            *_localhost_rules(),
+            *_routing_rules(),
         )
     )
 
 
-def _handed_on() -> Iterator[str]:
+def _handoff_rules() -> Iterator[str]:
     """A process that was replaced takes one more request by each connection that a client has kept. It has closed its runtime API, so
     what it knows of tasks may be wrong by then: the request goes, as it came, to the process that serves."""
     yield "  http-request set-var(txn.late) bool(1) if { stopping }"
@@ -282,10 +304,10 @@ def _handed_on() -> Iterator[str]:
     yield "  use_backend .successor if { var(txn.late) -m found }"
 
 
-def _successor() -> str:
+def _successor_backend() -> str:
     """With TLS and HTTP/2 where the client has them. Times and the log are the other process's matter."""
-    clear = f"unix@/{_CLEAR} send-proxy-v2 weight 0"
-    secure = f"unix@/{_INNER} send-proxy-v2 weight 0 ssl verify none no-ssl-reuse sni ssl_fc_sni"
+    clear = f"unix@/{_CLEARTEXT_SOCKET} send-proxy-v2 weight 0"
+    secure = f"unix@/{_TLS_SOCKET} send-proxy-v2 weight 0 ssl verify none no-ssl-reuse sni ssl_fc_sni"
     return "\n".join(
         (
             "backend .successor",
@@ -303,61 +325,63 @@ def _successor() -> str:
     )
 
 
-def _own() -> str:
+def _forward_auth_frontend() -> str:
     """What this proxy asks itself."""
     return "\n".join(
         (
             "frontend own",
             '  bind "fd@${LOGIN}"',
             "  http-request set-var(txn.scheme) str(https)",
-            f"  {_HOST}",
-            *_where(),
+            f"  {_SET_HOST_RULE}",
+            *_routing_rules(),
         )
     )
 
 
-def _who(plan: Plan) -> Iterator[str]:
+def _client_identity_rules(plan: ProxyPlan) -> Iterator[str]:
     """The client as it is, by the word of those who are trusted alone. Up to four of them may stand in a row."""
     yield "  http-request set-var(txn.scheme) ssl_fc,iif(https,http)"
     forged = "  http-request del-header X-Forwarded- -m beg"
     if not plan.settings.trusted:
         yield forged
     else:
-        yield f"  acl trusted src -f {TRUSTED}"
+        yield f"  acl trusted src -f {TRUSTED_PROXIES_FILE}"
         yield f"{forged} if !trusted"
         yield "  http-request set-var(txn.scheme) str(https) if trusted { req.hdr(x-forwarded-proto) -m str -i https }"
         for number in range(1, 5):
             yield f"  http-request set-src req.hdr_ip(x-forwarded-for,-{number}) if trusted"
-    for name, value in _FORWARDED.items():
+    for name, value in _FORWARDED_HEADERS.items():
         yield f"  http-request set-header {name} %[{value}]"
     yield "  http-request del-header Forwarded"
     yield "  http-request del-header Proxy"
 
 
-def _proof(plan: Plan) -> Iterator[str]:
+def _challenge_rules(plan: ProxyPlan) -> Iterator[str]:
     """The cluster's authority asks any node for the second one (RFC 8555, 8.3), and `shoal doctor` for the first."""
     if plan.settings.mark:
-        said = words.word(plan.settings.mark)
-        yield f"  http-request return status 200 content-type text/plain string {said} if {{ path {MARKED} }}"
+        said = words.quote_word(plan.settings.mark)
+        yield f"  http-request return status 200 content-type text/plain string {said} if {{ path {CLUSTER_PROBE_PATH} }}"
     if plan.settings.thumbprint:
-        said = words.word(f"%[path,field(-1,/)].{words.name(plan.settings.thumbprint).replace('.', '_')}")
-        asked = f"{{ path -m reg ^/[.]well-known/acme-challenge/[A-Za-z0-9_-]+$ }} {{ var(txn.host),map_str({PROVED}) -m found }}"
+        said = words.quote_word(
+            f"%[path,field(-1,/)].{words.sanitize_name(plan.settings.thumbprint).replace('.', '_')}"
+        )
+        asked = f"{{ path -m reg ^/[.]well-known/acme-challenge/[A-Za-z0-9_-]+$ }} {{ var(txn.host),map_str({ACME_HOSTS_MAP}) -m found }}"
         yield f"  http-request return status 200 content-type text/plain lf-string {said} if {asked}"
 
 
-def _near() -> Iterator[str]:
+def _localhost_rules() -> Iterator[str]:
     """Few requests need the expression: it comes last."""
     yield "  acl near src 127.0.0.0/8 ::1"
     local = "{ var(txn.host) -m end localhost } !near { var(txn.host) -m reg (^|[.])localhost$ }"
-    yield f"  {_refusal('This address is for its own machine alone.')} if {local}"
+    yield f"  {_not_found_rule('This address is for its own machine alone.')} if {local}"
 
 
-def _where() -> Iterator[str]:
+def _routing_rules() -> Iterator[str]:
     """The address is found by the path as servers understand it; tasks get it as it came."""
-    odd, way = "if { var(txn.asked) -m found }", f"concat(,txn.path,{_END}),map_beg({ROUTES})"
+    odd, way = "if { var(txn.asked) -m found }", f"concat(,txn.path,{_PATH_END}),map_beg({ROUTES_MAP})"
     yield "  http-request set-var(txn.asked) pathq if { path -m reg '[%#]|//|/[.]' }"
     yield "  http-request normalize-uri percent-decode-unreserved"  # HAProxy 2.6 leaves it out where it has a condition
-    for step in _NORMAL:
+    for step in _URI_NORMALIZERS:
         yield f"  http-request normalize-uri {step} {odd}"
     yield "  http-request set-var(txn.path) path"
     yield f"  http-request set-pathq %[var(txn.asked)] {odd}"
@@ -367,16 +391,16 @@ def _where() -> Iterator[str]:
     yield "  default_backend .elsewhere"
 
 
-def _elsewhere() -> str:
+def _default_backend() -> str:
     """For requests to no backend: `use_backend` passes over names that it does not know."""
     return "\n".join(
         (
             "backend .elsewhere",
             "  http-request redirect prefix %[var(txn.to)] code 308 if { var(txn.to) -m found }",
-            f"  {_refusal('No service has this address.')}",
+            f"  {_not_found_rule('No service has this address.')}",
         )
     )
 
 
-def _refusal(text: str) -> str:
-    return f"http-request return status 404 content-type text/plain string {words.word(text)}"
+def _not_found_rule(text: str) -> str:
+    return f"http-request return status 404 content-type text/plain string {words.quote_word(text)}"

@@ -17,171 +17,178 @@ from collections.abc import Callable, Mapping
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
-from common.durable import private_folder
+from common.durable import ensure_private_dir
 from common.errors import Unavailable
 from worker.node.host import memory_bytes
-from worker.runtime.process import on_end
+from worker.runtime.process import on_process_exit
 from worker.runtime.syscalls import MNT_DETACH, MS_NODEV, MS_NOEXEC, MS_NOSUID, mount, unmount
-from worker.web.configuration import CONFIG, INSIDE, JAIL
-from worker.web.runtime import ANSWER, Runtime
+from worker.web.configuration import CHROOT_DIR, CONFIG_FILE, INTERNAL_SOCKETS
+from worker.web.runtime import RESPONSE_TIMEOUT, HAProxyClient
 
 PROGRAM = "haproxy"
-START = 120.0  # seconds until it serves: a thousand certificates take their time
-_LOOK = 0.005
-_NEXT = "next.sock"
-_TALK = 1 << 20  # bytes
-_NOBODY = 65534
-_FORMER = 8  # processes that may go on for their connections' sake, and one more for each of these bytes of memory: each takes 10 MB
-_MEMORY_OF_ONE = 128 << 20
-_MOST, _BESIDE = 20_000, 400  # connections at once, and descriptors beside theirs
+START_TIMEOUT = 120.0  # seconds until it serves: a thousand certificates take their time
+_POLL_INTERVAL = 0.005
+_PENDING_SOCKET = "next.sock"
+_OUTPUT_BUFFER_SIZE = 1 << 20  # bytes
+_NOBODY_UID = 65534
+_BASE_DRAINING_LIMIT = 8  # processes that may go on for their connections' sake, and one more for each of these bytes of memory: each takes 10 MB
+_MEMORY_PER_DRAINING_PROCESS = 128 << 20
+_MAX_CONNECTIONS, _SPARE_DESCRIPTORS = 20_000, 400  # connections at once, and descriptors beside theirs
 
 
-class Processes:
+class HAProxyProcesses:
     """The one that serves, and `former` ones that still have connections. `ended` is called when the one that serves is gone, unless that
     was wanted. Each has its number as the name of its socket for the runtime API."""
 
     def __init__(self, folder: Path, ended: Callable[[], None]) -> None:
-        self._folder = folder
-        self._ended = ended
+        self._directory = folder
+        self._on_exit = ended
         self._children: dict[int, subprocess.Popen[bytes]] = {}
-        self.id = 0
-        self.former: list[int] = []
+        self.pid = 0
+        self.draining: list[int] = []
 
     async def adopt(self) -> None:
         """Those that are there from before."""
-        if self.alive:
+        if self.running_pids:
             return
-        for path in sorted(self._folder.glob("[0-9]*.sock"), key=lambda path: path.stat().st_ctime):
+        for path in sorted(self._directory.glob("[0-9]*.sock"), key=lambda path: path.stat().st_ctime):
             try:
-                process = await Runtime(path).process()
+                process = await HAProxyClient(path).get_pid()
             except Unavailable:  # a former one has closed its socket
-                if not self._is_ours(process := int(path.stem)):
+                if not self._is_our_haproxy(process := int(path.stem)):
                     path.unlink()
                     continue
-                self.former.append(process)
-                _signal(process, signal.SIGUSR1)  # or it only took too long
+                self.draining.append(process)
+                _send_signal(process, signal.SIGUSR1)  # or it only took too long
             else:
                 self.stop()  # the one before, where the daemon was killed between the two
-                self.id = process
-            self._follow(process)
+                self.pid = process
+            self._watch_exit(process)
 
-    def _is_ours(self, process: int) -> bool:
+    def _is_our_haproxy(self, process: int) -> bool:
         """Its number may be another program's by now."""
         try:
-            return (self._folder / JAIL).samefile(f"/proc/{process}/root")
+            return (self._directory / CHROOT_DIR).samefile(f"/proc/{process}/root")
         except OSError:
             return False
 
     @property
-    def alive(self) -> list[int]:
-        return [*self.former, *filter(None, [self.id])]
+    def running_pids(self) -> list[int]:
+        return [*self.draining, *filter(None, [self.pid])]
 
     @property
     def is_outdated(self) -> bool:
         """Whether the program was replaced since the process began."""
         try:
-            return os.readlink(f"/proc/{self.id}/exe").endswith(" (deleted)")
+            return os.readlink(f"/proc/{self.pid}/exe").endswith(" (deleted)")
         except OSError:
             return True
 
-    def runtime(self, process: int) -> Runtime:
-        return Runtime(self._folder / f"{process}.sock")
+    def runtime_api(self, process: int) -> HAProxyClient:
+        return HAProxyClient(self._directory / f"{process}.sock")
 
-    def read(self, name: str) -> bytes:
+    def read_file(self, name: str) -> bytes:
         """One of its files; b"" where there is none."""
         with suppress(OSError):
-            return (self._folder / name).read_bytes()
+            return (self._directory / name).read_bytes()
         return b""
 
-    def write(self, files: Mapping[str, bytes]) -> None:
+    def write_files(self, files: Mapping[str, bytes]) -> None:
         """In memory, for root alone."""
-        private_folder(self._folder)
-        if not os.path.ismount(self._folder):
-            mount("tmpfs", str(self._folder), "tmpfs", MS_NOSUID | MS_NODEV | MS_NOEXEC, "mode=0700")
-            (self._folder / JAIL).mkdir(mode=0o755)
+        ensure_private_dir(self._directory)
+        if not os.path.ismount(self._directory):
+            mount("tmpfs", str(self._directory), "tmpfs", MS_NOSUID | MS_NODEV | MS_NOEXEC, "mode=0700")
+            (self._directory / CHROOT_DIR).mkdir(mode=0o755)
         for name, data in files.items():
-            path = self._folder / name
-            if self.read(name) != data or not path.exists():
+            path = self._directory / name
+            if self.read_file(name) != data or not path.exists():
                 path.parent.mkdir(exist_ok=True, mode=0o700)
                 path.write_bytes(data)
 
     async def start(self, descriptors: Mapping[str, int]) -> None:
         """By the files as they are. The one before ends once its requests are answered. Raises Unavailable: that one goes on then."""
         with ExitStack() as stack:
-            made = {"ADMIN": self._listening(_NEXT)}
-            made |= {name: self._listening(f"{JAIL}/{_NEXT}-{path}", _NOBODY) for name, path in INSIDE.items()}
+            made = {"ADMIN": self._listen_unix(_PENDING_SOCKET)}
+            made |= {
+                name: self._listen_unix(f"{CHROOT_DIR}/{_PENDING_SOCKET}-{path}", _NOBODY_UID)
+                for name, path in INTERNAL_SOCKETS.items()
+            }
             numbers = {name: stack.enter_context(one).fileno() for name, one in made.items()}
-            child, talk = self._run({**descriptors, **numbers})
-        if not self.id:
-            self._take_inside()
-        with closing(await _Said.follow(talk)) as said:
+            child, talk = self._spawn({**descriptors, **numbers})
+        if not self.pid:
+            self._switch_internal_sockets()
+        with closing(await _StartupOutput.capture(talk)) as said:
             try:
-                async with asyncio.timeout(START):
-                    await Runtime(self._folder / _NEXT).process(None)
+                async with asyncio.timeout(START_TIMEOUT):
+                    await HAProxyClient(self._directory / _PENDING_SOCKET).get_pid(None)
             except (Unavailable, TimeoutError):
                 child.kill()
                 child.wait()
-                raise Unavailable(await said.alert()) from None
-        (self._folder / _NEXT).rename(self._folder / f"{child.pid}.sock")
-        if before := self.id:
-            self._take_inside()
+                raise Unavailable(await said.first_alert()) from None
+        (self._directory / _PENDING_SOCKET).rename(self._directory / f"{child.pid}.sock")
+        if before := self.pid:
+            self._switch_internal_sockets()
         self.stop()
-        self.id, self._children[child.pid] = child.pid, child
-        self._follow(child.pid)
+        self.pid, self._children[child.pid] = child.pid, child
+        self._watch_exit(child.pid)
         if before:
-            await self._until_deaf(before)
+            await self._wait_until_not_accepting(before)
 
-    async def _until_deaf(self, process: int) -> None:
+    async def _wait_until_not_accepting(self, process: int) -> None:
         """Until it has acted on its signal it takes connections, and lacks the new certificates. Then all of its sockets close."""
         with suppress(Unavailable, TimeoutError):
-            async with asyncio.timeout(ANSWER):
-                while await self.runtime(process).process():  # noqa: ASYNC110 (it tells nobody)
-                    await asyncio.sleep(_LOOK)
+            async with asyncio.timeout(RESPONSE_TIMEOUT):
+                while await self.runtime_api(process).get_pid():  # noqa: ASYNC110 (it tells nobody)
+                    await asyncio.sleep(_POLL_INTERVAL)
 
-    def _take_inside(self) -> None:
+    def _switch_internal_sockets(self) -> None:
         """What HAProxy asks itself is answered by the new process from now on, and so are the last requests of former ones."""
-        for path in INSIDE.values():
-            (self._folder / JAIL / f"{_NEXT}-{path}").rename(self._folder / JAIL / path)
+        for path in INTERNAL_SOCKETS.values():
+            (self._directory / CHROOT_DIR / f"{_PENDING_SOCKET}-{path}").rename(self._directory / CHROOT_DIR / path)
 
     def stop(self) -> None:
         """Take no more connections, and end with the last one."""
-        if self.id:
-            self.former.append(self.id)
-            _signal(self.id, signal.SIGUSR1)
-        for process in self.former[: -max(_FORMER, memory_bytes() // _MEMORY_OF_ONE)]:
-            _signal(process, signal.SIGTERM)
-        self.id = 0
+        if self.pid:
+            self.draining.append(self.pid)
+            _send_signal(self.pid, signal.SIGUSR1)
+        for process in self.draining[: -max(_BASE_DRAINING_LIMIT, memory_bytes() // _MEMORY_PER_DRAINING_PROCESS)]:
+            _send_signal(process, signal.SIGTERM)
+        self.pid = 0
 
     def remove(self) -> None:
         """With all of its files."""
         self.stop()
-        while os.path.ismount(self._folder):
-            unmount(str(self._folder), MNT_DETACH)
-        shutil.rmtree(self._folder, ignore_errors=True)
+        while os.path.ismount(self._directory):
+            unmount(str(self._directory), MNT_DETACH)
+        shutil.rmtree(self._directory, ignore_errors=True)
 
-    def _follow(self, process: int) -> None:
-        def gone() -> None:
+    def _watch_exit(self, process: int) -> None:
+        def handle_exit() -> None:
             if child := self._children.pop(process, None):
                 child.wait()
-            (self._folder / f"{process}.sock").unlink(missing_ok=True)
-            if process in self.former:
-                self.former.remove(process)
-            if self.id == process:
-                self.id = 0
-                self._ended()
+            (self._directory / f"{process}.sock").unlink(missing_ok=True)
+            if process in self.draining:
+                self.draining.remove(process)
+            if self.pid == process:
+                self.pid = 0
+                self._on_exit()
 
-        on_end(process, gone)
+        on_process_exit(process, handle_exit)
 
-    def _run(self, descriptors: Mapping[str, int]) -> tuple[subprocess.Popen[bytes], int]:
+    def _spawn(self, descriptors: Mapping[str, int]) -> tuple[subprocess.Popen[bytes], int]:
         """The process, and the end of a pipe by which it talks."""
         _, files = resource.getrlimit(resource.RLIMIT_NOFILE)
-        most = _MOST if files == resource.RLIM_INFINITY else max(100, min(_MOST, (files - _BESIDE) // 2))
+        most = (
+            _MAX_CONNECTIONS
+            if files == resource.RLIM_INFINITY
+            else max(100, min(_MAX_CONNECTIONS, (files - _SPARE_DESCRIPTORS) // 2))
+        )
         variables = {name: str(number) for name, number in descriptors.items()}
         reading, writing = os.pipe()
         try:
             child = subprocess.Popen(
-                [PROGRAM, "-db", "-f", str(self._folder / CONFIG)],
-                cwd=self._folder,
+                [PROGRAM, "-db", "-f", str(self._directory / CONFIG_FILE)],
+                cwd=self._directory,
                 env={"PATH": os.environ.get("PATH", os.defpath), "CONNECTIONS": str(most), **variables},
                 pass_fds=[*descriptors.values()],
                 stdin=subprocess.DEVNULL,
@@ -193,8 +200,8 @@ class Processes:
             os.close(writing)
         return child, reading
 
-    def _listening(self, name: str, user: int = 0) -> socket.socket:
-        path = self._folder / name
+    def _listen_unix(self, name: str, user: int = 0) -> socket.socket:
+        path = self._directory / name
         path.unlink(missing_ok=True)
         made = socket.socket(socket.AF_UNIX)
         made.bind(str(path))
@@ -204,12 +211,12 @@ class Processes:
         return made
 
 
-def _signal(process: int, number: signal.Signals) -> None:
+def _send_signal(process: int, number: signal.Signals) -> None:
     with suppress(ProcessLookupError):
         os.kill(process, number)
 
 
-class _Said:
+class _StartupOutput:
     """What a process says of its start. Nobody hears what it says later."""
 
     def __init__(self, reader: asyncio.StreamReader, transport: asyncio.ReadTransport) -> None:
@@ -217,13 +224,13 @@ class _Said:
         self._transport = transport
 
     @classmethod
-    async def follow(cls, descriptor: int) -> _Said:
-        reader = asyncio.StreamReader(limit=_TALK)
+    async def capture(cls, descriptor: int) -> _StartupOutput:
+        reader = asyncio.StreamReader(limit=_OUTPUT_BUFFER_SIZE)
         pipe = os.fdopen(descriptor, "rb")
         connecting = asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), pipe)
         return cls(reader, (await connecting)[0])
 
-    async def alert(self) -> str:
+    async def first_alert(self) -> str:
         """The first one, once the process has ended."""
         lines = (await self._reader.read()).decode(errors="replace").splitlines()
         return next((line.partition(" : ")[2] for line in lines if "[ALERT]" in line), "HAProxy does not start")

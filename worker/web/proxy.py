@@ -21,48 +21,48 @@ import structlog
 from common.errors import Unavailable
 from common.model import Certificate
 from common.wire import ServiceEndpoint
-from common.within import within
-from worker.web.accesslog import PIPE, AccessLog
-from worker.web.backends import more
-from worker.web.changing import change
+from common.within import wait_event
+from worker.web.accesslog import LOG_FD_VARIABLE, AccessLog
+from worker.web.backends import add_server_commands
+from worker.web.changing import apply_hot_update
 from worker.web.configuration import (
-    BACKENDS,
-    CONFIG,
-    REFUSED,
-    certificate,
-    files,
-    reason,
-    shape,
-    shape_of,
-    tables,
-    without_raw,
+    BACKENDS_FILE,
+    CONFIG_FILE,
+    RAW_ERRORS_FILE,
+    certificate_path,
+    config_fingerprint,
+    drop_rejected_raw_lines,
+    read_fingerprint,
+    render_files,
+    render_maps,
+    strip_error_location,
 )
-from worker.web.plan import Needs, Plan, is_local, names
-from worker.web.process import PROGRAM, Processes
-from worker.web.runtime import WHOLE
-from worker.web.sites import Site, Tasks, sites, tasks
-from worker.web.slots import Servers, arrange, changes, gone
-from worker.web.sockets import Sockets
-from worker.web.spares import Backends
+from worker.web.plan import ProxyInputs, ProxyPlan, is_localhost_only, tls_hostnames
+from worker.web.process import PROGRAM, HAProxyProcesses
+from worker.web.runtime import BACKEND_STATS
+from worker.web.sites import Site, TaskWeights, build_sites, compute_task_weights
+from worker.web.slots import ServerSlots, assign_slots, removed_route_slots, slot_update_commands
+from worker.web.sockets import ProxySockets
+from worker.web.spares import BackendAllocator
 
 if TYPE_CHECKING:
-    from worker.web.authority import Authority
+    from worker.web.authority import LocalCA
 
-LOOK = 2.0  # seconds between looks at ports that others have
-_RETRY = 10.0  # seconds until HAProxy is tried again, or looked for
-_PAUSE = 0.1  # seconds until a process that has died is followed by another
-_PATIENCE = 5.0  # seconds that a task may have to wait before it stops
-_DAY = 86400.0  # seconds between looks at certificates that end
+PORT_RETRY_INTERVAL = 2.0  # seconds between looks at ports that others have
+_RETRY_DELAY = 10.0  # seconds until HAProxy is tried again, or looked for
+_RESTART_DELAY = 0.1  # seconds until a process that has died is followed by another
+_UPDATE_TIMEOUT = 5.0  # seconds that a task may have to wait before it stops
+_RENEWAL_CHECK_INTERVAL = 86400.0  # seconds between looks at certificates that end
 
 log = structlog.get_logger()
 
 
-class Wanted(msgspec.Struct, frozen=True, kw_only=True):
+class DesiredProxyState(msgspec.Struct, frozen=True, kw_only=True):
     """`needs`: None while no manager was heard since the daemon's start. `own`: this host's addresses on the ingress network."""
 
     sites: tuple[Site, ...] = ()
-    tasks: Tasks = {}
-    needs: Needs | None = None
+    tasks: TaskWeights = {}
+    needs: ProxyInputs | None = None
     own: tuple[str, ...] = ()
 
 
@@ -74,88 +74,101 @@ class WebProxy:
     def __init__(
         self, folder: Path, durable: Path, whose: Callable[[int], str], requests: AccessLog | None = None
     ) -> None:
-        self._durable = durable
-        self._whose = whose
-        self._requests = requests
-        self._sockets = Sockets()
+        self._ca_dir = durable
+        self._describe_port_owner = whose
+        self._access_log = requests
+        self._sockets = ProxySockets()
         self._changed = asyncio.Event()
-        self.processes = Processes(folder, self._ended)
-        self._backends = Backends(msgspec.json.decode(self.processes.read(BACKENDS) or b"{}", type=dict[str, str]))
-        self._names: dict[str, str] = {}  # of services by their ids
-        self._wanted: Wanted | None = None
-        self._servers: Servers = {}
-        self._led: tuple[Plan, Mapping[str, Certificate]] | None = None  # what it does now
-        self.refused: dict[str, str] = {}
-        self._handed = 0  # which turn of the sockets the process has
-        self._pause = _DAY
-        self._shown: dict[str, bytes] = {}  # certificates, by name
-        self._asked = self._done = 0  # wishes that came, and how many of them were done or failed to be
-        self._round = asyncio.Event()
-        self._asleep: list[int] = []  # descriptors that wait for the first connection
-        self._called = False  # whether there was one
-        self.trouble = ""
+        self.processes = HAProxyProcesses(folder, self._on_process_exit)
+        self._backends = BackendAllocator(
+            msgspec.json.decode(self.processes.read_file(BACKENDS_FILE) or b"{}", type=dict[str, str])
+        )
+        self._service_names: dict[str, str] = {}  # of services by their ids
+        self._desired: DesiredProxyState | None = None
+        self._servers: ServerSlots = {}
+        self._applied: tuple[ProxyPlan, Mapping[str, Certificate]] | None = None  # what it does now
+        self.raw_config_errors: dict[str, str] = {}
+        self._passed_generation = 0  # which turn of the sockets the process has
+        self._reconcile_delay = _RENEWAL_CHECK_INTERVAL
+        self._active_certificates: dict[str, bytes] = {}  # certificates, by name
+        self._desired_version = self._reconciled_version = (
+            0  # wishes that came, and how many of them were done or failed to be
+        )
+        self._reconciled = asyncio.Event()
+        self._watched_fds: list[int] = []  # descriptors that wait for the first connection
+        self._had_connection = False  # whether there was one
+        self.error = ""
 
-    async def program(
+    async def set_endpoints(
         self,
         endpoints: Sequence[ServiceEndpoint],
-        needs: Needs | None,
+        needs: ProxyInputs | None,
         own: Sequence[str],
         reaches: Callable[[str], bool],
     ) -> None:
         """The full set. Returns once no new request goes to a task that is not in it."""
-        found = self._backends.give(sites(endpoints), forget=needs is not None)
-        wanted = Wanted(sites=found, tasks=tasks(found, endpoints, reaches), needs=needs, own=tuple(own))
-        self._names = {one.service_id: one.service_name for one in endpoints}
-        if self._requests:
-            self._requests.know(found, endpoints)
-        if wanted == self._wanted:
+        found = self._backends.assign(build_sites(endpoints), forget=needs is not None)
+        wanted = DesiredProxyState(
+            sites=found, tasks=compute_task_weights(found, endpoints, reaches), needs=needs, own=tuple(own)
+        )
+        self._service_names = {one.service_id: one.service_name for one in endpoints}
+        if self._access_log:
+            self._access_log.update_names(found, endpoints)
+        if wanted == self._desired:
             return
-        self._wanted, self._asked = wanted, self._asked + 1
+        self._desired, self._desired_version = wanted, self._desired_version + 1
         self._changed.set()
-        asked = self._asked
+        asked = self._desired_version
         try:
-            async with asyncio.timeout(_PATIENCE):
-                while self._done < asked:
-                    await self._round.wait()
+            async with asyncio.timeout(_UPDATE_TIMEOUT):
+                while self._reconciled_version < asked:
+                    await self._reconciled.wait()
         except (
             TimeoutError
         ):  # a new process takes its time: the one that serves hears of the tasks, and all of it is done again
-            await self._tell([*changes(self._servers, arrange(wanted.tasks, self._servers))])
+            await self._send_commands([*slot_update_commands(self._servers, assign_slots(wanted.tasks, self._servers))])
 
     async def run(self) -> None:
         """Follow what is wanted, and see to it that the proxy lives and has its ports, for ever."""
         await self._adopt()
         while True:
-            if not await within(self._pause, self._changed) and self._pause == _DAY:
-                self._led = None  # certificates that end are made anew
+            if (
+                not await wait_event(self._reconcile_delay, self._changed)
+                and self._reconcile_delay == _RENEWAL_CHECK_INTERVAL
+            ):
+                self._applied = None  # certificates that end are made anew
             self._changed.clear()
-            asked = self._asked
-            if self._wanted is not None:
-                await self._settle(self._wanted)
-            self._done = asked
-            self._round.set()
-            self._round = asyncio.Event()
+            asked = self._desired_version
+            if self._desired is not None:
+                await self._reconcile(self._desired)
+            self._reconciled_version = asked
+            self._reconciled.set()
+            self._reconciled = asyncio.Event()
 
-    def _ended(self) -> None:
+    def _on_process_exit(self) -> None:
         """The process is gone, and nobody wanted that. One that ends at once is not started all the time."""
-        asyncio.get_running_loop().call_later(_PAUSE, self._changed.set)
+        asyncio.get_running_loop().call_later(_RESTART_DELAY, self._changed.set)
 
     async def counters(self) -> list[tuple[str, dict[str, str]]]:
         """HAProxy's own since its last start, each with the name of the service whose task it counts."""
-        if not self.processes.id:
+        if not self.processes.pid:
             return []
-        rows = await self.processes.runtime(self.processes.id).counters()
-        services = ((self._names.get(row["svname"].rpartition(".")[0], ""), row) for row in rows)
+        rows = await self.processes.runtime_api(self.processes.pid).get_counters()
+        services = ((self._service_names.get(row["svname"].rpartition(".")[0], ""), row) for row in rows)
         return [(service, row) for service, row in services if service]
 
-    async def idle(self, services: Iterable[str]) -> dict[str, float]:
+    async def idle_seconds(self, services: Iterable[str]) -> dict[str, float]:
         """Seconds since a request last went on to each one, by its id; 0 while one goes on or waits. Nothing without HAProxy's word."""
         try:
-            rows = await self.processes.runtime(self.processes.id).counters(WHOLE) if self.processes.id else []
+            rows = (
+                await self.processes.runtime_api(self.processes.pid).get_counters(BACKEND_STATS)
+                if self.processes.pid
+                else []
+            )
         except Unavailable:
             return {}
         found = dict.fromkeys(services, inf)
-        pools = {site.name: site.pools for site in (self._wanted.sites if self._wanted else ())}
+        pools = {site.name: site.pools for site in (self._desired.sites if self._desired else ())}
         for row in rows:
             seconds = 0 if int(row["scur"]) else int(row["lastsess"] or -1)
             for pool in pools.get(row["pxname"], ()) if seconds >= 0 else ():
@@ -163,186 +176,208 @@ class WebProxy:
                     found[pool.service] = min(found[pool.service], seconds)
         return found
 
-    def give_way(self, port: int) -> bool:
+    def yield_port(self, port: int) -> bool:
         """Whether somebody else can have the port now: what only this machine asks for comes last."""
-        self._wake()
+        self._unwatch_sockets()
         self._changed.set()
-        return self._sockets.give_way(port)
+        return self._sockets.yield_port(port)
 
-    def has(self, port: int) -> bool:
-        return self._sockets.has(port)
+    def is_listening_on(self, port: int) -> bool:
+        return self._sockets.is_listening_on(port)
 
     def close(self) -> None:
         """The proxy goes on."""
-        self._wake()
+        self._unwatch_sockets()
         self._sockets.close()
 
-    async def _settle(self, wanted: Wanted) -> None:
-        self._wake()
-        self._pause = _RETRY
+    async def _reconcile(self, wanted: DesiredProxyState) -> None:
+        self._unwatch_sockets()
+        self._reconcile_delay = _RETRY_DELAY
         if not wanted.sites:
-            if wanted.needs is not None or not self.processes.id:
-                self._end()
+            if wanted.needs is not None or not self.processes.pid:
+                self._tear_down()
         elif shutil.which(PROGRAM) is None:
-            self._say(f"{PROGRAM} is not installed: `shoald setup` does that")
+            self._set_error(f"{PROGRAM} is not installed: `shoald setup` does that")
         else:
             try:
-                self._sockets.open(self._whose, near=is_local(wanted.sites))
-                await self._lead(wanted)
-                self._pause = LOOK if self._sockets.taken else _DAY
-                self._say(", ".join(self._taken()), aloud=not is_local(wanted.sites))
+                self._sockets.open(self._describe_port_owner, near=is_localhost_only(wanted.sites))
+                await self._sync_servers_and_routes(wanted)
+                self._reconcile_delay = PORT_RETRY_INTERVAL if self._sockets.conflicts else _RENEWAL_CHECK_INTERVAL
+                self._set_error(", ".join(self._describe_port_conflicts()), aloud=not is_localhost_only(wanted.sites))
             except (Unavailable, OSError) as error:
-                self._say(str(error))
+                self._set_error(str(error))
 
     async def _adopt(self) -> None:
         """Go on with what an earlier daemon started."""
         await self.processes.adopt()
-        if self.processes.id:
+        if self.processes.pid:
             try:
-                self._sockets.adopt(self.processes.id)
-                self._servers = await self.processes.runtime(self.processes.id).servers()
-                self.refused = msgspec.json.decode(self.processes.read(REFUSED) or b"{}", type=dict[str, str])
+                self._sockets.adopt(self.processes.pid)
+                self._servers = await self.processes.runtime_api(self.processes.pid).get_servers()
+                self.raw_config_errors = msgspec.json.decode(
+                    self.processes.read_file(RAW_ERRORS_FILE) or b"{}", type=dict[str, str]
+                )
             except (Unavailable, OSError) as error:
                 log.warning("the ports of web addresses are closed for a moment", error=str(error))
                 self.processes.stop()
 
-    def _end(self) -> None:
-        self._sockets.end()
+    def _tear_down(self) -> None:
+        self._sockets.shut_down()
         self.processes.remove()
-        self._servers, self._led, self._shown, self._called, self.refused = {}, None, {}, False, {}
-        self._pause = _DAY
-        self._say("")
+        self._servers, self._applied, self._active_certificates, self._had_connection, self.raw_config_errors = (
+            {},
+            None,
+            {},
+            False,
+            {},
+        )
+        self._reconcile_delay = _RENEWAL_CHECK_INTERVAL
+        self._set_error("")
 
-    async def _lead(self, wanted: Wanted) -> None:
-        before, self._servers = self._servers, arrange(wanted.tasks, self._servers)
-        ended = gone(before, self._servers)
+    async def _sync_servers_and_routes(self, wanted: DesiredProxyState) -> None:
+        before, self._servers = self._servers, assign_slots(wanted.tasks, self._servers)
+        ended = removed_route_slots(before, self._servers)
         stayed = {key: server for key, server in before.items() if key not in ended}
-        told = (*more(wanted.sites, before, self._servers), *changes(stayed, self._servers))
-        obeyed = await self._tell(told) and self._handed == self._sockets.turn
+        told = (*add_server_commands(wanted.sites, before, self._servers), *slot_update_commands(stayed, self._servers))
+        obeyed = await self._send_commands(told) and self._passed_generation == self._sockets.generation
         try:
-            await self._show(wanted, obeyed)
+            await self._sync_routes(wanted, obeyed)
         finally:
-            await self._tell([*changes(ended, {})])  # a shorter path may have their requests by now
+            await self._send_commands(
+                [*slot_update_commands(ended, {})]
+            )  # a shorter path may have their requests by now
 
-    async def _show(self, wanted: Wanted, obeyed: bool) -> None:
+    async def _sync_routes(self, wanted: DesiredProxyState, obeyed: bool) -> None:
         """The addresses. `obeyed`: whether the process that serves has all of their tasks."""
-        if wanted.needs is None and self.processes.id:
+        if wanted.needs is None and self.processes.pid:
             return  # what is there was made by a manager's word, and nothing else is known yet
-        needs = wanted.needs or Needs()
-        plan = self._planned(wanted, needs)
-        if obeyed and (plan, needs.certificates) == self._led:
+        needs = wanted.needs or ProxyInputs()
+        plan = self._build_plan(wanted, needs)
+        if obeyed and (plan, needs.certificates) == self._applied:
             return
-        shown = self._certificates(plan, needs)
-        if obeyed and await self._change(plan, shown):
+        shown = self._select_certificates(plan, needs)
+        if obeyed and await self._try_hot_update(plan, shown):
             pass
-        elif is_local(plan.sites) and not self._called and not self.processes.id:
-            self._sleep()
+        elif is_localhost_only(plan.sites) and not self._had_connection and not self.processes.pid:
+            self._watch_sockets()
             return
         else:
-            await self._start(plan, {certificate(name): pem for name, pem in shown.items()})
-        self._led, self._shown = (plan, needs.certificates), shown
+            await self._reload(plan, {certificate_path(name): pem for name, pem in shown.items()})
+        self._applied, self._active_certificates = (plan, needs.certificates), shown
 
-    async def _change(self, plan: Plan, shown: Mapping[str, bytes]) -> bool:
+    async def _try_hot_update(self, plan: ProxyPlan, shown: Mapping[str, bytes]) -> bool:
         """Whether the process that serves can go on."""
-        if self.processes.is_outdated or shape(plan) != shape_of(self.processes.read(CONFIG)):
+        if self.processes.is_outdated or config_fingerprint(plan) != read_fingerprint(
+            self.processes.read_file(CONFIG_FILE)
+        ):
             return False
-        new = {name: pem for name, pem in shown.items() if pem != self._shown.get(name)}
+        new = {name: pem for name, pem in shown.items() if pem != self._active_certificates.get(name)}
         try:
-            await change(self.processes, tables(plan), new)
+            await apply_hot_update(self.processes, render_maps(plan), new)
         except Unavailable as error:
             log.info("a new process has to lead to web addresses", error=str(error))
             return False
         return True
 
-    def _planned(self, wanted: Wanted, needs: Needs) -> Plan:
+    def _build_plan(self, wanted: DesiredProxyState, needs: ProxyInputs) -> ProxyPlan:
         servers: dict[str, list[str]] = {}
         for site, name in sorted(self._servers):
             servers.setdefault(site, []).append(name)
-        return Plan(
+        return ProxyPlan(
             sites=wanted.sites,
             servers=servers,
-            spare=self._backends.spare(),
+            spare=self._backends.spare_sites(),
             sources=wanted.own,
             settings=needs.settings,
             plain=self._sockets.count("PLAIN"),
             secure=self._sockets.count("SECURE"),
-            logged=self._requests is not None,
+            logged=self._access_log is not None,
         )
 
     @cached_property
-    def authority(self) -> Authority:
+    def local_ca(self) -> LocalCA:
         """Like all about certificates it is loaded with the first web address: that is 5 MB of a daemon."""
-        from worker.web.authority import Authority
+        from worker.web.authority import LocalCA
 
-        return Authority(self._durable)
+        return LocalCA(self._ca_dir)
 
-    def _certificates(self, plan: Plan, needs: Needs) -> dict[str, bytes]:
-        from worker.web.certificates import certificates
+    def _select_certificates(self, plan: ProxyPlan, needs: ProxyInputs) -> dict[str, bytes]:
+        from worker.web.certificates import select_certificates
 
-        wished = names(plan.sites)
-        there = {name: self._shown.get(name) or self.processes.read(certificate(name)) for name in wished}
-        return certificates(wished, needs, there, self.authority)
+        wished = tls_hostnames(plan.sites)
+        there = {
+            name: self._active_certificates.get(name) or self.processes.read_file(certificate_path(name))
+            for name in wished
+        }
+        return select_certificates(wished, needs, there, self.local_ca)
 
-    async def _tell(self, commands: Iterable[str]) -> bool:
+    async def _send_commands(self, commands: Iterable[str]) -> bool:
         """Whether the process that serves does so. Former ones hear nothing: they hand their last requests on to it."""
-        if not self.processes.id:
+        if not self.processes.pid:
             return False
         try:
-            return not await self.processes.runtime(self.processes.id).do(commands) and bool(self.processes.id)
+            return not await self.processes.runtime_api(self.processes.pid).run_commands(commands) and bool(
+                self.processes.pid
+            )
         except Unavailable:
             return False
 
-    async def _start(self, plan: Plan, shown: Mapping[str, bytes]) -> None:
+    async def _reload(self, plan: ProxyPlan, shown: Mapping[str, bytes]) -> None:
         """Raw lines that HAProxy refuses are left out: they are one service's, and all others' addresses are in the same configuration.
 
         CONFIG has its first line once a process lives by the files: a daemon that is killed before leaves it to the next one.
         """
         refused: dict[str, str] = {}
-        wanted, turn = shape(plan), self._sockets.turn
-        before = {name: self.processes.read(name) for name in (*files(plan, self._servers), *shown)}
+        wanted, turn = config_fingerprint(plan), self._sockets.generation
+        before = {name: self.processes.read_file(name) for name in (*render_files(plan, self._servers), *shown)}
         while True:
-            made = files(plan, self._servers)
-            self.processes.write({**made, **shown})
+            made = render_files(plan, self._servers)
+            self.processes.write_files({**made, **shown})
             try:
-                await self._begin()
+                await self._start_process()
             except Unavailable as error:
-                plan, at = without_raw(plan, made[CONFIG], error.message)
+                plan, at = drop_rejected_raw_lines(plan, made[CONFIG_FILE], error.message)
                 if not at:
-                    self.processes.write(before)  # what the process has that goes on
+                    self.processes.write_files(before)  # what the process has that goes on
                     raise
-                refused[at] = reason(error.message)
+                refused[at] = strip_error_location(error.message)
                 log.warning("raw lines of a web address are left out", address=at, error=refused[at])
             else:
                 break
-        self.processes.write({CONFIG: wanted + made[CONFIG], REFUSED: msgspec.json.encode(refused)})
-        self._handed, self.refused = turn, refused
+        self.processes.write_files(
+            {CONFIG_FILE: wanted + made[CONFIG_FILE], RAW_ERRORS_FILE: msgspec.json.encode(refused)}
+        )
+        self._passed_generation, self.raw_config_errors = turn, refused
 
-    async def _begin(self) -> None:
+    async def _start_process(self) -> None:
         with ExitStack() as stack:
-            pipe = {PIPE: stack.enter_context(self._requests.opened())} if self._requests else {}
-            await self.processes.start({**self._sockets.variables(), **pipe})
+            pipe = {LOG_FD_VARIABLE: stack.enter_context(self._access_log.open_pipe())} if self._access_log else {}
+            await self.processes.start({**self._sockets.fds_by_variable(), **pipe})
 
-    def _sleep(self) -> None:
+    def _watch_sockets(self) -> None:
         """Until somebody connects."""
         loop = asyncio.get_running_loop()
-        self._asleep = [*self._sockets.variables().values()]
-        for descriptor in self._asleep:
-            loop.add_reader(descriptor, self._answer)
+        self._watched_fds = [*self._sockets.fds_by_variable().values()]
+        for descriptor in self._watched_fds:
+            loop.add_reader(descriptor, self._on_first_connection)
 
-    def _answer(self) -> None:
-        self._wake()
-        self._called = True
+    def _on_first_connection(self) -> None:
+        self._unwatch_sockets()
+        self._had_connection = True
         self._changed.set()
 
-    def _wake(self) -> None:
-        for descriptor in self._asleep:
+    def _unwatch_sockets(self) -> None:
+        for descriptor in self._watched_fds:
             asyncio.get_running_loop().remove_reader(descriptor)
-        self._asleep = []
+        self._watched_fds = []
 
-    def _taken(self) -> Iterator[str]:
-        return (f"{self._whose(port) or 'another program'} has port {port}" for port in sorted(self._sockets.taken))
+    def _describe_port_conflicts(self) -> Iterator[str]:
+        return (
+            f"{self._describe_port_owner(port) or 'another program'} has port {port}"
+            for port in sorted(self._sockets.conflicts)
+        )
 
-    def _say(self, trouble: str, *, aloud: bool = True) -> None:
-        if aloud and trouble and trouble != self.trouble:
+    def _set_error(self, trouble: str, *, aloud: bool = True) -> None:
+        if aloud and trouble and trouble != self.error:
             log.warning("web addresses do not lead to their services on this node", error=trouble)
-        self.trouble = trouble
+        self.error = trouble

@@ -8,63 +8,68 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from common.errors import Unavailable
-from worker.web.configuration import SHOWN
-from worker.web.slots import FREE, Server, Servers
+from worker.web.configuration import CRT_LIST_FILE
+from worker.web.slots import FREE_SLOT, ServerSlot, ServerSlots
 
-ANSWER = 5.0  # seconds that it may take to answer
-WHOLE, SERVERS = 2, 4  # what has counters: backends as a whole, and their servers
-_LINE = 8192  # bytes; it takes 16 kB
-_EXPECTED = (
+RESPONSE_TIMEOUT = 5.0  # seconds that it may take to answer
+BACKEND_STATS, SERVER_STATS = 2, 4  # what has counters: backends as a whole, and their servers
+_MAX_LINE_LENGTH = 8192  # bytes; it takes 16 kB
+_SUCCESS_MESSAGES = (
     *("IP changed", "no need to change", "port changed", "nothing changed"),
     *("New server registered", "Already exists a server with the same name"),
 )
 _MAINTENANCE = 1  # in srv_admin_state, of what this API has taken out
 
 
-class Runtime:
+class HAProxyClient:
     """`socket`: where the process listens for it. All of this raises Unavailable where it does not do as it is told."""
 
     def __init__(self, socket: Path) -> None:
         self._socket = socket
 
-    async def do(self, commands: Iterable[str]) -> list[str]:
+    async def run_commands(self, commands: Iterable[str]) -> list[str]:
         """What was refused, in HAProxy's words."""
-        said = [line.strip() for command in _lines(commands) for line in (await self.ask(command)).splitlines()]
-        return [line for line in said if line and not line.startswith(_EXPECTED)]
+        said = [
+            line.strip() for command in _batch_commands(commands) for line in (await self.request(command)).splitlines()
+        ]
+        return [line for line in said if line and not line.startswith(_SUCCESS_MESSAGES)]
 
-    async def process(self, limit: float | None = ANSWER) -> int:
+    async def get_pid(self, limit: float | None = RESPONSE_TIMEOUT) -> int:
         """Its number. Without a `limit`, waits until it serves."""
-        lines = (await self.ask("show info", limit)).splitlines()
+        lines = (await self.request("show info", limit)).splitlines()
         said = dict(line.split(": ", 1) for line in lines if ": " in line)
         if "Pid" not in said:
             raise Unavailable("HAProxy has ended")
         return int(said["Pid"])
 
-    async def servers(self) -> Servers:
+    async def get_servers(self) -> ServerSlots:
         """As they are now."""
-        said = await self.ask("show servers state")
+        said = await self.request("show servers state")
         rows = [line.split() for line in said.splitlines() if line.count(" ") > 18 and not line.startswith("#")]
-        return {(row[1], row[3]): _server(row) for row in rows if "." in row[3]}
+        return {(row[1], row[3]): _parse_server(row) for row in rows if "." in row[3]}
 
-    async def counters(self, of: int = SERVERS) -> list[dict[str, str]]:
+    async def get_counters(self, of: int = SERVER_STATS) -> list[dict[str, str]]:
         """Of each server or backend, by the names of the management guide, 9.1."""
-        said = await self.ask(f"show stat -1 {of} -1")
+        said = await self.request(f"show stat -1 {of} -1")
         return [*csv.DictReader(said.removeprefix("# ").strip().splitlines())]
 
-    async def show(self, certificate: str, pem: bytes, host: str = "") -> None:
+    async def set_certificate(self, certificate: str, pem: bytes, host: str = "") -> None:
         """Use this certificate from now on, as if it were in the file `certificate`. `host`: there was none for this name."""
         new, listed = "", ""
         if host:
-            new, listed = f"new ssl cert {certificate};", f";add ssl crt-list {SHOWN} <<\n{certificate} {host}\n"
-        await self.ask(f"{new}set ssl cert {certificate} <<\n{pem.decode().strip()}\n")
-        said = await self.ask(f"commit ssl cert {certificate}{listed}")
+            new, listed = (
+                f"new ssl cert {certificate};",
+                f";add ssl crt-list {CRT_LIST_FILE} <<\n{certificate} {host}\n",
+            )
+        await self.request(f"{new}set ssl cert {certificate} <<\n{pem.decode().strip()}\n")
+        said = await self.request(f"commit ssl cert {certificate}{listed}")
         if said.count("Success") <= bool(host):
             raise Unavailable(f"HAProxy refuses {certificate}: {' '.join(said.split())}")
 
-    async def hide(self, certificate: str) -> None:
-        await self.ask(f"del ssl crt-list {SHOWN} {certificate};del ssl cert {certificate}")
+    async def remove_certificate(self, certificate: str) -> None:
+        await self.request(f"del ssl crt-list {CRT_LIST_FILE} {certificate};del ssl cert {certificate}")
 
-    async def ask(self, command: str, limit: float | None = ANSWER) -> str:
+    async def request(self, command: str, limit: float | None = RESPONSE_TIMEOUT) -> str:
         try:
             async with asyncio.timeout(limit):
                 reader, writer = await asyncio.open_unix_connection(self._socket)
@@ -77,10 +82,10 @@ class Runtime:
             raise Unavailable(f"HAProxy does not answer: {str(error) or 'it takes too long'}") from None
 
 
-def _lines(commands: Iterable[str]) -> Iterator[str]:
+def _batch_commands(commands: Iterable[str]) -> Iterator[str]:
     line = ""
     for command in commands:
-        if len(line) + len(command) > _LINE:
+        if len(line) + len(command) > _MAX_LINE_LENGTH:
             yield line
             line = ""
         line += f"{';' if line else ''}{command}"
@@ -88,9 +93,9 @@ def _lines(commands: Iterable[str]) -> Iterator[str]:
         yield line
 
 
-def _server(row: list[str]) -> Server:
+def _parse_server(row: list[str]) -> ServerSlot:
     """Columns as in the management guide, "show servers state"."""
     address, state, weight, port = row[4], int(row[6]), int(row[7]), row[18]
     if state & _MAINTENANCE or port == "1":
-        return FREE
-    return Server(f"[{address}]:{port}" if ":" in address else f"{address}:{port}", weight)
+        return FREE_SLOT
+    return ServerSlot(f"[{address}]:{port}" if ":" in address else f"{address}:{port}", weight)

@@ -8,20 +8,20 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 
 import msgspec
 
-from common.model import WebAddress
+from common.model import WebRoute
 from common.webaddresses import normalize_routes
 from common.wire import Backend, ServiceEndpoint
 from worker.web import words
 
-HEAVIEST = 256  # what HAProxy takes for the weight of one task
-Tasks = dict[tuple[str, str], dict[str, int]]  # by site and service: "10.0.0.5:80" → weight
+MAX_WEIGHT = 256  # what HAProxy takes for the weight of one task
+TaskWeights = dict[tuple[str, str], dict[str, int]]  # by site and service: "10.0.0.5:80" → weight
 
 
-class Pool(msgspec.Struct, frozen=True):
+class ServicePool(msgspec.Struct, frozen=True):
     """A service at an address, as it wants that. `wakes`: as of its ServiceEndpoint."""
 
     service: str  # its id
-    address: WebAddress
+    address: WebRoute
     wakes: bool = False
 
 
@@ -29,10 +29,10 @@ class Site(msgspec.Struct, frozen=True):
     """One address: a host with a path. `pools`: those who share it, the one whose settings count first. `name`: in the configuration."""
 
     name: str
-    pools: tuple[Pool, ...]
+    pools: tuple[ServicePool, ...]
 
     @property
-    def address(self) -> WebAddress:
+    def address(self) -> WebRoute:
         return self.pools[0].address
 
     @property
@@ -40,43 +40,43 @@ class Site(msgspec.Struct, frozen=True):
         return any(pool.wakes for pool in self.pools)
 
 
-def sites(endpoints: Iterable[ServiceEndpoint]) -> tuple[Site, ...]:
+def build_sites(endpoints: Iterable[ServiceEndpoint]) -> tuple[Site, ...]:
     """Services share an address only where all of them want that; else the first one that had it keeps it."""
-    found: defaultdict[str, list[Pool]] = defaultdict(list)
+    found: defaultdict[str, list[ServicePool]] = defaultdict(list)
     for endpoint in sorted(endpoints, key=lambda endpoint: endpoint.service_id):
         for address in normalize_routes(endpoint.web):  # an older manager sends hostnames as they were typed
-            found[address.at].append(Pool(endpoint.service_id, address, endpoint.wakes))
-    return tuple(Site(_name(at), _sharing(found[at])) for at in sorted(found))
+            found[address.host_path].append(ServicePool(endpoint.service_id, address, endpoint.wakes))
+    return tuple(Site(_backend_name(at), _select_pools(found[at])) for at in sorted(found))
 
 
-def _sharing(pools: list[Pool]) -> tuple[Pool, ...]:
+def _select_pools(pools: list[ServicePool]) -> tuple[ServicePool, ...]:
     if all(pool.address.weight for pool in pools):
         return tuple(sorted(pools, key=lambda pool: -pool.address.weight))
     return (next(pool for pool in pools if not pool.address.weight),)
 
 
-def _name(at: str) -> str:
+def _backend_name(at: str) -> str:
     host, slash, path = at.partition("/")
     if not slash:
-        return words.name(host)
-    return words.name(f"{host}_{path}"[:100]) + f"_{hashlib.sha256(at.encode()).hexdigest()[:8]}"
+        return words.sanitize_name(host)
+    return words.sanitize_name(f"{host}_{path}"[:100]) + f"_{hashlib.sha256(at.encode()).hexdigest()[:8]}"
 
 
-def tasks(
+def compute_task_weights(
     sites: Iterable[Site], endpoints: Iterable[ServiceEndpoint], reaches: Callable[[str], bool] = lambda address: True
-) -> Tasks:
+) -> TaskWeights:
     """The ready ones at addresses that this node `reaches`."""
     known = {endpoint.service_id: endpoint.backends for endpoint in endpoints if endpoint.web}
-    found: Tasks = {}
+    found: TaskWeights = {}
     for site in sites:
-        places = {pool.service: [*_places(pool.address, known[pool.service], reaches)] for pool in site.pools}
-        weights = _weights({pool.service: pool.address.weight for pool in site.pools}, places)
+        places = {pool.service: [*_task_addresses(pool.address, known[pool.service], reaches)] for pool in site.pools}
+        weights = _per_task_weights({pool.service: pool.address.weight for pool in site.pools}, places)
         for service, there in places.items():
             found[site.name, service] = dict.fromkeys(there, weights[service])
     return found
 
 
-def _places(address: WebAddress, backends: Iterable[Backend], reaches: Callable[[str], bool]) -> Iterator[str]:
+def _task_addresses(address: WebRoute, backends: Iterable[Backend], reaches: Callable[[str], bool]) -> Iterator[str]:
     for backend in backends:
         port = address.port or backend.web_port
         ip = next((one for one in (backend.address, backend.address6) if one and reaches(one)), "")
@@ -84,10 +84,10 @@ def _places(address: WebAddress, backends: Iterable[Backend], reaches: Callable[
             yield f"[{ip}]:{port}" if ":" in ip else f"{ip}:{port}"
 
 
-def _weights(wanted: Mapping[str, int], places: Mapping[str, list[str]]) -> dict[str, int]:
+def _per_task_weights(wanted: Mapping[str, int], places: Mapping[str, list[str]]) -> dict[str, int]:
     """Of each task, so that a service's tasks have its share together."""
     if len(places) == 1:
         return dict.fromkeys(places, 1)
     shares = {service: wanted[service] / max(1, len(there)) for service, there in places.items()}
     most = max(shares[service] for service in places if places[service] or not any(places.values()))
-    return {service: max(1, min(HEAVIEST, round(HEAVIEST * share / most))) for service, share in shares.items()}
+    return {service: max(1, min(MAX_WEIGHT, round(MAX_WEIGHT * share / most))) for service, share in shares.items()}

@@ -6,63 +6,63 @@ from collections.abc import Iterator, Mapping
 
 import msgspec
 
-from worker.web.sites import Tasks
+from worker.web.sites import TaskWeights
 
-LEAST = 4  # servers of a service at an address
+MIN_SLOTS = 4  # servers of a service at an address
 
 
-class Server(msgspec.Struct, frozen=True):
+class ServerSlot(msgspec.Struct, frozen=True):
     """`place`: where its task is; "" for none."""
 
     place: str = ""
     weight: int = 1
 
 
-FREE = Server()
-Servers = dict[tuple[str, str], Server]  # by site and name: "<service>.3"
+FREE_SLOT = ServerSlot()
+ServerSlots = dict[tuple[str, str], ServerSlot]  # by site and name: "<service>.3"
 
 
-def arrange(tasks: Tasks, before: Mapping[tuple[str, str], Server]) -> Servers:
+def assign_slots(tasks: TaskWeights, before: Mapping[tuple[str, str], ServerSlot]) -> ServerSlots:
     """Tasks keep their servers. A new one gets that which has been free for longest: connections to the one before may still be open.
 
     Free servers are in the order in which they became free. There are more or fewer than `before` only where that is needed.
     """
-    had: dict[tuple[str, str], Servers] = {}
+    had: dict[tuple[str, str], ServerSlots] = {}
     for (site, name), server in before.items():
         had.setdefault((site, name.rpartition(".")[0]), {})[site, name] = server
-    found: Servers = {}
+    found: ServerSlots = {}
     for (site, service), wanted in tasks.items():
-        found |= _arrange(wanted, _enough(site, service, had.get((site, service), {}), len(wanted)))
+        found |= _assign_service_slots(wanted, _resize_slots(site, service, had.get((site, service), {}), len(wanted)))
     return found
 
 
-def _enough(site: str, service: str, had: Servers, count: int) -> Servers:
-    room = max(LEAST, 2 * count)
+def _resize_slots(site: str, service: str, had: ServerSlots, count: int) -> ServerSlots:
+    room = max(MIN_SLOTS, 2 * count)
     if max(1, count) <= len(had) <= 4 * room:
         return had
-    return {(site, f"{service}.{number}"): FREE for number in range(room)} | (had if count > len(had) else {})
+    return {(site, f"{service}.{number}"): FREE_SLOT for number in range(room)} | (had if count > len(had) else {})
 
 
-def _arrange(wanted: Mapping[str, int], had: Servers) -> Servers:
+def _assign_service_slots(wanted: Mapping[str, int], had: ServerSlots) -> ServerSlots:
     stays = {server.place for server in had.values()} & wanted.keys()
     new = iter([place for place in wanted if place not in stays])
     kept, freed = {}, {}
     for key, server in had.items():
         if server.place in stays:
-            kept[key] = Server(server.place, wanted[server.place])
+            kept[key] = ServerSlot(server.place, wanted[server.place])
         elif server.place:
-            freed[key] = FREE
+            freed[key] = FREE_SLOT
         else:
-            kept[key] = _next(new, wanted)
-    return kept | {key: _next(new, wanted) for key in freed}
+            kept[key] = _next_assignment(new, wanted)
+    return kept | {key: _next_assignment(new, wanted) for key in freed}
 
 
-def _next(new: Iterator[str], wanted: Mapping[str, int]) -> Server:
+def _next_assignment(new: Iterator[str], wanted: Mapping[str, int]) -> ServerSlot:
     place = next(new, "")
-    return Server(place, wanted[place]) if place else FREE
+    return ServerSlot(place, wanted[place]) if place else FREE_SLOT
 
 
-def changes(before: Mapping[tuple[str, str], Server], after: Servers) -> Iterator[str]:
+def slot_update_commands(before: Mapping[tuple[str, str], ServerSlot], after: ServerSlots) -> Iterator[str]:
     """Commands of HAProxy's runtime API. New tasks come first: there is no moment without any."""
     for (site, name), server in after.items():
         if server.place and before.get((site, name)) != server:
@@ -71,11 +71,11 @@ def changes(before: Mapping[tuple[str, str], Server], after: Servers) -> Iterato
             yield f"set server {site}/{name} weight {server.weight}"
             yield f"set server {site}/{name} state ready"
     for (site, name), server in before.items():
-        if server.place and not after.get((site, name), FREE).place:
+        if server.place and not after.get((site, name), FREE_SLOT).place:
             yield f"set server {site}/{name} state maint"
 
 
-def gone(before: Mapping[tuple[str, str], Server], after: Servers) -> Servers:
+def removed_route_slots(before: Mapping[tuple[str, str], ServerSlot], after: ServerSlots) -> ServerSlots:
     """Those of addresses that are there no longer."""
     stay = {site for site, _ in after}
     return {key: server for key, server in before.items() if key[0] not in stay}

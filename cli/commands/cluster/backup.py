@@ -16,10 +16,10 @@ from cli.show.files import open_input
 from common import backup as files
 from common.durable import write_file
 from common.errors import ShoalError, Unauthorized
-from common.textfiles import decode
+from common.textfiles import decode_text
 
-RESTORE = "/shoal/v1/cluster/restore"
-PASSPHRASE = grammar.option(
+RESTORE_PATH = "/shoal/v1/cluster/restore"
+PASSPHRASE_OPTION = grammar.option(
     "--passphrase-file",
     default="",
     metavar="FILE",
@@ -34,7 +34,7 @@ PASSPHRASE = grammar.option(
         "shoal cluster backup --passphrase-file /root/passphrase /backups/$(date +%F)",
     ],
 )
-@PASSPHRASE
+@PASSPHRASE_OPTION
 @grammar.option(
     "--unsealed",
     is_flag=True,
@@ -50,11 +50,11 @@ def backup(session: Session, file: str, passphrase_file: str, unsealed: bool) ->
         raise CliError(f"invalid path {file!r}: the name of a file in an existing folder is needed")
     if unsealed and passphrase_file:
         raise grammar.UsageError("--unsealed and --passphrase-file exclude each other")
-    passphrase = b"" if unsealed else passphrases(passphrase_file, confirm=True)[0]
-    data = _fetch(session.client)
+    passphrase = b"" if unsealed else read_passphrases(passphrase_file, confirm=True)[0]
+    data = _download_backup(session.client)
     try:
-        head = files.head_of(data)
-        write_file(path, data if unsealed else files.seal(data, passphrase))
+        head = files.read_backup_header(data)
+        write_file(path, data if unsealed else files.encrypt_backup(data, passphrase))
     except ShoalError as error:
         raise CliError(error.message) from None
     except OSError as error:
@@ -71,7 +71,7 @@ def backup(session: Session, file: str, passphrase_file: str, unsealed: bool) ->
     usage="FILE",
     examples=["shoal cluster restore cluster.backup", "shoal cluster restore --advertise-addr 10.0.0.1 cluster.backup"],
 )
-@PASSPHRASE
+@PASSPHRASE_OPTION
 @grammar.option(
     "--listen-addr", default="", help="Where the manager listens, ADDRESS or ADDRESS:PORT (default 0.0.0.0:2377)"
 )
@@ -87,30 +87,32 @@ def restore(
     session: Session, file: str, passphrase_file: str, listen_addr: str, advertise_addr: str, data_path_addr: str
 ) -> None:
     """This node becomes the cluster's only manager. Stop all former managers first. One that comes back later becomes a worker."""
-    head, data = read(file, passphrase_file)
+    head, data = read_backup(file, passphrase_file)
     query = {"listen": listen_addr, "advertise": advertise_addr, "dataPath": data_path_addr}
-    with session.client.stream("POST", RESTORE, query=query, body=data, kind="application/octet-stream") as response:
+    with session.client.stream(
+        "POST", RESTORE_PATH, query=query, body=data, kind="application/octet-stream"
+    ) as response:
         node = response.json()
     print(f"Cluster {head.cluster_id} has its state of {head.made} again. Node {node} is its only manager.")
 
 
-def read(file: str, passphrase_file: str) -> tuple[files.Head, bytes]:
+def read_backup(file: str, passphrase_file: str) -> tuple[files.BackupHeader, bytes]:
     """The head of the backup as it is in the file, and the backup unsealed."""
     with open_input(file, "a backup") as stream:
         data = stream.read()
     try:
-        head = files.head_of(data)
-        return head, opened(data, passphrases(passphrase_file)) if head.sealing is not None else data
+        head = files.read_backup_header(data)
+        return head, decrypt_backup(data, read_passphrases(passphrase_file)) if head.sealing is not None else data
     except ShoalError as error:
         raise CliError(f"{file}: {error.message}") from None
 
 
-def _fetch(client: Client) -> bytes:
-    with client.stream("GET", files.BACKUP) as response:
+def _download_backup(client: Client) -> bytes:
+    with client.stream("GET", files.BACKUP_PATH) as response:
         return response.read()
 
 
-def _asked(confirm: bool) -> str:
+def _prompt_passphrase(confirm: bool) -> str:
     import click
 
     try:
@@ -119,33 +121,33 @@ def _asked(confirm: bool) -> str:
         raise KeyboardInterrupt from None
 
 
-def passphrases(file: str, *, confirm: bool = False) -> list[bytes]:
+def read_passphrases(file: str, *, confirm: bool = False) -> list[bytes]:
     """As a person types it; behind it, what earlier releases took for it where the file has a byte-order mark or the like. Raises CliError
     where there is none."""
     if file:
         with open_input(file, "the passphrase") as stream:
-            found = _first_line(stream.read())
+            found = _passphrase_candidates(stream.read())
     elif not sys.stdin.isatty():
         raise CliError("a passphrase is needed: give a file with it by --passphrase-file")
     else:
-        found = [os.fsencode(_asked(confirm))]
+        found = [os.fsencode(_prompt_passphrase(confirm))]
     if not found[0]:
         raise CliError("the passphrase is empty")
     return found
 
 
-def _first_line(data: bytes) -> list[bytes]:
+def _passphrase_candidates(data: bytes) -> list[bytes]:
     raw = data.partition(b"\n")[0].rstrip(b"\r\n")
     try:
-        typed = decode(data, "surrogateescape").partition("\n")[0].encode(errors="surrogateescape")
+        typed = decode_text(data, "surrogateescape").partition("\n")[0].encode(errors="surrogateescape")
     except ValueError:  # no text, and good as a passphrase
         return [raw]
     return [typed] if typed == raw else [typed, raw]
 
 
-def opened(data: bytes, passphrases: list[bytes]) -> bytes:
+def decrypt_backup(data: bytes, passphrases: list[bytes]) -> bytes:
     """Raises Unauthorized."""
     for passphrase in passphrases[:-1]:
         with suppress(Unauthorized):
-            return files.unseal(data, passphrase)
-    return files.unseal(data, passphrases[-1])
+            return files.decrypt_backup(data, passphrase)
+    return files.decrypt_backup(data, passphrases[-1])

@@ -6,10 +6,10 @@ from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import force_option
 from cli.session import Session
-from cli.show.prompt import agree
-from cli.visible import visible
+from cli.show.prompt import confirm
+from cli.visible import escape_controls
 
-PATH = "/shoal/v1/cluster/forget"
+FORGET_PATH = "/shoal/v1/cluster/forget"
 _WARNING = (
     "This forgets all revisions of stacks, the repositories that they follow, and on which nodes volumes are at home."
 )
@@ -21,8 +21,8 @@ _WARNING = (
 def forget(session: Session, force: bool) -> None:
     """Managers of an older version stop if they meet kinds of objects that they do not know. This removes those that the cluster can do
     without, and names the others. Services, tasks and volumes stay as they are."""
-    agree(force, _WARNING)
-    said = session.client.post(PATH)
-    print(f"Forgotten: {visible(said['Forgotten'] or 'nothing')}.")
+    confirm(force, _WARNING)
+    said = session.client.post(FORGET_PATH)
+    print(f"Forgotten: {escape_controls(said['Forgotten'] or 'nothing')}.")
     if said["Left"]:
-        print(f"Left: {visible(said['Left'])}. Remove them, too, if the older version does not know them.")
+        print(f"Left: {escape_controls(said['Left'])}. Remove them, too, if the older version does not know them.")

@@ -9,9 +9,9 @@ from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.session import Session
 
-PATH, STORE = "/shoal/v1/cluster/migrate", "/shoal/v1/cluster/store"
-POLL = 0.2  # seconds
-PATIENCE = 60.0  # seconds that the manager of this node may take
+MIGRATE_PATH, STORE_PATH = "/shoal/v1/cluster/migrate", "/shoal/v1/cluster/store"
+POLL_INTERVAL = 0.2  # seconds
+MIGRATION_TIMEOUT = 60.0  # seconds that the manager of this node may take
 
 
 @command(
@@ -31,28 +31,28 @@ PATIENCE = 60.0  # seconds that the manager of this node may take
 @grammar.option("-d", "--detach", is_flag=True, help="Do not wait until this node's manager has changed over")
 @grammar.pass_session
 def migrate(session: Session, store: str, prefix: str, detach: bool) -> None:
-    place = session.client.post(PATH, {"store": store, "prefix": prefix})
+    place = session.client.post(MIGRATE_PATH, {"store": store, "prefix": prefix})
     if not detach:
-        _wait(session, place["number"])
-    print(_sentence(place))
+        _wait_for_migration(session, place["number"])
+    print(_describe_store(place))
 
 
-def _wait(session: Session, number: int) -> None:
+def _wait_for_migration(session: Session, number: int) -> None:
     """Until this node's manager serves from there; while it changes over it does not answer."""
-    deadline = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + MIGRATION_TIMEOUT
     while time.monotonic() < deadline:
         try:
-            if session.client.get(STORE)["number"] >= number:
+            if session.client.get(STORE_PATH)["number"] >= number:
                 return
         except (ApiError, ConnectError):
             pass
-        time.sleep(POLL)
+        time.sleep(POLL_INTERVAL)
     raise CliError(
         "The cluster's state is moving, but this node's manager has not changed over yet: see the daemon's log."
     )
 
 
-def _sentence(place: dict[str, str]) -> str:
+def _describe_store(place: dict[str, str]) -> str:
     if place["store"] == "raft":
         return "The cluster's state is in its managers now."
     return f"The cluster's state is in {place['store']} now, below {place['prefix']}."

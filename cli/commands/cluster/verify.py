@@ -8,16 +8,16 @@ from typing import Any, NamedTuple
 import msgspec
 
 from cli.api.errors import CliError
-from cli.commands.cluster.backup import PASSPHRASE, read
+from cli.commands.cluster.backup import PASSPHRASE_OPTION, read_backup
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import list_format_option, no_trunc_option
 from cli.show.listing import Columns, print_list
-from cli.visible import visible
+from cli.visible import escape_controls
 from common import backup, model
 from common.errors import ShoalError
 
-_KINDS = {  # what people made; the registry's blobs are on the nodes
+_KIND_LABELS = {  # what people made; the registry's blobs are on the nodes
     model.Node: "nodes",
     model.Service: "services",
     model.Task: "tasks",
@@ -33,7 +33,7 @@ _KINDS = {  # what people made; the registry's blobs are on the nodes
 }
 
 
-class Part(NamedTuple):
+class KindSummary(NamedTuple):
     kind: str
     total: int
     names: list[str]
@@ -53,52 +53,57 @@ _COLUMNS: Columns = {
         "shoal cluster verify --passphrase-file /root/passphrase /backups/cluster.backup",
     ],
 )
-@PASSPHRASE
+@PASSPHRASE_OPTION
 @list_format_option
 @no_trunc_option
 @grammar.argument("file", metavar="FILE")
 def verify(file: str, passphrase_file: str, form: str, no_trunc: bool) -> None:
     """Needs no daemon and changes nothing. Everything in the file is read as `shoal cluster restore` does. The exit code is 0 if the
     backup can be restored by this version, and 1 if it cannot."""
-    head, data = read(file, passphrase_file)
+    head, data = read_backup(file, passphrase_file)
     try:
-        found = parts(backup.unpack(data))
+        found = summarize_backup(backup.unpack_backup(data))
     except ShoalError as error:
         raise CliError(f"{file}: {error.message}") from None
     if not form:
         sealed = "sealed" if head.sealing else "not sealed: everybody who can read it has all secrets"
-        print(f"{visible(file)} is good. It has the state of cluster {head.cluster_id} at {head.made}, {sealed}.\n")
+        print(
+            f"{escape_controls(file)} is good. It has the state of cluster {head.cluster_id} at {head.made}, {sealed}.\n"
+        )
     print_list(found, _COLUMNS, [*_COLUMNS], form=form, trunc=not no_trunc)
 
 
-def parts(content: backup.Content) -> list[Part]:
+def summarize_backup(content: backup.BackupContent) -> list[KindSummary]:
     """What is there, by kinds. Raises ShoalError where this version cannot read something."""
     try:
         objects = [
-            _decoded(kind, raw) for kind, raw in msgspec.msgpack.decode(content.state, type=backup.Outline).objects
+            _decode_object(kind, raw)
+            for kind, raw in msgspec.msgpack.decode(content.state, type=backup.SnapshotOutline).objects
         ]
     except msgspec.DecodeError as error:
         raise ShoalError(f"the backup holds no state that this version can read: {error}") from None
     if not any(isinstance(one, model.Cluster) for one in objects):
         raise ShoalError("the backup holds no cluster")
     return [
-        part for kind, word in _KINDS.items() if (part := _part(word, (o for o in objects if type(o) is kind))).total
+        part
+        for kind, word in _KIND_LABELS.items()
+        if (part := _summarize_kind(word, (o for o in objects if type(o) is kind))).total
     ]
 
 
-def _decoded(kind: str, raw: msgspec.Raw) -> Any:
+def _decode_object(kind: str, raw: msgspec.Raw) -> Any:
     known = getattr(model, kind, None)
     if known is None:
         raise ShoalError(f"the backup has objects of kind {kind}, which this version does not know: use a newer Shoal")
     return msgspec.msgpack.decode(raw, type=known)
 
 
-def _part(word: str, objects: Iterable[Any]) -> Part:
-    names = [_name(one) for one in objects]
-    return Part(word, len(names), sorted(filter(None, names)))
+def _summarize_kind(word: str, objects: Iterable[Any]) -> KindSummary:
+    names = [_display_name(one) for one in objects]
+    return KindSummary(word, len(names), sorted(filter(None, names)))
 
 
-def _name(object: Any) -> str:
+def _display_name(object: Any) -> str:
     match object:
         case model.Node():
             return object.description.hostname or object.id

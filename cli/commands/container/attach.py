@@ -2,35 +2,35 @@
 
 from __future__ import annotations
 
-from cli.api.errors import CliError, Silent
-from cli.api.urls import item
+from cli.api.errors import CliError, SilentExit
+from cli.api.urls import object_path
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.flags.shared import name
-from cli.names.containers import in_container
-from cli.run.session import Attachment
+from cli.flags.shared import name_argument
+from cli.names.containers import apply_to_container
+from cli.run.session import ContainerAttachment
 from cli.session import Session
-from cli.terminal.attached import DEFAULT_KEYS, Streams
+from cli.terminal.attached import DEFAULT_DETACH_KEYS, AttachOptions
 from cli.terminal.tty import check_terminal
 
 
 @command(usage="CONTAINER|SERVICE", examples=["shoal attach web"])
-@grammar.option("--detach-keys", default="", help=f"Keys that detach the terminal (default {DEFAULT_KEYS})")
+@grammar.option("--detach-keys", default="", help=f"Keys that detach the terminal (default {DEFAULT_DETACH_KEYS})")
 @grammar.option("--no-stdin", is_flag=True, help="Do not attach the input")
 @grammar.option("--sig-proxy", is_flag=True, default=True, help="Forward signals to the container (default true)")
-@name("CONTAINER|SERVICE")
+@name_argument("CONTAINER|SERVICE")
 @grammar.pass_session
 def attach(session: Session, detach_keys: str, no_stdin: bool, sig_proxy: bool, name: str) -> None:
     client = session.client
-    found = in_container(client, name, lambda n: client.get(item("containers", n, "json")))
-    _check(found["State"])
+    found = apply_to_container(client, name, lambda n: client.get(object_path("containers", n, "json")))
+    _check_attachable(found["State"])
     config = found["Config"]
-    streams = Streams(not no_stdin and bool(config.get("OpenStdin")), bool(config.get("Tty")), detach_keys)
+    streams = AttachOptions(not no_stdin and bool(config.get("OpenStdin")), bool(config.get("Tty")), detach_keys)
     check_terminal(streams.stdin, streams.tty)
-    raise Silent(Attachment(client, found["Id"], streams).join(proxy=sig_proxy))
+    raise SilentExit(ContainerAttachment(client, found["Id"], streams).attach_to_running(proxy=sig_proxy))
 
 
-def _check(state: dict[str, object]) -> None:
+def _check_attachable(state: dict[str, object]) -> None:
     for field, problem in (
         ("Paused", "a paused container, unpause it first"),
         ("Restarting", "a restarting container"),

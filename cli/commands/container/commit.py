@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.flags.shared import name
+from cli.flags.shared import name_argument
 from cli.session import Session
 from common.notation.references import split_reference
 
@@ -16,7 +16,7 @@ from common.notation.references import split_reference
 @grammar.option(
     "-p", "--pause", is_flag=True, default=True, help="Pause the container during the commit (default true)"
 )
-@name("CONTAINER")
+@name_argument("CONTAINER")
 @grammar.argument("reference", required=False, default="")
 @grammar.pass_session
 def commit(

@@ -7,16 +7,16 @@ import sys
 
 from cli.api.client import Client
 from cli.api.errors import CliError
-from cli.copy.pack import pack
-from cli.copy.places import Kind, Place, landing, only_content, parse_place
-from cli.copy.remote import fetch, followed_source, send, target_kind
-from cli.copy.unpack import unpack
+from cli.copy.pack import pack_tar
+from cli.copy.places import CopyPath, PathKind, is_contents_only, parse_copy_path, resolve_destination
+from cli.copy.remote import download_archive, follow_source_link, resolve_container_target, upload_archive
+from cli.copy.unpack import extract_tar
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.flags.shared import name
-from cli.names.containers import container_of
+from cli.flags.shared import name_argument
+from cli.names.containers import resolve_container_id
 from cli.session import Session
-from cli.show.files import open_input, pieces, save_stream
+from cli.show.files import open_input, read_chunks, save_stream
 
 
 @command(
@@ -30,50 +30,52 @@ from cli.show.files import open_input, pieces, save_stream
 )
 @grammar.option("-a", "--archive", is_flag=True, help="Keep user and group ids")
 @grammar.option("-L", "--follow-link", is_flag=True, help="Follow symbolic links in the source")
-@name("SOURCE", "source")
-@name("TARGET", "target")
+@name_argument("SOURCE", "source")
+@name_argument("TARGET", "target")
 @grammar.pass_session
 def cp(session: Session, archive: bool, follow_link: bool, source: str, target: str) -> None:
     """`-` stands for a tar archive on standard input or output."""
-    origin, goal = parse_place(source), parse_place(target)
+    origin, goal = parse_copy_path(source), parse_copy_path(target)
     if origin.container and goal.container:
         raise CliError("copying between containers is not supported: copy to this machine first")
     client = session.client
     if origin.container:
-        origin = origin._replace(container=container_of(client, origin.container))
-        _out(client, origin, goal, owners=archive, follow=follow_link)
+        origin = origin._replace(container=resolve_container_id(client, origin.container))
+        _copy_from_container(client, origin, goal, owners=archive, follow=follow_link)
     elif goal.container:
-        goal = goal._replace(container=container_of(client, goal.container))
-        _into(client, origin, goal, owners=archive, follow=follow_link)
+        goal = goal._replace(container=resolve_container_id(client, goal.container))
+        _copy_to_container(client, origin, goal, owners=archive, follow=follow_link)
         if sys.stderr.isatty():
             grammar.echo(f"Copied to {target}", err=True)
     else:
         raise grammar.UsageError("must specify at least one container source, as CONTAINER:PATH")
 
 
-def _out(client: Client, origin: Place, goal: Place, *, owners: bool, follow: bool) -> None:
-    if follow and not only_content(origin.path):
-        origin = followed_source(client, origin)
+def _copy_from_container(client: Client, origin: CopyPath, goal: CopyPath, *, owners: bool, follow: bool) -> None:
+    if follow and not is_contents_only(origin.path):
+        origin = follow_source_link(client, origin)
     if goal.is_stream:
-        save_stream(lambda: fetch(client, origin)[0], "")
+        save_stream(lambda: download_archive(client, origin)[0], "")
         return
-    response, found = fetch(client, origin, sparse=True)
+    response, found = download_archive(client, origin, sparse=True)
     with response:
-        here = Kind(os.path.exists(goal.path), os.path.isdir(goal.path))
-        unpack(response.chunks(), landing(origin.path, found.folder, goal.path, here), owners=owners)
+        here = PathKind(os.path.exists(goal.path), os.path.isdir(goal.path))
+        extract_tar(response.chunks(), resolve_destination(origin.path, found.is_dir, goal.path, here), owners=owners)
 
 
-def _into(client: Client, origin: Place, goal: Place, *, owners: bool, follow: bool) -> None:
-    goal, there = target_kind(client, goal)
+def _copy_to_container(client: Client, origin: CopyPath, goal: CopyPath, *, owners: bool, follow: bool) -> None:
+    goal, there = resolve_container_target(client, goal)
     if origin.is_stream:
         if not there.folder:
             raise CliError(f"the target {goal.container}:{goal.path} must be a folder for an archive")
         with open_input("-", "an archive") as file:
-            send(client, goal.container, goal.path, pieces(file), owners=owners)
+            upload_archive(client, goal.container, goal.path, read_chunks(file), owners=owners)
         return
     if not os.path.lexists(origin.path):
         raise CliError(f"no such file or folder: {origin.path}")
-    source = os.path.realpath(origin.path) if follow or only_content(origin.path) else origin.path.rstrip("/") or "/"
+    source = (
+        os.path.realpath(origin.path) if follow or is_contents_only(origin.path) else origin.path.rstrip("/") or "/"
+    )
     is_folder = os.path.isdir(source) and not os.path.islink(source)
-    where = landing(origin.path, is_folder, goal.path, there)
-    send(client, goal.container, where.folder, pack(source, where.name), owners=owners)
+    where = resolve_destination(origin.path, is_folder, goal.path, there)
+    upload_archive(client, goal.container, where.folder, pack_tar(source, where.name), owners=owners)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from cli.flags import grammar
-from cli.flags.grammar import command, words
+from cli.flags.grammar import command, trailing_args
 from cli.run.request import create_body, create_container, create_options
 from cli.session import Session
 
@@ -15,8 +15,8 @@ from cli.session import Session
 )
 @create_options
 @grammar.argument("image", metavar="IMAGE")
-@words()
+@trailing_args()
 @grammar.pass_session
 def create(session: Session, /, **_: object) -> None:
-    ctx = grammar.current()
+    ctx = grammar.current_invocation()
     print(create_container(session.client, ctx, create_body(ctx)))

@@ -3,18 +3,18 @@
 from __future__ import annotations
 
 from cli.api.client import Client
-from cli.api.errors import EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND, ApiError, Silent
-from cli.api.execs import exit_code
-from cli.api.urls import item
+from cli.api.errors import EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND, ApiError, SilentExit
+from cli.api.execs import wait_exec_exit_code
+from cli.api.urls import object_path
 from cli.flags import grammar
-from cli.flags.field import body, field, switch
-from cli.flags.grammar import as_usage_error, command, words
-from cli.flags.shared import name
-from cli.names.containers import in_container
+from cli.flags.field import build_request_body, field_flag, field_option
+from cli.flags.grammar import as_usage_error, command, trailing_args
+from cli.flags.shared import name_argument
+from cli.names.containers import apply_to_container
 from cli.session import Session
-from cli.terminal.attached import Streams, run_attached
-from cli.terminal.tty import check_terminal, size
-from common.notation.pairs import environment
+from cli.terminal.attached import AttachOptions, run_attached
+from cli.terminal.tty import check_terminal, console_size
+from common.notation.pairs import collect_environment
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -31,27 +31,29 @@ if TYPE_CHECKING:
 @grammar.option("-e", "--env", multiple=True, metavar="NAME[=VALUE]", help="Environment variable")
 @grammar.option("--env-file", multiple=True, metavar="FILE", help="File of environment variables")
 @grammar.option("-i", "--interactive", is_flag=True, help="Keep standard input open")
-@switch("Privileged", "--privileged", help="Give extended rights on the machine")
+@field_flag("Privileged", "--privileged", help="Give extended rights on the machine")
 @grammar.option("-t", "--tty", is_flag=True, help="Allocate a terminal")
-@field("User", "-u", "--user", metavar="NAME|UID[:GROUP|GID]", help="User and group")
-@field("WorkingDir", "-w", "--workdir", help="Working directory in the container")
-@name("CONTAINER|SERVICE", "container")
-@words()
+@field_option("User", "-u", "--user", metavar="NAME|UID[:GROUP|GID]", help="User and group")
+@field_option("WorkingDir", "-w", "--workdir", help="Working directory in the container")
+@name_argument("CONTAINER|SERVICE", "container")
+@trailing_args()
 @grammar.pass_session
 def execute(session: Session, /, **_: object) -> None:
     """The exit code is that of the command."""
-    ctx = grammar.current()
+    ctx = grammar.current_invocation()
     params = ctx.params
     request = exec_body(ctx)
     if not params["detach"]:
         check_terminal(params["interactive"], params["tty"])
     client = session.client
-    made = in_container(client, params["container"], lambda n: client.post(item("containers", n, "exec"), request))
+    made = apply_to_container(
+        client, params["container"], lambda n: client.post(object_path("containers", n, "exec"), request)
+    )
     created = made["Id"]
     if params["detach"]:
-        client.post(item("exec", created, "start"), {"Detach": True, "Tty": params["tty"]})
+        client.post(object_path("exec", created, "start"), {"Detach": True, "Tty": params["tty"]})
         return
-    raise Silent(_attached(client, created, params))
+    raise SilentExit(_run_attached_exec(client, created, params))
 
 
 def exec_body(ctx: grammar.Context) -> dict[str, Any]:
@@ -59,9 +61,9 @@ def exec_body(ctx: grammar.Context) -> dict[str, Any]:
     params = ctx.params
     if not params["words"]:
         raise grammar.UsageError("'shoal exec' requires at least 2 arguments: a container and a command")
-    request = body(ctx)
+    request = build_request_body(ctx)
     with as_usage_error():
-        variables = environment(params["env_file"], params["env"])
+        variables = collect_environment(params["env_file"], params["env"])
     if variables:
         request["Env"] = variables
     attached = not params["detach"]
@@ -75,23 +77,23 @@ def exec_body(ctx: grammar.Context) -> dict[str, Any]:
     if params["detach_keys"]:
         request["DetachKeys"] = params["detach_keys"]
     if attached and params["tty"]:
-        request["ConsoleSize"] = size()
+        request["ConsoleSize"] = console_size()
     return request
 
 
-def _attached(client: Client, exec_id: str, params: dict[str, Any]) -> int:
-    streams = Streams(params["interactive"], params["tty"], params["detach_keys"])
+def _run_attached_exec(client: Client, exec_id: str, params: dict[str, Any]) -> int:
+    streams = AttachOptions(params["interactive"], params["tty"], params["detach_keys"])
     try:
-        connection = client.hijack(item("exec", exec_id, "start"), {"Detach": False, "Tty": streams.tty})
+        connection = client.hijack(object_path("exec", exec_id, "start"), {"Detach": False, "Tty": streams.tty})
     except ApiError as error:
-        raise ApiError(error.status, error.reason, _start_code(error.reason.lower())) from None
+        raise ApiError(error.status, error.reason, _start_failure_exit_code(error.reason.lower())) from None
     with connection:
-        resize = item("exec", exec_id, "resize")
+        resize = object_path("exec", exec_id, "resize")
         detached = run_attached(connection, streams, lambda h, w: client.post(resize, h=h, w=w))
-    return 0 if detached else exit_code(client, exec_id)
+    return 0 if detached else wait_exec_exit_code(client, exec_id)
 
 
-def _start_code(reason: str) -> int:
+def _start_failure_exit_code(reason: str) -> int:
     if "not found" in reason or "no such file" in reason:
         return EXIT_NOT_FOUND
     return EXIT_NOT_EXECUTABLE if "permission denied" in reason or "is a directory" in reason else 1

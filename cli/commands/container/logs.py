@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from cli.api.urls import item
+from cli.api.urls import object_path
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.flags.shared import name
-from cli.flags.types import MOMENT
-from cli.names.containers import called
+from cli.flags.shared import name_argument
+from cli.flags.types import TIMESTAMP
+from cli.names.containers import resolve_name
 from cli.session import Session
 from cli.terminal.frames import copy_frames, copy_raw
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from cli.names.meaning import Meaning
+    from cli.names.meaning import ServiceMatch
 
 
 @command(
@@ -22,11 +22,13 @@ if TYPE_CHECKING:
 )
 @grammar.option("--details", is_flag=True, help="Show additional details of the log driver")
 @grammar.option("-f", "--follow", is_flag=True, help="Follow the log")
-@grammar.option("--since", type=MOMENT, help="Start of the time range: 2026-01-02T15:04:05Z, a UNIX time, or 42m (ago)")
+@grammar.option(
+    "--since", type=TIMESTAMP, help="Start of the time range: 2026-01-02T15:04:05Z, a UNIX time, or 42m (ago)"
+)
 @grammar.option("-n", "--tail", default="all", help="Number of lines from the end")
 @grammar.option("-t", "--timestamps", is_flag=True, help="Show timestamps")
-@grammar.option("--until", type=MOMENT, help="End of the time range")
-@name("CONTAINER|SERVICE|STACK")
+@grammar.option("--until", type=TIMESTAMP, help="End of the time range")
+@name_argument("CONTAINER|SERVICE|STACK")
 @grammar.pass_session
 def logs(
     session: Session,
@@ -50,15 +52,15 @@ def logs(
     }
     client = session.client
 
-    def itself(name: str) -> None:
-        tty = client.get(item("containers", name, "json"))["Config"]["Tty"]
-        with client.stream("GET", item("containers", name, "logs"), query=query) as response:
+    def print_container_logs(name: str) -> None:
+        tty = client.get(object_path("containers", name, "json"))["Config"]["Tty"]
+        with client.stream("GET", object_path("containers", name, "logs"), query=query) as response:
             copy = copy_raw if tty else copy_frames
             copy(response.chunks())
 
-    def of_services(found: Meaning) -> None:
-        from cli.commands.stack.logs import show
+    def print_services_logs(found: ServiceMatch) -> None:
+        from cli.commands.stack.logs import print_service_logs
 
-        show(client, found, query)
+        print_service_logs(client, found, query)
 
-    called(client, name, itself, of_services)
+    resolve_name(client, name, print_container_logs, print_services_logs)

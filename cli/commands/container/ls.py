@@ -5,26 +5,26 @@ from __future__ import annotations
 import sys
 import time
 
-from cli.api.documents import quoted
-from cli.api.urls import item
+from cli.api.documents import quote_json_string
+from cli.api.urls import object_path
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.flags.shared import filter_option, list_format_option, names, no_trunc_option, quiet_option
-from cli.names.containers import called
+from cli.flags.shared import filter_option, list_format_option, names_argument, no_trunc_option, quiet_option
+from cli.names.containers import resolve_name
 from cli.session import Session
-from cli.show.listing import Columns, labels_text, print_list
-from cli.show.ports import ports_text
-from cli.show.units import ago, ellipsis, short_id
-from common.sizes import size
+from cli.show.listing import Columns, format_labels, print_list
+from cli.show.ports import format_container_ports
+from cli.show.units import ellipsize, format_age, short_id
+from common.sizes import format_size
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
     from cli.api.client import Client
-    from cli.names.meaning import Meaning
+    from cli.names.meaning import ServiceMatch
 
-DEFAULT = ["ID", "Image", "Command", "RunningFor", "Status", "Ports", "Names"]
+DEFAULT_COLUMNS = ["ID", "Image", "Command", "RunningFor", "Status", "Ports", "Names"]
 
 
 @command(
@@ -46,7 +46,7 @@ DEFAULT = ["ID", "Image", "Command", "RunningFor", "Status", "Ports", "Names"]
 @no_trunc_option
 @quiet_option
 @grammar.option("-s", "--size", "sizes", is_flag=True, help="Show sizes")
-@names("CONTAINER|SERVICE|STACK", required=False)
+@names_argument("CONTAINER|SERVICE|STACK", required=False)
 @grammar.pass_session
 def ls(
     session: Session,
@@ -65,33 +65,39 @@ def ls(
     sizes = sizes or ".Size" in form
     query = {"all": everything or limit is not None, "limit": limit, "size": sizes}
     client = session.client
-    found = _of(client, names, filters, query) if names else containers(client, cluster, filters=filters, **query)
+    found = (
+        _list_by_names(client, names, filters, query)
+        if names
+        else list_containers(client, cluster, filters=filters, **query)
+    )
     cluster = cluster or len({container.get("Node") for container in found}) > 1
-    shown = [*DEFAULT, *(["Node"] if cluster else []), *(["Size"] if sizes else [])]
-    known = columns(not no_trunc, digests=bool(form))
+    shown = [*DEFAULT_COLUMNS, *(["Node"] if cluster else []), *(["Size"] if sizes else [])]
+    known = container_list_columns(not no_trunc, digests=bool(form))
     print_list(found, known, shown, form=form, quiet="ID" if quiet else "", trunc=not no_trunc)
 
 
-def _of(
+def _list_by_names(
     client: Client, names: tuple[str, ...], filters: dict[str, list[str]], query: dict[str, Any]
 ) -> list[dict[str, Any]]:
     """The containers themselves, and those of services on all nodes."""
     found: dict[str, dict[str, Any]] = {}
 
-    def itself(name: str) -> list[tuple[bool, str, str]]:
-        return [(False, "id", client.get(item("containers", name, "json"))["Id"])]
+    def container_filters(name: str) -> list[tuple[bool, str, str]]:
+        return [(False, "id", client.get(object_path("containers", name, "json"))["Id"])]
 
-    def of_services(found: Meaning) -> list[tuple[bool, str, str]]:
+    def service_filters(found: ServiceMatch) -> list[tuple[bool, str, str]]:
         return [(True, "label", f"com.docker.swarm.service.id={service['ID']}") for service in found.services]
 
     for name in names:
-        for cluster, key, value in called(client, name, itself, of_services):
+        for cluster, key, value in resolve_name(client, name, container_filters, service_filters):
             meant = {**filters, key: [*filters.get(key, []), value]}
-            found |= {container["Id"]: container for container in containers(client, cluster, filters=meant, **query)}
+            found |= {
+                container["Id"]: container for container in list_containers(client, cluster, filters=meant, **query)
+            }
     return [*found.values()]
 
 
-def containers(client: Client, cluster: bool, **query: Any) -> list[dict[str, Any]]:
+def list_containers(client: Client, cluster: bool, **query: Any) -> list[dict[str, Any]]:
     """This node's, or those of services on all nodes of the `cluster`; nodes that are missing are named on stderr."""
     if not cluster:
         return list(client.get("/containers/json", **query))
@@ -101,25 +107,25 @@ def containers(client: Client, cluster: bool, **query: Any) -> list[dict[str, An
     return list(answer["Containers"])
 
 
-def columns(trunc: bool, *, digests: bool = True) -> Columns:
+def container_list_columns(trunc: bool, *, digests: bool = True) -> Columns:
     """The fields of a container in lists. `digests`: also of images that have a tag."""
     return {
         "ID": ("CONTAINER ID", lambda c: short_id(c["Id"]) if trunc else c["Id"]),
-        "Image": ("IMAGE", lambda c: _image(c["Image"], digests) if trunc else c["Image"]),
+        "Image": ("IMAGE", lambda c: _format_image(c["Image"], digests) if trunc else c["Image"]),
         "Command": (
             "COMMAND",
-            lambda c: quoted(ellipsis(c["Command"], 20) if trunc else c["Command"]),
+            lambda c: quote_json_string(ellipsize(c["Command"], 20) if trunc else c["Command"]),
         ),
-        "RunningFor": ("CREATED", lambda c: ago(c["Created"])),
+        "RunningFor": ("CREATED", lambda c: format_age(c["Created"])),
         "Status": ("STATUS", lambda c: c["Status"]),
-        "Ports": ("PORTS", lambda c: ports_text(c.get("Ports") or [])),
-        "Names": ("NAMES", lambda c: _names(c, trunc)),
+        "Ports": ("PORTS", lambda c: format_container_ports(c.get("Ports") or [])),
+        "Names": ("NAMES", lambda c: _format_names(c, trunc)),
         "Node": ("NODE", lambda c: c.get("Node") or ""),
-        "Size": ("SIZE", _size),
+        "Size": ("SIZE", _format_disk_usage),
         "State": ("STATE", lambda c: c["State"]),
-        "CreatedAt": ("CREATED AT", lambda c: local_time(c["Created"])),
-        "Labels": ("LABELS", lambda c: labels_text(c.get("Labels"))),
-        "Mounts": ("MOUNTS", lambda c: ",".join(_mount(m, trunc) for m in c.get("Mounts") or [])),
+        "CreatedAt": ("CREATED AT", lambda c: format_local_time(c["Created"])),
+        "Labels": ("LABELS", lambda c: format_labels(c.get("Labels"))),
+        "Mounts": ("MOUNTS", lambda c: ",".join(_format_mount(m, trunc) for m in c.get("Mounts") or [])),
         "LocalVolumes": (
             "LOCAL VOLUMES",
             lambda c: str(sum(m.get("Driver") == "local" for m in c.get("Mounts") or [])),
@@ -128,7 +134,7 @@ def columns(trunc: bool, *, digests: bool = True) -> Columns:
     }
 
 
-def local_time(moment: float) -> str:
+def format_local_time(moment: float) -> str:
     """A UNIX time as the local date and time with its zone."""
     from datetime import datetime
 
@@ -137,23 +143,23 @@ def local_time(moment: float) -> str:
     )
 
 
-def _image(image: str, digests: bool) -> str:
+def _format_image(image: str, digests: bool) -> str:
     if image.startswith("sha256:"):
         return short_id(image)
     name = image.partition("@")[0]
     return name if not digests and ":" in name.rpartition("/")[2] else image
 
 
-def _names(container: dict[str, Any], trunc: bool) -> str:
+def _format_names(container: dict[str, Any], trunc: bool) -> str:
     names = [name.removeprefix("/") for name in container.get("Names") or []]
     return ",".join(name for name in names if not trunc or "/" not in name)
 
 
-def _mount(mount: dict[str, Any], trunc: bool) -> str:
+def _format_mount(mount: dict[str, Any], trunc: bool) -> str:
     name = mount.get("Name") or mount.get("Source") or ""
-    return ellipsis(name, 15) if trunc else name
+    return ellipsize(name, 15) if trunc else name
 
 
-def _size(container: dict[str, Any]) -> str:
+def _format_disk_usage(container: dict[str, Any]) -> str:
     written, whole = container.get("SizeRw") or 0, container.get("SizeRootFs") or 0
-    return f"{size(written, 3)} (virtual {size(whole, 3)})" if whole else size(written, 3)
+    return f"{format_size(written, 3)} (virtual {format_size(whole, 3)})" if whole else format_size(written, 3)

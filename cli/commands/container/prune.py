@@ -6,8 +6,8 @@ from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import filter_option, force_option
 from cli.session import Session
-from cli.show.prompt import agree
-from common.sizes import size
+from cli.show.prompt import confirm
+from common.sizes import format_size
 
 
 @command(examples=["shoal container prune -f --filter until=24h"])
@@ -15,8 +15,8 @@ from common.sizes import size
 @force_option
 @grammar.pass_session
 def prune(session: Session, filters: dict[str, list[str]], force: bool) -> None:
-    agree(force, "This will remove all stopped containers.")
+    confirm(force, "This will remove all stopped containers.")
     report = session.client.post("/containers/prune", filters=filters)
     if report.get("ContainersDeleted"):
         print("Deleted Containers:", *report["ContainersDeleted"], "", sep="\n")
-    print(f"Total reclaimed space: {size(report.get('SpaceReclaimed') or 0)}")
+    print(f"Total reclaimed space: {format_size(report.get('SpaceReclaimed') or 0)}")

@@ -8,21 +8,21 @@ import time
 
 from cli.api.client import Client
 from cli.api.errors import ApiError, CliError, ConnectError
-from cli.api.urls import item
-from cli.commands.container.ls import containers
+from cli.api.urls import object_path
+from cli.commands.container.ls import list_containers
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.flags.shared import list_format_option, names, no_trunc_option
-from cli.flags.types import MOMENT
-from cli.names.containers import containers_of, services_of
+from cli.flags.shared import list_format_option, names_argument, no_trunc_option
+from cli.flags.types import TIMESTAMP
+from cli.names.containers import resolve_container_ids, resolve_services
 from cli.session import Session
 from cli.show.listing import print_list
-from cli.show.usage import Usage, columns, usage
+from cli.show.usage import ContainerUsage, stats_columns, usage_from_stats
 
-INTERVAL = 1.0  # seconds between two drawings
-SHOWN = ["ID", "Name", "CPUPerc", "MemUsage", "MemPerc", "NetIO", "BlockIO", "PIDs"]
-_HISTORY = "shoal/v1/cluster/usage/history"
-_CLEAR = "\033[H\033[2J"
+REFRESH_INTERVAL = 1.0  # seconds between two drawings
+DEFAULT_COLUMNS = ["ID", "Name", "CPUPerc", "MemUsage", "MemPerc", "NetIO", "BlockIO", "PIDs"]
+_HISTORY_PATH = "shoal/v1/cluster/usage/history"
+_CLEAR_SCREEN = "\033[H\033[2J"
 
 
 @command(
@@ -39,11 +39,11 @@ _CLEAR = "\033[H\033[2J"
 @list_format_option
 @grammar.option("--no-stream", is_flag=True, help="Show one sample and exit")
 @grammar.option(
-    "--since", type=MOMENT, help="Show what services used since then, on average and at most (at most 168h ago)"
+    "--since", type=TIMESTAMP, help="Show what services used since then, on average and at most (at most 168h ago)"
 )
 @grammar.option("--nodes", is_flag=True, help="With --since: what nodes used")
 @no_trunc_option
-@names("CONTAINER|SERVICE|STACK", required=False)
+@names_argument("CONTAINER|SERVICE|STACK", required=False)
 @grammar.pass_session
 def stats(
     session: Session,
@@ -57,85 +57,89 @@ def stats(
     names: tuple[str, ...],
 ) -> None:
     if since is not None:
-        _history(session.client, int(float(since)), form, nodes, names)
+        _print_history(session.client, int(float(since)), form, nodes, names)
         return
     if nodes:
         raise grammar.UsageError("--nodes needs --since: `shoal node stats` shows the present")
-    board = Board(session.client, names, everything, cluster)
+    board = StatsCollector(session.client, names, everything, cluster)
     live = not no_stream
-    board.update()
+    board.refresh_containers()
     while True:
-        figures = board.figures(wait=no_stream)
+        figures = board.latest_usage(wait=no_stream)
         if live and sys.stdout.isatty():
-            sys.stdout.write(_CLEAR)
-        print_list(figures, columns(not no_trunc), SHOWN, form=form, trunc=not no_trunc)
+            sys.stdout.write(_CLEAR_SCREEN)
+        print_list(figures, stats_columns(not no_trunc), DEFAULT_COLUMNS, form=form, trunc=not no_trunc)
         sys.stdout.flush()
-        if not live or (names and board.ended):
+        if not live or (names and board.all_streams_ended):
             return
-        time.sleep(INTERVAL)
-        board.update()
+        time.sleep(REFRESH_INTERVAL)
+        board.refresh_containers()
 
 
-def _history(client: Client, since: int, form: str, nodes: bool, names: tuple[str, ...]) -> None:
+def _print_history(client: Client, since: int, form: str, nodes: bool, names: tuple[str, ...]) -> None:
     from cli.show import history
 
     if nodes and names:
         raise grammar.UsageError("--nodes shows all nodes: leave the names out")
-    ids = [service["ID"] for name in names for service in services_of(client, name)]
-    found = client.get(f"/{_HISTORY}", since=since, service=ids)
-    history.show(found["Nodes" if nodes else "Services"], form, nodes=nodes)
+    ids = [service["ID"] for name in names for service in resolve_services(client, name)]
+    found = client.get(f"/{_HISTORY_PATH}", since=since, service=ids)
+    history.print_usage_history(found["Nodes" if nodes else "Services"], form, nodes=nodes)
     if found["Missing"]:
         missing = ", ".join(found["Missing"])
         print(f"not all is known: these managers do not answer: {missing}", file=sys.stderr)
 
 
-class Board:
+class StatsCollector:
     """The newest figures of each container, each kept up by a thread of its own that reads its stream."""
 
     def __init__(self, client: Client, names: tuple[str, ...], everything: bool, cluster: bool = False) -> None:
         self._client = client
-        self._names = tuple(id for name in names for id in containers_of(client, name))
-        self._named = bool(names)
+        self._container_ids = tuple(id for name in names for id in resolve_container_ids(client, name))
+        self._has_names = bool(names)
         self._cluster = cluster
-        self._everything = everything
-        self._figures: dict[str, Usage] = {}
+        self._include_stopped = everything
+        self._usage: dict[str, ContainerUsage] = {}
         self._threads: dict[str, threading.Thread] = {}
 
     @property
-    def ended(self) -> bool:
+    def all_streams_ended(self) -> bool:
         return not any(thread.is_alive() for thread in self._threads.values())
 
-    def update(self) -> None:
+    def refresh_containers(self) -> None:
         """Follow containers that are new, forget those that are gone."""
         wanted = (
-            self._names
-            if self._named
-            else tuple(container["Id"] for container in containers(self._client, self._cluster, all=self._everything))
+            self._container_ids
+            if self._has_names
+            else tuple(
+                container["Id"] for container in list_containers(self._client, self._cluster, all=self._include_stopped)
+            )
         )
         for name in set(self._threads) - set(wanted):
             del self._threads[name]
-            self._figures.pop(name, None)
+            self._usage.pop(name, None)
         for name in wanted:
             if name not in self._threads:
-                self._threads[name] = threading.Thread(target=self._follow, args=(name,), daemon=True)
+                self._threads[name] = threading.Thread(target=self._read_stats, args=(name,), daemon=True)
                 self._threads[name].start()
 
-    def figures(self, *, wait: bool = False, timeout: float = 5.0) -> list[Usage]:
+    def latest_usage(self, *, wait: bool = False, timeout: float = 5.0) -> list[ContainerUsage]:
         """What is known now, in order; `wait` for the first full sample of each."""
         deadline = time.monotonic() + timeout
-        while wait and not self._complete() and time.monotonic() < deadline:
+        while wait and not self._has_all_samples() and time.monotonic() < deadline:
             time.sleep(0.02)
-        return [self._figures.get(name, Usage(name="", id=name)) for name in self._threads]
+        return [self._usage.get(name, ContainerUsage(name="", id=name)) for name in self._threads]
 
-    def _complete(self) -> bool:
-        return all(name in self._figures or not thread.is_alive() for name, thread in self._threads.items())
+    def _has_all_samples(self) -> bool:
+        return all(name in self._usage or not thread.is_alive() for name, thread in self._threads.items())
 
-    def _follow(self, name: str) -> None:
+    def _read_stats(self, name: str) -> None:
         try:
-            with self._client.stream("GET", item("containers", name, "stats"), query={"stream": True}) as response:
-                for number, message in enumerate(response.documents()):
+            with self._client.stream(
+                "GET", object_path("containers", name, "stats"), query={"stream": True}
+            ) as response:
+                for number, message in enumerate(response.iter_json()):
                     # The first message has no earlier sample to compare with, so its CPU share says nothing.
                     if number or (message.get("precpu_stats") or {}).get("system_cpu_usage"):
-                        self._figures[name] = usage(message)
+                        self._usage[name] = usage_from_stats(message)
         except (ApiError, ConnectError, CliError):
-            self._figures.pop(name, None)
+            self._usage.pop(name, None)

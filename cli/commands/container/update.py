@@ -2,28 +2,28 @@
 
 from __future__ import annotations
 
-from cli.api.urls import item
+from cli.api.urls import object_path
 from cli.flags import grammar
-from cli.flags.field import body, together
+from cli.flags.field import build_request_body, option_group
 from cli.flags.grammar import command
-from cli.flags.shared import names
-from cli.run.resources import shared
+from cli.flags.shared import names_argument
+from cli.run.resources import updatable_options
 from cli.session import Session
-from cli.show.detail import each
+from cli.show.detail import for_each_name
 
 
 @command(usage="CONTAINER [CONTAINER...]", examples=["shoal update --memory 1g --cpus 1.5 web"])
-@together(*shared(""))
-@names("CONTAINER")
+@option_group(*updatable_options(""))
+@names_argument("CONTAINER")
 @grammar.pass_session
 def update(session: Session, /, names: tuple[str, ...], **_: object) -> None:
-    ctx = grammar.current()
-    request = body(ctx)
+    ctx = grammar.current_invocation()
+    request = build_request_body(ctx)
     if not request:
         raise grammar.UsageError("you must provide one or more flags when using this command")
 
-    def change(name: str) -> None:
-        for warning in session.client.post(item("containers", name, "update"), request).get("Warnings") or []:
+    def update_container(name: str) -> None:
+        for warning in session.client.post(object_path("containers", name, "update"), request).get("Warnings") or []:
             grammar.echo(f"WARNING: {warning}", err=True)
 
-    each(names, change)
+    for_each_name(names, update_container)

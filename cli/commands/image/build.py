@@ -8,22 +8,22 @@ from collections.abc import Iterable
 from typing import Any
 
 from cli.api.errors import CliError
-from cli.build.agents import Agent, parse_agent
-from cli.build.further import parse_context
-from cli.build.sending import Sources, building, parse_secret
+from cli.build.agents import SshAgent, parse_ssh_agent
+from cli.build.further import parse_named_context
+from cli.build.sending import BuildSources, parse_secret, stream_build
 from cli.flags import grammar
-from cli.flags.field import field, many, switch, together
+from cli.flags.field import field_flag, field_list, field_option, option_group
 from cli.flags.grammar import command
-from cli.flags.shared import name
-from cli.flags.types import BYTES, LABEL, Parsed
+from cli.flags.shared import name_argument
+from cli.flags.types import BYTES, LABEL, ValueType
 from cli.session import Session
-from cli.show.build import Board, choose_board
+from cli.show.build import BuildDisplay, create_build_display
 from common.notation.devices import parse_ulimit
 from common.notation.networks import parse_host
-from common.notation.pairs import labels
+from common.notation.pairs import collect_labels
 
 
-def _parse_argument(text: str) -> tuple[str, str | None]:
+def _parse_build_arg(text: str) -> tuple[str, str | None]:
     """A bare NAME takes its value from the environment; without one there the Dockerfile's default stays."""
     key, equals, value = text.partition("=")
     if not key:
@@ -31,7 +31,7 @@ def _parse_argument(text: str) -> tuple[str, str | None]:
     return key, value if equals else os.environ.get(key)
 
 
-def _parse_cache(text: str) -> str:
+def _parse_cache_from(text: str) -> str:
     """An image, also as BuildKit writes it: type=registry,ref=IMAGE."""
     kind, _, rest = text.partition(",")
     if not kind.startswith("type="):
@@ -41,7 +41,7 @@ def _parse_cache(text: str) -> str:
     return rest.removeprefix("ref=")
 
 
-def _names(given: Iterable[str]) -> str:
+def _merge_name_lists(given: Iterable[str]) -> str:
     """The names of all lists as one list in JSON."""
     return json.dumps([name for text in given for name in text.split(",") if name])
 
@@ -52,48 +52,48 @@ def _parse_progress(text: str) -> str:
     return text
 
 
-_options = together(
-    many("extrahosts", "--add-host", type=Parsed("host", parse_host), help="Host name for RUN, NAME:ADDRESS"),
-    many("buildargs", "--build-arg", type=Parsed("NAME=VALUE", _parse_argument), shape=dict, help="Value of an ARG instruction"),
+_options = option_group(
+    field_list("extrahosts", "--add-host", type=ValueType("host", parse_host), help="Host name for RUN, NAME:ADDRESS"),
+    field_list("buildargs", "--build-arg", type=ValueType("NAME=VALUE", _parse_build_arg), shape=dict, help="Value of an ARG instruction"),
     grammar.option(
-        "--build-context", "contexts", multiple=True, type=Parsed("NAME=PLACE", parse_context),
+        "--build-context", "contexts", multiple=True, type=ValueType("NAME=PLACE", parse_named_context),
         help="Further context for COPY --from=NAME and FROM NAME: a folder, a git repository, docker-image://IMAGE",
     ),
-    many("cachefrom", "--cache-from", type=Parsed("image", _parse_cache), shape=json.dumps, help="Image whose layers may be reused"),
-    field("cgroupparent", "--cgroup-parent", help="Parent cgroup of RUN"),
+    field_list("cachefrom", "--cache-from", type=ValueType("image", _parse_cache_from), shape=json.dumps, help="Image whose layers may be reused"),
+    field_option("cgroupparent", "--cgroup-parent", help="Parent cgroup of RUN"),
     grammar.option("--compress", is_flag=True, help="Send the context compressed"),
-    field("cpuperiod", "--cpu-period", type=int, help="Period of RUN's CPU quota, in microseconds"),
-    field("cpuquota", "--cpu-quota", type=int, help="CPU time of RUN within a period, in microseconds"),
-    field("cpushares", "-c", "--cpu-shares", type=int, help="CPU weight of RUN relative to others"),
-    field("cpusetcpus", "--cpuset-cpus", help="CPUs that RUN may use, as 0-3 or 0,1"),
-    field("cpusetmems", "--cpuset-mems", help="Memory nodes that RUN may use, as 0-3 or 0,1"),
+    field_option("cpuperiod", "--cpu-period", type=int, help="Period of RUN's CPU quota, in microseconds"),
+    field_option("cpuquota", "--cpu-quota", type=int, help="CPU time of RUN within a period, in microseconds"),
+    field_option("cpushares", "-c", "--cpu-shares", type=int, help="CPU weight of RUN relative to others"),
+    field_option("cpusetcpus", "--cpuset-cpus", help="CPUs that RUN may use, as 0-3 or 0,1"),
+    field_option("cpusetmems", "--cpuset-mems", help="Memory nodes that RUN may use, as 0-3 or 0,1"),
     grammar.option("-f", "--file", "dockerfile", default="", metavar="FILE", help="The Dockerfile; - is standard input"),
     grammar.option("--iidfile", default="", metavar="FILE", help="Write the image's id to a file"),
     grammar.option("--label", "label", multiple=True, type=LABEL, help="Label of the image"),
-    field("memory", "-m", "--memory", type=BYTES, help="Limit of RUN's memory, as 512m"),
-    field("memswap", "--memory-swap", type=BYTES, help="Limit of RUN's memory and swap; -1 without limit"),
-    field("networkmode", "--network", help="Network of RUN: default, none, host or a network's name"),
-    switch("nocache", "--no-cache", help="Do not use the cache"),
-    many("nocachefilter", "--no-cache-filter", shape=_names, help="Stages to build without the cache, separated by commas"),
-    field("platform", "--platform", help="Platform of the image, as linux/arm64"),
+    field_option("memory", "-m", "--memory", type=BYTES, help="Limit of RUN's memory, as 512m"),
+    field_option("memswap", "--memory-swap", type=BYTES, help="Limit of RUN's memory and swap; -1 without limit"),
+    field_option("networkmode", "--network", help="Network of RUN: default, none, host or a network's name"),
+    field_flag("nocache", "--no-cache", help="Do not use the cache"),
+    field_list("nocachefilter", "--no-cache-filter", shape=_merge_name_lists, help="Stages to build without the cache, separated by commas"),
+    field_option("platform", "--platform", help="Platform of the image, as linux/arm64"),
     grammar.option(
-        "--progress", default="auto", type=Parsed("mode", _parse_progress), help="auto, plain, tty or quiet (default auto)"
+        "--progress", default="auto", type=ValueType("mode", _parse_progress), help="auto, plain, tty or quiet (default auto)"
     ),
-    switch("pull", "--pull", help="Ask the registries for newer base images"),
+    field_flag("pull", "--pull", help="Ask the registries for newer base images"),
     grammar.option("-q", "--quiet", is_flag=True, help="Print the image's id only"),
     grammar.option(
-        "--secret", "secrets", multiple=True, type=Parsed("secret", parse_secret),
+        "--secret", "secrets", multiple=True, type=ValueType("secret", parse_secret),
         help="Secret for RUN --mount=type=secret: id=NAME,src=FILE or id=NAME,env=VARIABLE",
     ),
-    field("shmsize", "--shm-size", type=BYTES, help="Size of RUN's /dev/shm"),
-    switch("squash", "--squash", help="Put all that the build adds to its base image into one layer"),
+    field_option("shmsize", "--shm-size", type=BYTES, help="Size of RUN's /dev/shm"),
+    field_flag("squash", "--squash", help="Put all that the build adds to its base image into one layer"),
     grammar.option(
-        "--ssh", "agents", multiple=True, type=Parsed("agent", parse_agent),
+        "--ssh", "agents", multiple=True, type=ValueType("agent", parse_ssh_agent),
         help="SSH agent for RUN --mount=type=ssh: default, or ID=PATH with the path of a socket or a key",
     ),
-    many("t", "-t", "--tag", help="Name of the image, NAME[:TAG]"),
-    field("target", "--target", help="Stage to build"),
-    many("ulimits", "--ulimit", type=Parsed("name=soft:hard", parse_ulimit), shape=json.dumps, help="Limit of RUN's processes"),
+    field_list("t", "-t", "--tag", help="Name of the image, NAME[:TAG]"),
+    field_option("target", "--target", help="Stage to build"),
+    field_list("ulimits", "--ulimit", type=ValueType("name=soft:hard", parse_ulimit), shape=json.dumps, help="Limit of RUN's processes"),
 )  # fmt: skip
 
 
@@ -109,7 +109,7 @@ _options = together(
     ],
 )
 @_options
-@name("PATH|URL|-", "place")
+@name_argument("PATH|URL|-", "place")
 @grammar.pass_context
 def build(
     ctx: grammar.Context,
@@ -122,44 +122,48 @@ def build(
     quiet: bool,
     secrets: tuple[tuple[str, bytes], ...],
     contexts: tuple[tuple[str, str], ...],
-    agents: tuple[Agent, ...],
+    agents: tuple[SshAgent, ...],
     place: str,
     **_: Any,
 ) -> None:
     """The context is a folder, a tar archive, standard input (-), a git repository (URL#REFERENCE:FOLDER) or an archive's address."""
-    sources = Sources(place, dockerfile, None, secrets, dict(contexts), agents)
-    image = _run(ctx.session, _query(ctx, label), sources, choose_board(progress, quiet=quiet), compress=compress)
-    _keep(image, iidfile, quiet=quiet)
+    sources = BuildSources(place, dockerfile, None, secrets, dict(contexts), agents)
+    image = _run_build(
+        ctx.session, _build_query(ctx, label), sources, create_build_display(progress, quiet=quiet), compress=compress
+    )
+    _report_image_id(image, iidfile, quiet=quiet)
 
 
-def _query(ctx: grammar.Context, label: Iterable[tuple[str, str]]) -> dict[str, Any]:
+def _build_query(ctx: grammar.Context, label: Iterable[tuple[str, str]]) -> dict[str, Any]:
     """What the fields given on this command line say, with the labels."""
     query: dict[str, Any] = {"version": "1", "rm": True, "forcerm": True}
     for parameter in ctx.command.parameters:
         value = ctx.params.get(parameter.name) if parameter.to else None
         if value not in (None, ()):
             query[parameter.to] = parameter.shape(value) if parameter.shape else value
-    if found := labels((), label):
+    if found := collect_labels((), label):
         query["labels"] = found
     return query
 
 
-def _run(session: Session, query: dict[str, Any], sources: Sources, board: Board, *, compress: bool) -> str:
+def _run_build(
+    session: Session, query: dict[str, Any], sources: BuildSources, board: BuildDisplay, *, compress: bool
+) -> str:
     """The image's id. Raises CliError with the exit code of a command that failed."""
     image = ""
-    with building(session.client, query, sources, compress=compress) as events, board.shown():
+    with stream_build(session.client, query, sources, compress=compress) as events, board.activate():
         for document in events:
             if document.get("error"):
                 detail = document.get("errorDetail") or {}
                 raise CliError(str(document["error"]), int(detail.get("code") or 1))
             image = (document.get("aux") or {}).get("ID") or image
-            board.take(document)
+            board.handle_event(document)
     if not image:
         raise CliError("the build ended without an image")
     return image
 
 
-def _keep(image: str, iidfile: str, *, quiet: bool) -> None:
+def _report_image_id(image: str, iidfile: str, *, quiet: bool) -> None:
     if iidfile:
         try:
             with open(iidfile, "w", encoding="ascii") as file:

@@ -9,8 +9,8 @@ from cli.flags.grammar import command
 from cli.flags.shared import filter_option, force_option
 from cli.flags.types import BYTES
 from cli.session import Session
-from cli.show.prompt import agree
-from common.sizes import size
+from cli.show.prompt import confirm
+from common.sizes import format_size
 
 
 @command(examples=["shoal builder prune -f", "shoal builder prune -a --filter until=48h"])
@@ -25,11 +25,11 @@ def prune(
     session: Session, everything: bool, filters: dict[str, list[str]], force: bool, keep_storage: int | None
 ) -> None:
     what = "all build cache" if everything else "all dangling build cache"
-    agree(force, f"This will remove {what}.")
+    confirm(force, f"This will remove {what}.")
     query: dict[str, Any] = {"all": everything or None, "filters": filters or None, "keep-storage": keep_storage}
     report = session.client.post("/build/prune", **query)
     if report.get("CachesDeleted"):
         print("Deleted build cache objects:")
         print("\n".join(report["CachesDeleted"]))
         print()
-    print(f"Total reclaimed space: {size(report.get('SpaceReclaimed') or 0)}")
+    print(f"Total reclaimed space: {format_size(report.get('SpaceReclaimed') or 0)}")

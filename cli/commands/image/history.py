@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from cli.api.urls import image
-from cli.commands.container.ls import local_time
+from cli.api.urls import image_api_path
+from cli.commands.container.ls import format_local_time
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.flags.shared import list_format_option, name, no_trunc_option, quiet_option
+from cli.flags.shared import list_format_option, name_argument, no_trunc_option, quiet_option
 from cli.session import Session
 from cli.show.listing import Columns, print_list
-from cli.show.units import ago, ellipsis, short_id
-from common.sizes import size
+from cli.show.units import ellipsize, format_age, short_id
+from common.sizes import format_size
 
-DEFAULT = ["ID", "CreatedSince", "CreatedBy", "Size", "Comment"]
+DEFAULT_COLUMNS = ["ID", "CreatedSince", "CreatedBy", "Size", "Comment"]
 
 
 @command(usage="IMAGE", examples=["shoal history --no-trunc web"])
@@ -22,26 +22,31 @@ DEFAULT = ["ID", "CreatedSince", "CreatedBy", "Size", "Comment"]
 )
 @no_trunc_option
 @quiet_option
-@name("IMAGE")
+@name_argument("IMAGE")
 @grammar.pass_session
 def history(session: Session, form: str, human: bool, no_trunc: bool, quiet: bool, name: str) -> None:
-    found = session.client.get(image(name, "history"))
+    found = session.client.get(image_api_path(name, "history"))
     print_list(
-        found, _columns(not no_trunc, human), DEFAULT, form=form, quiet="ID" if quiet else "", trunc=not no_trunc
+        found,
+        _columns(not no_trunc, human),
+        DEFAULT_COLUMNS,
+        form=form,
+        quiet="ID" if quiet else "",
+        trunc=not no_trunc,
     )
 
 
 def _columns(trunc: bool, human: bool) -> Columns:
     return {
         "ID": ("IMAGE", lambda h: short_id(h["Id"]) if trunc else h["Id"]),
-        "CreatedSince": ("CREATED", lambda h: ago(h["Created"]) if human else local_time(h["Created"])),
-        "CreatedAt": ("CREATED AT", lambda h: local_time(h["Created"])),
-        "CreatedBy": ("CREATED BY", lambda h: _command(h["CreatedBy"], trunc)),
-        "Size": ("SIZE", lambda h: size(h["Size"], 3) if human else str(h["Size"])),
+        "CreatedSince": ("CREATED", lambda h: format_age(h["Created"]) if human else format_local_time(h["Created"])),
+        "CreatedAt": ("CREATED AT", lambda h: format_local_time(h["Created"])),
+        "CreatedBy": ("CREATED BY", lambda h: _format_command(h["CreatedBy"], trunc)),
+        "Size": ("SIZE", lambda h: format_size(h["Size"], 3) if human else str(h["Size"])),
         "Comment": ("COMMENT", lambda h: h.get("Comment") or ""),
     }
 
 
-def _command(text: str, trunc: bool) -> str:
+def _format_command(text: str, trunc: bool) -> str:
     line = text.replace("\t", " ")
-    return ellipsis(line, 45) if trunc else line
+    return ellipsize(line, 45) if trunc else line

@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from cli.api.urls import image
+from cli.api.urls import image_api_path
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.flags.shared import format_option, names
+from cli.flags.shared import format_option, names_argument
 from cli.session import Session
 from cli.show.detail import print_objects
 
 
 @command(usage="IMAGE [IMAGE...]", examples=["shoal image inspect -f '{{.Config.Cmd}}' web"])
 @format_option
-@names("IMAGE")
+@names_argument("IMAGE")
 @grammar.pass_session
 def inspect(session: Session, form: str, names: tuple[str, ...]) -> None:
-    print_objects(names, lambda n: session.client.get(image(n, "json")), form)
+    print_objects(names, lambda n: session.client.get(image_api_path(n, "json")), form)

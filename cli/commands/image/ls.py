@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from cli.commands.container.ls import local_time
+from cli.commands.container.ls import format_local_time
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import filter_option, list_format_option, no_trunc_option, quiet_option
 from cli.session import Session
 from cli.show.listing import Columns, print_list
-from cli.show.units import ago, short_id
+from cli.show.units import format_age, short_id
 from common.notation.references import split_reference
-from common.sizes import size
+from common.sizes import format_size
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -45,14 +45,16 @@ def ls(
         filters.setdefault("reference", []).append(reference)
     digests = digests or ".Digest" in form
     found = session.client.get("/images/json", all=everything, digests=digests, filters=filters)
-    names = sorted((name for image in found for name in names_of(image, digests)), key=lambda i: -i["Created"])
+    names = sorted((name for image in found for name in image_rows(image, digests)), key=lambda i: -i["Created"])
     if quiet:
         names = list({image["Id"]: image for image in names}.values())
     shown = ["Repository", "Tag", *(["Digest"] if digests else []), "ID", "CreatedSince", "Size"]
-    print_list(names, columns(not no_trunc), shown, form=form, quiet="ID" if quiet else "", trunc=not no_trunc)
+    print_list(
+        names, image_list_columns(not no_trunc), shown, form=form, quiet="ID" if quiet else "", trunc=not no_trunc
+    )
 
 
-def names_of(image: dict[str, Any], digests: bool = False) -> Iterator[dict[str, Any]]:
+def image_rows(image: dict[str, Any], digests: bool = False) -> Iterator[dict[str, Any]]:
     """The image once per name, with Repository, Tag and Digest set."""
     found = {split_reference(name) for name in image.get("RepoTags") or [] if not name.startswith(_NONE)}
     by_repository = dict(split_reference(name) for name in image.get("RepoDigests") or [])
@@ -63,17 +65,20 @@ def names_of(image: dict[str, Any], digests: bool = False) -> Iterator[dict[str,
         yield {**image, "Repository": repository, "Tag": tag, "Digest": digest}
 
 
-def columns(trunc: bool) -> Columns:
+def image_list_columns(trunc: bool) -> Columns:
     """The fields of an image in lists."""
     return {
         "Repository": ("REPOSITORY", lambda i: i["Repository"]),
         "Tag": ("TAG", lambda i: i["Tag"]),
         "Digest": ("DIGEST", lambda i: i["Digest"]),
         "ID": ("IMAGE ID", lambda i: short_id(i["Id"]) if trunc else i["Id"]),
-        "CreatedSince": ("CREATED", lambda i: ago(i["Created"])),
-        "CreatedAt": ("CREATED AT", lambda i: local_time(i["Created"])),
-        "Size": ("SIZE", lambda i: size(i["Size"], 3)),
+        "CreatedSince": ("CREATED", lambda i: format_age(i["Created"])),
+        "CreatedAt": ("CREATED AT", lambda i: format_local_time(i["Created"])),
+        "Size": ("SIZE", lambda i: format_size(i["Size"], 3)),
         "Containers": ("CONTAINERS", lambda i: "N/A" if i.get("Containers", -1) < 0 else str(i["Containers"])),
-        "SharedSize": ("SHARED SIZE", lambda i: "N/A" if i.get("SharedSize", -1) < 0 else size(i["SharedSize"], 3)),
+        "SharedSize": (
+            "SHARED SIZE",
+            lambda i: "N/A" if i.get("SharedSize", -1) < 0 else format_size(i["SharedSize"], 3),
+        ),
         "UniqueSize": ("UNIQUE SIZE", lambda i: "N/A"),
     }

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from cli.commands.image.rm import print_removed
+from cli.commands.image.rm import print_removed_images
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import filter_option, force_option
 from cli.session import Session
-from cli.show.prompt import agree
-from common.sizes import size
+from cli.show.prompt import confirm
+from common.sizes import format_size
 
 
 @command(examples=["shoal image prune -f", "shoal image prune -a --filter until=240h"])
@@ -24,10 +24,10 @@ from common.sizes import size
 @grammar.pass_session
 def prune(session: Session, everything: bool, filters: dict[str, list[str]], force: bool) -> None:
     what = "images without at least one container associated to them" if everything else "dangling images"
-    agree(force, f"This will remove all {what}.")
+    confirm(force, f"This will remove all {what}.")
     report = session.client.post("/images/prune", filters={**filters, "dangling": ["false" if everything else "true"]})
     if report.get("ImagesDeleted"):
         print("Deleted Images:")
-        print_removed(report["ImagesDeleted"])
+        print_removed_images(report["ImagesDeleted"])
         print()
-    print(f"Total reclaimed space: {size(report.get('SpaceReclaimed') or 0)}")
+    print(f"Total reclaimed space: {format_size(report.get('SpaceReclaimed') or 0)}")

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from cli.api.urls import image as image_path
-from cli.credentials import image_headers
-from cli.fetch import fetch
+from cli.api.urls import image_api_path as image_path
+from cli.credentials import image_auth_headers
+from cli.fetch import pull_image
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.flags.shared import filter_option, list_format_option, name, no_trunc_option, silent_option
+from cli.flags.shared import filter_option, list_format_option, name_argument, no_progress_option, no_trunc_option
 from cli.session import Session
 from cli.show.listing import Columns, print_list
-from cli.show.progress import show_messages
-from cli.show.units import ellipsis
+from cli.show.progress import print_progress_messages
+from cli.show.units import ellipsize
 from common.notation.references import split_reference
 
 
@@ -26,15 +26,15 @@ from common.notation.references import split_reference
 @grammar.option("-a", "--all-tags", is_flag=True, help="Use all tags of the repository")
 @grammar.option("--platform", help="Platform of the image, as linux/arm64")
 @grammar.option("-q", "--quiet", is_flag=True, help="Print the image's name only")
-@name("NAME[:TAG|@DIGEST]", "image")
+@name_argument("NAME[:TAG|@DIGEST]", "image")
 @grammar.pass_session
 def pull(session: Session, all_tags: bool, platform: str | None, quiet: bool, image: str) -> None:
-    repository, tag = _chosen(image, all_tags=all_tags, quiet=quiet)
-    fetch(session.client, repository, tag, platform=platform, quiet=quiet)
+    repository, tag = _repository_and_tag(image, all_tags=all_tags, quiet=quiet)
+    pull_image(session.client, repository, tag, platform=platform, quiet=quiet)
     print(repository if all_tags else f"{repository}{'@' if ':' in tag else ':'}{tag}")
 
 
-def _chosen(image: str, *, all_tags: bool, quiet: bool) -> tuple[str, str]:
+def _repository_and_tag(image: str, *, all_tags: bool, quiet: bool) -> tuple[str, str]:
     """The repository and the tag that a user means; no tag where all are meant."""
     repository, tag = split_reference(image)
     if all_tags and tag:
@@ -48,14 +48,16 @@ def _chosen(image: str, *, all_tags: bool, quiet: bool) -> tuple[str, str]:
 
 @command(usage="NAME[:TAG]", examples=["shoal push registry.example.com/web:1.2", "shoal push -a localhost:5000/web"])
 @grammar.option("-a", "--all-tags", is_flag=True, help="Use all tags of the repository")
-@silent_option
-@name("NAME[:TAG]", "image")
+@no_progress_option
+@name_argument("NAME[:TAG]", "image")
 @grammar.pass_session
 def push(session: Session, all_tags: bool, quiet: bool, image: str) -> None:
-    repository, tag = _chosen(image, all_tags=all_tags, quiet=quiet)
+    repository, tag = _repository_and_tag(image, all_tags=all_tags, quiet=quiet)
     path = image_path(repository, "push")
-    with session.client.stream("POST", path, query={"tag": tag or None}, headers=image_headers(repository)) as response:
-        show_messages(response.documents(), quiet=quiet)
+    with session.client.stream(
+        "POST", path, query={"tag": tag or None}, headers=image_auth_headers(repository)
+    ) as response:
+        print_progress_messages(response.iter_json(), quiet=quiet)
     if quiet:
         print(f"{repository}:{tag}" if tag else repository)
 
@@ -65,27 +67,27 @@ def push(session: Session, all_tags: bool, quiet: bool, image: str) -> None:
 @list_format_option
 @grammar.option("--limit", type=int, help="Maximum number of results (default 25)")
 @no_trunc_option
-@name("TERM", "term")
+@name_argument("TERM", "term")
 @grammar.pass_session
 def search(
     session: Session, filters: dict[str, list[str]], form: str, limit: int | None, no_trunc: bool, term: str
 ) -> None:
     query = {"term": term, "limit": limit, "filters": filters}
-    with session.client.stream("GET", "/images/search", query=query, headers=image_headers(term)) as response:
+    with session.client.stream("GET", "/images/search", query=query, headers=image_auth_headers(term)) as response:
         found = response.json()
     found.sort(key=lambda row: -row["star_count"])
-    print_list(found, _columns(not no_trunc), ["Name", "Description", "StarCount", "IsOfficial"], form=form)
+    print_list(found, _search_columns(not no_trunc), ["Name", "Description", "StarCount", "IsOfficial"], form=form)
 
 
-def _columns(trunc: bool) -> Columns:
+def _search_columns(trunc: bool) -> Columns:
     return {
         "Name": ("NAME", lambda r: r["name"]),
-        "Description": ("DESCRIPTION", lambda r: _line(r["description"], trunc)),
+        "Description": ("DESCRIPTION", lambda r: _format_description(r["description"], trunc)),
         "StarCount": ("STARS", lambda r: str(r["star_count"])),
         "IsOfficial": ("OFFICIAL", lambda r: "[OK]" if r["is_official"] else ""),
     }
 
 
-def _line(text: str, trunc: bool) -> str:
+def _format_description(text: str, trunc: bool) -> str:
     line = " ".join(text.split())
-    return ellipsis(line, 45) if trunc else line
+    return ellipsize(line, 45) if trunc else line

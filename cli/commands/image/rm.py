@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from cli.api.errors import ApiError
-from cli.api.urls import image
+from cli.api.urls import image_api_path
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.flags.shared import names
+from cli.flags.shared import names_argument
 from cli.session import Session
-from cli.show.detail import each
+from cli.show.detail import for_each_name
 
 
 @command(usage="IMAGE [IMAGE...]", examples=["shoal rmi web:old"])
@@ -19,23 +19,23 @@ from cli.show.detail import each
     help="Also remove images of stopped containers; do not fail if the image does not exist",
 )
 @grammar.option("--no-prune", is_flag=True, help="Do not remove parent images without a name")
-@names("IMAGE")
+@names_argument("IMAGE")
 @grammar.pass_session
 def rm(session: Session, force: bool, no_prune: bool, names: tuple[str, ...]) -> None:
     def remove(name: str) -> None:
         try:
-            removed = session.client.delete(image(name), force=force, noprune=no_prune)
+            removed = session.client.delete(image_api_path(name), force=force, noprune=no_prune)
         except ApiError as error:
             if not force or error.status != 404:
                 raise
             grammar.echo(error.message, err=True)
         else:
-            print_removed(removed)
+            print_removed_images(removed)
 
-    each(names, remove, None)
+    for_each_name(names, remove, None)
 
 
-def print_removed(removed: list[dict[str, str]] | None) -> None:
+def print_removed_images(removed: list[dict[str, str]] | None) -> None:
     """The lines of the API's list of what was untagged and deleted."""
     for step in removed or []:
         for verb in ("Untagged", "Deleted"):

@@ -6,13 +6,13 @@ import os
 from collections.abc import Iterable
 from typing import BinaryIO
 
-from cli.api.urls import image as image_path
+from cli.api.urls import image_api_path as image_path
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.flags.shared import name, names, silent_option
+from cli.flags.shared import name_argument, names_argument, no_progress_option
 from cli.session import Session
-from cli.show.files import open_input, pieces, save_stream
-from cli.show.progress import counted, show_messages
+from cli.show.files import open_input, read_chunks, save_stream
+from cli.show.progress import print_progress_messages, with_progress_bar
 from common.notation.references import split_reference
 
 
@@ -20,20 +20,20 @@ from common.notation.references import split_reference
 @grammar.option(
     "-i", "--input", "source", default="", metavar="FILE", help="Read from a file instead of standard input"
 )
-@silent_option
+@no_progress_option
 @grammar.pass_session
 def load(session: Session, source: str, quiet: bool) -> None:
     with open_input(source, "load") as file:
-        body = _sent(file, "Loading", quiet)
+        body = _upload_body(file, "Loading", quiet)
         with session.client.stream(
             "POST", "/images/load", query={"quiet": quiet}, body=body, kind="application/x-tar"
         ) as response:
-            show_messages(response.documents(), quiet=quiet)
+            print_progress_messages(response.iter_json(), quiet=quiet)
 
 
 @command(usage="IMAGE [IMAGE...]", examples=["shoal save -o web.tar web:1.2", "shoal save web | gzip > web.tar.gz"])
 @grammar.option("-o", "--output", default="", metavar="FILE", help="Write to a file instead of standard output")
-@names("IMAGE")
+@names_argument("IMAGE")
 @grammar.pass_session
 def save(session: Session, output: str, names: tuple[str, ...]) -> None:
     if len(names) == 1:
@@ -48,7 +48,7 @@ def save(session: Session, output: str, names: tuple[str, ...]) -> None:
 @grammar.option("-c", "--change", "changes", multiple=True, help="Dockerfile instruction to apply to the image")
 @grammar.option("-m", "--message", help="Comment of the layer")
 @grammar.option("--platform", help="Platform of the image, as linux/amd64")
-@name("FILE|-", "source")
+@name_argument("FILE|-", "source")
 @grammar.argument("reference", required=False, default="")
 @grammar.pass_session
 def import_(
@@ -64,13 +64,13 @@ def import_(
         "platform": platform,
     }
     with open_input(source, "import") as file:
-        body = _sent(file, "Importing", quiet=False)
+        body = _upload_body(file, "Importing", quiet=False)
         with session.client.stream(
             "POST", "/images/create", query=query, body=body, kind="application/x-tar"
         ) as response:
-            show_messages(response.documents())
+            print_progress_messages(response.iter_json())
 
 
-def _sent(file: BinaryIO, verb: str, quiet: bool) -> Iterable[bytes]:
+def _upload_body(file: BinaryIO, verb: str, quiet: bool) -> Iterable[bytes]:
     """The file's bytes, with a progress bar beside where a terminal shows it."""
-    return pieces(file) if quiet else counted(pieces(file), verb, os.fstat(file.fileno()).st_size)
+    return read_chunks(file) if quiet else with_progress_bar(read_chunks(file), verb, os.fstat(file.fileno()).st_size)

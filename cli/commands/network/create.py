@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 from cli.flags import grammar
-from cli.flags.field import body, field, many, pairs, switch
+from cli.flags.field import build_request_body, field_flag, field_list, field_option, pairs_to_dict
 from cli.flags.grammar import as_usage_error, command
-from cli.flags.shared import name
+from cli.flags.shared import name_argument
 from cli.flags.types import LABEL, PAIR
 from cli.session import Session
 
@@ -16,30 +16,32 @@ from cli.session import Session
     usage="NETWORK",
     examples=["shoal network create front", "shoal network create --subnet 10.5.0.0/16 --gateway 10.5.0.1 back"],
 )
-@switch("Attachable", "--attachable", help="Let containers outside of services connect")
+@field_flag("Attachable", "--attachable", help="Let containers outside of services connect")
 @grammar.option(
     "--aux-address", "auxiliary", multiple=True, type=PAIR, help="Address in use by something else, name=address"
 )
-@field("ConfigFrom.Network", "--config-from", help="Network to take the configuration from")
-@switch("ConfigOnly", "--config-only", help="Create only a configuration that other networks can copy")
-@field("Driver", "-d", "--driver", default="bridge", help="Driver (default bridge)")
+@field_option("ConfigFrom.Network", "--config-from", help="Network to take the configuration from")
+@field_flag("ConfigOnly", "--config-only", help="Create only a configuration that other networks can copy")
+@field_option("Driver", "-d", "--driver", default="bridge", help="Driver (default bridge)")
 @grammar.option("--gateway", "gateways", multiple=True, help="Gateway of a subnet")
-@switch("Ingress", "--ingress", help="Use it as the swarm's ingress network")
-@switch("Internal", "--internal", help="Internal network: no access to other networks")
+@field_flag("Ingress", "--ingress", help="Use it as the swarm's ingress network")
+@field_flag("Internal", "--internal", help="Internal network: no access to other networks")
 @grammar.option("--ip-range", "ranges", multiple=True, help="Part of a subnet from which containers get addresses")
-@field("IPAM.Driver", "--ipam-driver", default="default", help="Address management driver (default default)")
-@many("IPAM.Options", "--ipam-opt", type=PAIR, shape=pairs, help="Option of the address management driver")
-@switch("EnableIPv4", "--ipv4", help="Give IPv4 addresses (default true)")
-@switch("EnableIPv6", "--ipv6", help="Give IPv6 addresses")
-@many("Labels", "--label", type=LABEL, shape=pairs, help="Label, key=value")
-@many("Options", "-o", "--opt", type=PAIR, shape=pairs, help="Option of the driver")
-@field("Scope", "--scope", help="Scope: local or swarm")
+@field_option("IPAM.Driver", "--ipam-driver", default="default", help="Address management driver (default default)")
+@field_list(
+    "IPAM.Options", "--ipam-opt", type=PAIR, shape=pairs_to_dict, help="Option of the address management driver"
+)
+@field_flag("EnableIPv4", "--ipv4", help="Give IPv4 addresses (default true)")
+@field_flag("EnableIPv6", "--ipv6", help="Give IPv6 addresses")
+@field_list("Labels", "--label", type=LABEL, shape=pairs_to_dict, help="Label, key=value")
+@field_list("Options", "-o", "--opt", type=PAIR, shape=pairs_to_dict, help="Option of the driver")
+@field_option("Scope", "--scope", help="Scope: local or swarm")
 @grammar.option("--subnet", "subnets", multiple=True, help="Subnet, as 10.5.0.0/16")
-@name("NETWORK")
+@name_argument("NETWORK")
 @grammar.pass_session
 def create(session: Session, /, name: str, **_: object) -> None:
-    ctx = grammar.current()
-    request = {"Name": name, "CheckDuplicate": True, **body(ctx)}
+    ctx = grammar.current_invocation()
+    request = {"Name": name, "CheckDuplicate": True, **build_request_body(ctx)}
     with as_usage_error():
         config = address_pools(ctx.params)
     if config:
@@ -55,16 +57,16 @@ def address_pools(params: dict[str, Any]) -> list[dict[str, Any]]:
     pools = [{"Subnet": subnet} for subnet in params["subnets"]]  # type: list[dict[str, Any]]
     for field_name, values in (("Gateway", params["gateways"]), ("IPRange", params["ranges"])):
         for value in values:
-            pool = _pool_of(pools, value)
+            pool = _find_pool(pools, value)
             if field_name in pool:
                 raise ValueError(f"subnet {pool['Subnet']} has two values of {field_name}: {pool[field_name]}, {value}")
             pool[field_name] = value
     for key, value in params["auxiliary"]:
-        _pool_of(pools, value).setdefault("AuxiliaryAddresses", {})[key] = value
+        _find_pool(pools, value).setdefault("AuxiliaryAddresses", {})[key] = value
     return pools
 
 
-def _pool_of(pools: list[dict[str, Any]], value: str) -> dict[str, Any]:
+def _find_pool(pools: list[dict[str, Any]], value: str) -> dict[str, Any]:
     import ipaddress
 
     try:

@@ -5,13 +5,13 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from cli.api.errors import Silent
+from cli.api.errors import SilentExit
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.session import Session
-from cli.visible import show
+from cli.visible import print_escaped
 
-PATH = "/shoal/v1/doctor"
+NETWORK_DOCTOR_PATH = "/shoal/v1/doctor"
 
 
 @command(
@@ -28,17 +28,17 @@ PATH = "/shoal/v1/doctor"
 @grammar.pass_session
 def doctor(session: Session, repair: bool, as_json: bool, names: tuple[str, ...]) -> None:
     """The exit code is 0 if nothing differs on any node, and 1 if something differs or a node does not answer."""
-    found = session.client.post(PATH, {"Networks": [*names], "Repair": repair})
+    found = session.client.post(NETWORK_DOCTOR_PATH, {"Networks": [*names], "Repair": repair})
     if as_json:
         print(json.dumps(found, indent=2, ensure_ascii=False))
     else:
-        show(lines(found))
+        print_escaped(format_network_report(found))
     if found["unreachable"] or any(not one.get("repaired") for one in found["differences"]):
-        raise Silent(1)
+        raise SilentExit(1)
 
 
-def lines(found: dict[str, Any]) -> list[str]:
-    told = [_difference(one) for one in found["differences"]]
+def format_network_report(found: dict[str, Any]) -> list[str]:
+    told = [_format_difference(one) for one in found["differences"]]
     told += [f"{one['node']}: could not be asked: {one['reason']}" for one in found["unreachable"]]
     count, nodes = len(found["differences"]), len(found["nodes"])
     where = f"on {nodes} node" + ("" if nodes == 1 else "s")
@@ -47,6 +47,6 @@ def lines(found: dict[str, Any]) -> list[str]:
     return [*told, f"{count} difference{'' if count == 1 else 's'} {where}."]
 
 
-def _difference(one: dict[str, Any]) -> str:
+def _format_difference(one: dict[str, Any]) -> str:
     network = f"network {one['network']}: " if one.get("network") else ""
     return f"{one['node']}: {network}{one['text']}" + (" (repaired)" if one.get("repaired") else "")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from cli.api.urls import item
+from cli.api.urls import object_path
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import (
@@ -10,14 +10,14 @@ from cli.flags.shared import (
     force_option,
     format_option,
     list_format_option,
-    names,
+    names_argument,
     no_trunc_option,
     quiet_option,
 )
 from cli.session import Session
-from cli.show.detail import each_unless_missing, print_objects
-from cli.show.listing import Columns, labels_text, print_list
-from cli.show.prompt import agree
+from cli.show.detail import print_objects, remove_each
+from cli.show.listing import Columns, format_labels, print_list
+from cli.show.prompt import confirm
 from cli.show.units import short_id
 
 
@@ -30,10 +30,12 @@ from cli.show.units import short_id
 def ls(session: Session, filters: dict[str, list[str]], form: str, no_trunc: bool, quiet: bool) -> None:
     found = sorted(session.client.get("/networks", filters=filters), key=lambda n: n["Name"])
     shown = ["ID", "Name", "Driver", "Scope"]
-    print_list(found, columns(not no_trunc), shown, form=form, quiet="ID" if quiet else "", trunc=not no_trunc)
+    print_list(
+        found, network_list_columns(not no_trunc), shown, form=form, quiet="ID" if quiet else "", trunc=not no_trunc
+    )
 
 
-def columns(trunc: bool) -> Columns:
+def network_list_columns(trunc: bool) -> Columns:
     """The fields of a network in lists."""
     return {
         "ID": ("NETWORK ID", lambda n: short_id(n["Id"]) if trunc else n["Id"]),
@@ -43,7 +45,7 @@ def columns(trunc: bool) -> Columns:
         "IPv4": ("IPV4", lambda n: str(n.get("EnableIPv4", True)).lower()),
         "IPv6": ("IPV6", lambda n: str(n.get("EnableIPv6", False)).lower()),
         "Internal": ("INTERNAL", lambda n: str(n.get("Internal", False)).lower()),
-        "Labels": ("LABELS", lambda n: labels_text(n.get("Labels"))),
+        "Labels": ("LABELS", lambda n: format_labels(n.get("Labels"))),
         "CreatedAt": ("CREATED AT", lambda n: n["Created"]),
     }
 
@@ -51,18 +53,18 @@ def columns(trunc: bool) -> Columns:
 @command(usage="NETWORK [NETWORK...]")
 @format_option
 @grammar.option("-v", "--verbose", is_flag=True, help="Also show the tasks of services that use the network")
-@names("NETWORK")
+@names_argument("NETWORK")
 @grammar.pass_session
 def inspect(session: Session, form: str, verbose: bool, names: tuple[str, ...]) -> None:
-    print_objects(names, lambda n: session.client.get(item("networks", n), verbose=verbose or None), form)
+    print_objects(names, lambda n: session.client.get(object_path("networks", n), verbose=verbose or None), form)
 
 
 @command(usage="NETWORK [NETWORK...]")
 @grammar.option("-f", "--force", is_flag=True, help="Do not fail if it does not exist")
-@names("NETWORK")
+@names_argument("NETWORK")
 @grammar.pass_session
 def rm(session: Session, force: bool, names: tuple[str, ...]) -> None:
-    each_unless_missing(names, lambda n: session.client.delete(item("networks", n)), force)
+    remove_each(names, lambda n: session.client.delete(object_path("networks", n)), force)
 
 
 @command()
@@ -70,7 +72,7 @@ def rm(session: Session, force: bool, names: tuple[str, ...]) -> None:
 @force_option
 @grammar.pass_session
 def prune(session: Session, filters: dict[str, list[str]], force: bool) -> None:
-    agree(force, "This will remove all custom networks not used by at least one container.")
+    confirm(force, "This will remove all custom networks not used by at least one container.")
     report = session.client.post("/networks/prune", filters=filters)
     if report.get("NetworksDeleted"):
         print("Deleted Networks:", *report["NetworksDeleted"], sep="\n")

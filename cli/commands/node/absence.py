@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from cli.api.errors import Silent
-from cli.api.urls import item
-from cli.commands.node.inspect import own_id
-from cli.commands.system.doctor import COLUMNS, told
+from cli.api.errors import SilentExit
+from cli.api.urls import object_path
+from cli.commands.node.inspect import local_node_id
+from cli.commands.system.doctor import FINDING_COLUMNS, format_findings
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.flags.shared import list_format_option, name
+from cli.flags.shared import list_format_option, name_argument
 from cli.session import Session
 from cli.show.listing import print_list
-from cli.show.style import coloured
-from cli.visible import visible
+from cli.show.style import should_use_color
+from cli.visible import escape_controls
 
 
 @command(
@@ -20,21 +20,25 @@ from cli.visible import visible
     examples=["shoal node ok-to-stop worker1", "shoal node ok-to-stop self && reboot"],
 )
 @list_format_option
-@name("NODE", "node")
+@name_argument("NODE", "node")
 @grammar.pass_session
 def ok_to_stop(session: Session, node: str, form: str) -> None:
     """Looks at the managers' quorum, at services that run nowhere else or have their data only there, at containers outside of services
     that would not start again, and at the cluster's registry. The exit code is 0 if all goes on while the node is away, and 1 if
     something does not."""
-    wanted = own_id(session.client) if node == "self" else node
-    found = session.client.get(f"{item('shoal/v1/cluster/nodes', wanted)}/absence")
+    wanted = local_node_id(session.client) if node == "self" else node
+    found = session.client.get(f"{object_path('shoal/v1/cluster/nodes', wanted)}/absence")
     if form:
-        print_list(found["findings"], COLUMNS, [*COLUMNS], form=form)
+        print_list(found["findings"], FINDING_COLUMNS, [*FINDING_COLUMNS], form=form)
     elif found["findings"]:
-        print(f"{visible(found['node'])} should not stop now:", *told(found["findings"], colour=coloured()), sep="\n")
+        print(
+            f"{escape_controls(found['node'])} should not stop now:",
+            *format_findings(found["findings"], colour=should_use_color()),
+            sep="\n",
+        )
     else:
-        print(f"{visible(found['node'])} may stop now.")
+        print(f"{escape_controls(found['node'])} may stop now.")
         if count := found["returning"]:
             print(f"Containers outside of services that start again with it: {count}.")
     if found["findings"]:
-        raise Silent(1)
+        raise SilentExit(1)

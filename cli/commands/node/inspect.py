@@ -5,43 +5,43 @@ from __future__ import annotations
 from typing import Any
 
 from cli.api.client import Client
-from cli.api.urls import item
+from cli.api.urls import object_path
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.flags.shared import format_option, names
+from cli.flags.shared import format_option, names_argument
 from cli.session import Session
 from cli.show.detail import print_objects
-from cli.show.listing import labels_text
-from common.sizes import binary_size
+from cli.show.listing import format_labels
+from common.sizes import format_binary_size
 
 
 @command(usage="self|NODE [NODE...]", examples=["shoal node inspect self --pretty"])
 @format_option
 @grammar.option("--pretty", is_flag=True, help="Show a summary for people")
-@names("NODE")
+@names_argument("NODE")
 @grammar.pass_session
 def inspect(session: Session, form: str, pretty: bool, names: tuple[str, ...]) -> None:
     if pretty and form:
         raise grammar.UsageError("conflicting options: --format and --pretty")
-    print_objects(names, lambda n: fetch(session.client, n), form, _lines if pretty else None)
+    print_objects(names, lambda n: fetch_node(session.client, n), form, _pretty_lines if pretty else None)
 
 
-def fetch(client: Client, name: str) -> Any:
+def fetch_node(client: Client, name: str) -> Any:
     """A node by name or id; "self" is the one that answers."""
-    return client.get(item("nodes", own_id(client) if name == "self" else name))
+    return client.get(object_path("nodes", local_node_id(client) if name == "self" else name))
 
 
-def own_id(client: Client) -> str:
+def local_node_id(client: Client) -> str:
     return str(client.get("/info")["Swarm"].get("NodeID") or "self")
 
 
-def _lines(node: dict[str, Any]) -> list[str]:
+def _pretty_lines(node: dict[str, Any]) -> list[str]:
     description = node["Description"]
     resources = description.get("Resources") or {}
     platform = description.get("Platform") or {}
     lines = [
         f"ID:\t\t\t{node['ID']}",
-        f"Labels:\t\t\t{labels_text(node['Spec'].get('Labels'))}",
+        f"Labels:\t\t\t{format_labels(node['Spec'].get('Labels'))}",
         f"Hostname:\t\t{description['Hostname']}",
         f"Role:\t\t\t{node['Spec']['Role']}",
         "Status:",
@@ -54,7 +54,7 @@ def _lines(node: dict[str, Any]) -> list[str]:
         f" Architecture:\t\t{platform.get('Architecture', '')}",
         "Resources:",
         f" CPUs:\t\t\t{resources.get('NanoCPUs', 0) / 1e9:g}",
-        f" Memory:\t\t{binary_size(resources.get('MemoryBytes', 0))}",
+        f" Memory:\t\t{format_binary_size(resources.get('MemoryBytes', 0))}",
     ]
     manager = node.get("ManagerStatus")
     if manager:

@@ -10,7 +10,7 @@ from cli.flags.shared import filter_option, list_format_option, quiet_option
 from cli.session import Session
 from cli.show.listing import Columns, print_list
 
-SHOWN = ["ID", "Hostname", "Status", "Availability", "ManagerStatus", "EngineVersion"]
+DEFAULT_COLUMNS = ["ID", "Hostname", "Status", "Availability", "ManagerStatus", "EngineVersion"]
 
 
 @command(examples=["shoal node ls -f role=manager"])
@@ -19,13 +19,13 @@ SHOWN = ["ID", "Hostname", "Status", "Availability", "ManagerStatus", "EngineVer
 @quiet_option
 @grammar.pass_session
 def ls(session: Session, filters: dict[str, list[str]], form: str, quiet: bool) -> None:
-    found = sorted(session.client.get("/nodes", filters=filters), key=hostname)
+    found = sorted(session.client.get("/nodes", filters=filters), key=node_hostname)
     own = "" if quiet else (session.client.get("/info").get("Swarm") or {}).get("NodeID", "")
-    shown = ["IDMark" if name == "ID" else name for name in SHOWN]
+    shown = ["IDMark" if name == "ID" else name for name in DEFAULT_COLUMNS]
     print_list(found, _columns(own), shown, form=form, quiet="ID" if quiet else "")
 
 
-def hostname(node: dict[str, Any]) -> str:
+def node_hostname(node: dict[str, Any]) -> str:
     return str((node.get("Description") or {}).get("Hostname", ""))
 
 
@@ -39,7 +39,7 @@ def _columns(own: str) -> Columns:
     return {
         "ID": ("ID", lambda n: n["ID"]),
         "IDMark": ("ID", lambda n: n["ID"] + (" *" if n["ID"] == own else "")),
-        "Hostname": ("HOSTNAME", hostname),
+        "Hostname": ("HOSTNAME", node_hostname),
         "Status": ("STATUS", lambda n: n["Status"]["State"].capitalize()),
         "Availability": ("AVAILABILITY", lambda n: n["Spec"]["Availability"].capitalize()),
         "ManagerStatus": ("MANAGER STATUS", _manager_status),

@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from typing import Any
 
-from cli.commands.node.inspect import fetch
+from cli.commands.node.inspect import fetch_node
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.flags.shared import filter_option, names, tasks_options
+from cli.flags.shared import filter_option, names_argument, task_list_options
 from cli.session import Session
 from cli.show.tasks import print_tasks
 
 
 @command(usage="[NODE...]", examples=["shoal node ps", "shoal node ps -f desired-state=running node1"])
 @filter_option("name=web.1, desired-state=running, label=key")
-@tasks_options
-@names("NODE", required=False)
+@task_list_options
+@names_argument("NODE", required=False)
 @grammar.pass_session
 def ps(session: Session, filters: dict[str, list[str]], names: tuple[str, ...], **shown: Any) -> None:
-    nodes = [fetch(session.client, name)["ID"] for name in names or ("self",)]
+    nodes = [fetch_node(session.client, name)["ID"] for name in names or ("self",)]
     tasks = session.client.get("/tasks", filters={**filters, "node": nodes})
     print_tasks(session.client, tasks, **shown)

@@ -9,15 +9,15 @@ from cli.flags.grammar import command
 from cli.flags.shared import list_format_option
 from cli.session import Session
 from cli.show.listing import Columns, print_list
-from cli.visible import visible
+from cli.visible import escape_controls
 
-PATH = "/shoal/v1/cluster/balance"
-_POLL = 1.0  # seconds
+BALANCE_PATH = "/shoal/v1/cluster/balance"
+_POLL_INTERVAL = 1.0  # seconds
 COLUMNS: Columns = {
     "ID": ("ID", lambda move: move["ID"]),
-    "Task": ("TASK", lambda move: visible(move["Task"])),
-    "From": ("FROM", lambda move: visible(move["From"])),
-    "To": ("TO", lambda move: visible(move["To"])),
+    "Task": ("TASK", lambda move: escape_controls(move["Task"])),
+    "From": ("FROM", lambda move: escape_controls(move["From"])),
+    "To": ("TO", lambda move: escape_controls(move["To"])),
 }
 
 
@@ -29,13 +29,13 @@ COLUMNS: Columns = {
 def rebalance(session: Session, dry_run: bool, detach: bool, form: str) -> None:
     """A few at a time: each new task serves before the old one stops. Tasks with data on their node stay, and those with host ports."""
     client = session.client
-    found = client.get(PATH, plan=True)["Moves"]
+    found = client.get(BALANCE_PATH, plan=True)["Moves"]
     if found or form:
         print_list(found, COLUMNS, ["Task", "From", "To"], form=form)
     else:
         print("All tasks are where they should be.")
     if dry_run or not found:
         return
-    client.post(PATH, {"Now": True})
-    while not detach and client.get(PATH)["UnderWay"]:
-        time.sleep(_POLL)
+    client.post(BALANCE_PATH, {"Now": True})
+    while not detach and client.get(BALANCE_PATH)["UnderWay"]:
+        time.sleep(_POLL_INTERVAL)

@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from cli.api.urls import item
+from cli.api.urls import object_path
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.flags.shared import names
+from cli.flags.shared import names_argument
 from cli.session import Session
-from cli.show.detail import each
+from cli.show.detail import for_each_name
 
 
 @command(usage="NODE [NODE...]")
 @grammar.option("-f", "--force", is_flag=True, help="Also remove a node that is not down")
-@names("NODE")
+@names_argument("NODE")
 @grammar.pass_session
 def rm(session: Session, force: bool, names: tuple[str, ...]) -> None:
-    each(names, lambda n: session.client.delete(item("nodes", n), force=force))
+    for_each_name(names, lambda n: session.client.delete(object_path("nodes", n), force=force))

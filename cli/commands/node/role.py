@@ -7,14 +7,14 @@ from typing import Any
 
 from cli.api.client import Client
 from cli.api.errors import CliError
-from cli.api.urls import item
-from cli.commands.node.inspect import fetch
+from cli.api.urls import object_path
+from cli.commands.node.inspect import fetch_node
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.flags.shared import name, names
+from cli.flags.shared import name_argument, names_argument
 from cli.flags.types import LABEL
 from cli.session import Session
-from cli.show.detail import each
+from cli.show.detail import for_each_name
 
 Spec = dict[str, Any]
 
@@ -31,7 +31,7 @@ Spec = dict[str, Any]
 @grammar.option("--label-add", multiple=True, type=LABEL, help="Add or replace a label, key=value")
 @grammar.option("--label-rm", multiple=True, help="Remove a label")
 @grammar.option("--role", type=grammar.Choice(["worker", "manager"]), help="Role")
-@name("NODE")
+@name_argument("NODE")
 @grammar.pass_session
 def update(
     session: Session,
@@ -41,7 +41,7 @@ def update(
     role: str | None,
     name: str,
 ) -> None:
-    def change(spec: Spec) -> None:
+    def apply_options(spec: Spec) -> None:
         labels = dict(spec.get("Labels") or {})
         for key in label_rm:
             if key not in labels:
@@ -51,36 +51,36 @@ def update(
         spec["Availability"] = availability or spec["Availability"]
         spec["Role"] = role or spec["Role"]
 
-    _change(session.client, name, change)
+    _update_node_spec(session.client, name, apply_options)
     print(name)
 
 
-def _change(client: Client, name: str, change: Callable[[Spec], None]) -> None:
-    found = fetch(client, name)
+def _update_node_spec(client: Client, name: str, change: Callable[[Spec], None]) -> None:
+    found = fetch_node(client, name)
     spec = dict(found["Spec"])
     change(spec)
-    client.post(item("nodes", found["ID"], "update"), spec, version=found["Version"]["Index"])
+    client.post(object_path("nodes", found["ID"], "update"), spec, version=found["Version"]["Index"])
 
 
 @command(usage="NODE [NODE...]")
-@names("NODE")
+@names_argument("NODE")
 @grammar.pass_session
 def promote(session: Session, names: tuple[str, ...]) -> None:
-    each(names, lambda n: _set_role(session.client, n, "manager"), None)
+    for_each_name(names, lambda n: _set_role(session.client, n, "manager"), None)
 
 
 @command(usage="NODE [NODE...]")
-@names("NODE")
+@names_argument("NODE")
 @grammar.pass_session
 def demote(session: Session, names: tuple[str, ...]) -> None:
-    each(names, lambda n: _set_role(session.client, n, "worker"), None)
+    for_each_name(names, lambda n: _set_role(session.client, n, "worker"), None)
 
 
 def _set_role(client: Client, name: str, role: str) -> None:
-    if fetch(client, name)["Spec"]["Role"] == role:
+    if fetch_node(client, name)["Spec"]["Role"] == role:
         print(f"Node {name} is already a {role}.")
         return
-    _change(client, name, lambda spec: spec.update(Role=role))
+    _update_node_spec(client, name, lambda spec: spec.update(Role=role))
     print(
         f"Node {name} promoted to a manager in the swarm."
         if role == "manager"

@@ -2,21 +2,21 @@
 
 from __future__ import annotations
 
-from cli.api.urls import item
-from cli.commands.login import typed_account
+from cli.api.urls import object_path
+from cli.commands.login import prompt_credentials
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.flags.shared import list_format_option, names, quiet_option
+from cli.flags.shared import list_format_option, names_argument, quiet_option
 from cli.session import Session
-from cli.show.detail import each
+from cli.show.detail import for_each_name
 from cli.show.listing import Columns, print_list
-from cli.show.trouble import trouble_text
-from cli.show.units import ago_text
-from cli.visible import visible
-from common.notation.pairs import environment
-from common.reference import registry_of
+from cli.show.trouble import format_retry_status
+from cli.show.units import format_timestamp_age
+from cli.visible import escape_controls
+from common.notation.pairs import collect_environment
+from common.reference import registry_domain
 
-_PATH = "shoal/v1/cluster/accounts"
+_CREDENTIALS_PATH = "shoal/v1/cluster/accounts"
 
 
 @command(
@@ -52,28 +52,28 @@ def login(
         raise grammar.UsageError("a helper tells the user name and the password: leave them out")
     password = ""
     if not helper:
-        username, password = typed_account(username, password_stdin=password_stdin)
+        username, password = prompt_credentials(username, password_stdin=password_stdin)
     wish = {
         "Registry": server,
         "Username": username,
         "Password": password,
         "Helper": helper,
-        "Env": environment(env_file, env),
+        "Env": collect_environment(env_file, env),
         "Shared": shared,
     }
-    made = session.client.post(f"/{_PATH}", wish)
-    print(f"All nodes can pull images of services from {visible(made['Registry'])}")
+    made = session.client.post(f"/{_CREDENTIALS_PATH}", wish)
+    print(f"All nodes can pull images of services from {escape_controls(made['Registry'])}")
 
 
 COLUMNS: Columns = {
     "ID": ("ID", lambda a: a["ID"]),
-    "Registry": ("REGISTRY", lambda a: visible(a["Spec"]["Name"])),
-    "Username": ("USER", lambda a: visible(a["Spec"]["Username"])),
+    "Registry": ("REGISTRY", lambda a: escape_controls(a["Spec"]["Name"])),
+    "Username": ("USER", lambda a: escape_controls(a["Spec"]["Username"])),
     "Helper": ("HELPER", lambda a: a["Spec"]["Helper"]),
-    "Env": ("VARIABLES", lambda a: visible(", ".join(a["Spec"]["Variables"]))),
+    "Env": ("VARIABLES", lambda a: escape_controls(", ".join(a["Spec"]["Variables"]))),
     "Shared": ("SHARED", lambda a: "yes" if a["Spec"]["Shared"] else "no"),
-    "Status": ("STATUS", trouble_text),
-    "UpdatedAt": ("UPDATED", lambda a: ago_text(a["UpdatedAt"])),
+    "Status": ("STATUS", format_retry_status),
+    "UpdatedAt": ("UPDATED", lambda a: format_timestamp_age(a["UpdatedAt"])),
 }
 
 
@@ -84,12 +84,14 @@ COLUMNS: Columns = {
 def accounts(session: Session, form: str, quiet: bool) -> None:
     """The leader tries each of them every hour. STATUS says what came of it."""
     shown = ["Registry", "Username", "Helper", "Shared", "UpdatedAt", "Status"]
-    print_list(session.client.get(f"/{_PATH}"), COLUMNS, shown, form=form, quiet="Registry" if quiet else "")
+    print_list(
+        session.client.get(f"/{_CREDENTIALS_PATH}"), COLUMNS, shown, form=form, quiet="Registry" if quiet else ""
+    )
 
 
 @command(usage="SERVER [SERVER...]", examples=["shoal registry logout registry.example.com"])
-@names("SERVER")
+@names_argument("SERVER")
 @grammar.pass_session
 def logout(session: Session, names: tuple[str, ...]) -> None:
     """Tasks that run go on. Nodes forget the account at once."""
-    each(names, lambda server: session.client.delete(item(_PATH, registry_of(server))))
+    for_each_name(names, lambda server: session.client.delete(object_path(_CREDENTIALS_PATH, registry_domain(server))))

@@ -7,20 +7,20 @@ from typing import Any
 from cli.api.errors import CliError
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.flags.shared import list_format_option, name, names, no_trunc_option, quiet_option
+from cli.flags.shared import list_format_option, name_argument, names_argument, no_trunc_option, quiet_option
 from cli.session import Session
-from cli.show.detail import each
+from cli.show.detail import for_each_name
 from cli.show.listing import Columns, print_list
-from cli.show.units import ago_text, short_id
-from common.sizes import size
+from cli.show.units import format_timestamp_age, short_id
+from common.sizes import format_size
 
-_PATH = "/shoal/v1/registry"
-_REPOSITORIES: Columns = {
+_REGISTRY_PATH = "/shoal/v1/registry"
+_REPOSITORY_COLUMNS: Columns = {
     "Name": ("REPOSITORY", lambda r: r["name"]),
     "Tags": ("TAGS", lambda r: str(r["tags"])),
     "Manifests": ("MANIFESTS", lambda r: str(r["manifests"])),
     "Blobs": ("BLOBS", lambda r: str(r["blobs"])),
-    "Size": ("SIZE", lambda r: size(r["size"])),
+    "Size": ("SIZE", lambda r: format_size(r["size"])),
 }
 
 
@@ -29,8 +29,8 @@ _REPOSITORIES: Columns = {
 @quiet_option
 @grammar.pass_session
 def ls(session: Session, form: str, quiet: bool) -> None:
-    found = session.client.get(f"{_PATH}/usage")["repositories"]
-    print_list(found, _REPOSITORIES, [*_REPOSITORIES], form=form, quiet="Name" if quiet else "")
+    found = session.client.get(f"{_REGISTRY_PATH}/usage")["repositories"]
+    print_list(found, _REPOSITORY_COLUMNS, [*_REPOSITORY_COLUMNS], form=form, quiet="Name" if quiet else "")
 
 
 def _tag_columns(*, trunc: bool) -> Columns:
@@ -41,21 +41,21 @@ def _tag_columns(*, trunc: bool) -> Columns:
         "Tag": ("TAG", lambda t: t["tag"]),
         "Digest": ("DIGEST", digest),
         "Type": ("TYPE", lambda t: "index" if "index" in t["media_type"] or "list" in t["media_type"] else "image"),
-        "UpdatedAt": ("PUSHED", lambda t: ago_text(t["at"])),
+        "UpdatedAt": ("PUSHED", lambda t: format_timestamp_age(t["at"])),
     }
 
 
 @command(
     usage="REPOSITORY", examples=["shoal registry tags team/app", "shoal registry tags localhost:5000/team/app -q"]
 )
-@name("REPOSITORY", "repository")
+@name_argument("REPOSITORY", "repository")
 @list_format_option
 @no_trunc_option
 @quiet_option
 @grammar.pass_session
 def tags(session: Session, repository: str, form: str, no_trunc: bool, quiet: bool) -> None:
     columns = _tag_columns(trunc=not (no_trunc or form == "json"))
-    found = session.client.get(f"{_PATH}/tags", repository=without_host(repository))
+    found = session.client.get(f"{_REGISTRY_PATH}/tags", repository=strip_registry_host(repository))
     print_list(found, columns, [*columns], form=form, quiet="Tag" if quiet else "")
 
 
@@ -63,21 +63,21 @@ def tags(session: Session, repository: str, form: str, no_trunc: bool, quiet: bo
     usage="REPOSITORY:TAG|REPOSITORY@DIGEST [...]",
     examples=["shoal registry rm team/app:1.0", "shoal registry rm team/app@sha256:…", "shoal registry gc"],
 )
-@names("REFERENCE")
+@names_argument("REFERENCE")
 @grammar.pass_session
 def rm(session: Session, names: tuple[str, ...]) -> None:
     """Removes a tag, or a manifest with all its tags. Blobs that no manifest names any more are removed later, or by `registry gc`."""
-    each(names, lambda text: _remove(session, text))
+    for_each_name(names, lambda text: _remove_reference(session, text))
 
 
-def _remove(session: Session, text: str) -> None:
-    repository, reference = split(text)
-    session.client.delete(f"{_PATH}/manifests", repository=repository, reference=reference)
+def _remove_reference(session: Session, text: str) -> None:
+    repository, reference = split_registry_reference(text)
+    session.client.delete(f"{_REGISTRY_PATH}/manifests", repository=repository, reference=reference)
 
 
-def split(text: str) -> tuple[str, str]:
+def split_registry_reference(text: str) -> tuple[str, str]:
     """Repository, and tag or digest. Raises CliError where there is none of both."""
-    repository, at, digest = without_host(text).partition("@")
+    repository, at, digest = strip_registry_host(text).partition("@")
     head, colon, tag = repository.rpartition(":")
     if at:
         return (head if colon and "/" not in tag else repository), digest
@@ -86,7 +86,7 @@ def split(text: str) -> tuple[str, str]:
     return head, tag
 
 
-def without_host(text: str) -> str:
+def strip_registry_host(text: str) -> str:
     """team/app of localhost:5000/team/app: the registry is the cluster's, whatever it is called."""
     first, slash, rest = text.partition("/")
     return rest if slash and (":" in first or first == "localhost") else text

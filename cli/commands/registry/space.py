@@ -11,14 +11,14 @@ from cli.flags.shared import force_option, list_format_option
 from cli.flags.types import DURATION
 from cli.session import Session
 from cli.show.listing import Columns, print_list
-from cli.show.prompt import agree
-from common.sizes import size
+from cli.show.prompt import confirm
+from common.sizes import format_size
 
-_PATH = "/shoal/v1/registry"
-_NODES: Columns = {
+_REGISTRY_PATH = "/shoal/v1/registry"
+_NODE_COLUMNS: Columns = {
     "Node": ("NODE", lambda n: n["hostname"] or n["id"]),
     "Blobs": ("BLOBS", lambda n: str(n["blobs"])),
-    "Size": ("SIZE", lambda n: size(n["size"])),
+    "Size": ("SIZE", lambda n: format_size(n["size"])),
     "Waiting": ("WAITING", lambda n: str(n["waiting"])),
 }
 
@@ -28,19 +28,19 @@ _NODES: Columns = {
 @grammar.pass_session
 def df(session: Session, form: str) -> None:
     """The column WAITING counts blobs that a node should have and does not have yet."""
-    usage = session.client.get(f"{_PATH}/usage")
-    print_list(usage["nodes"], _NODES, [*_NODES], form=form)
+    usage = session.client.get(f"{_REGISTRY_PATH}/usage")
+    print_list(usage["nodes"], _NODE_COLUMNS, [*_NODE_COLUMNS], form=form)
     if not form:
-        print(*summary(usage), sep="\n")
+        print(*format_usage_summary(usage), sep="\n")
 
 
-def summary(usage: dict[str, Any]) -> list[str]:
+def format_usage_summary(usage: dict[str, Any]) -> list[str]:
     config = usage["config"]
     lines = [
         "",
-        f"Blobs:  {usage['blobs']}, {size(usage['size'])} (each counted once)",
+        f"Blobs:  {usage['blobs']}, {format_size(usage['size'])} (each counted once)",
         f"Copies: {config['Copies']} of each; copies on a node that is down are replaced after {config['Patience']} s",
-        f"Idle:   {size(usage['idle'])} that no manifest names (shoal registry gc)",
+        f"Idle:   {format_size(usage['idle'])} that no manifest names (shoal registry gc)",
     ]
     if usage["thin"]:
         lines.append(f"Thin:   {usage['thin']} blobs are on fewer nodes than they should be")
@@ -55,10 +55,10 @@ def summary(usage: dict[str, Any]) -> list[str]:
 def gc(session: Session, untagged: bool, grace: int, force: bool) -> None:
     """Without --grace, a push that is under way may lose blobs. Push again then."""
     what = "blobs that no manifest names" + (" and manifests that no tag, index or service uses" if untagged else "")
-    agree(force, f"This will remove all {what} from the cluster's registry.")
-    told = session.client.post(f"{_PATH}/collect", {"grace": grace / 1e9, "untagged": untagged})
+    confirm(force, f"This will remove all {what} from the cluster's registry.")
+    told = session.client.post(f"{_REGISTRY_PATH}/collect", {"grace": grace / 1e9, "untagged": untagged})
     print(
-        f"Removed {told['manifests']} manifests and {told['blobs']} blobs: {size(told['size'])} on each node that has them"
+        f"Removed {told['manifests']} manifests and {told['blobs']} blobs: {format_size(told['size'])} on each node that has them"
     )
 
 
@@ -70,4 +70,4 @@ def update(session: Session, copies: int | None, patience: int | None) -> None:
     if copies is None and patience is None:
         raise CliError("nothing to change: give --copies or --patience")
     wait = None if patience is None else round(patience / 1e9)
-    session.client.post(f"{_PATH}/configure", {"copies": copies, "patience": wait})
+    session.client.post(f"{_REGISTRY_PATH}/configure", {"copies": copies, "patience": wait})

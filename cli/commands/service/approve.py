@@ -2,22 +2,24 @@
 
 from __future__ import annotations
 
-from cli.api.urls import item
+from cli.api.urls import object_path
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.flags.shared import detach_option, name, silent_option
-from cli.names.actions import PATH
-from cli.service.watch import converge
+from cli.flags.shared import detach_option, name_argument, no_progress_option
+from cli.names.actions import CLUSTER_PATH
+from cli.service.watch import wait_for_service
 from cli.session import Session
 
 
 @command(usage="SERVICE", examples=["shoal service approve web"])
 @detach_option
-@silent_option
-@name("SERVICE")
+@no_progress_option
+@name_argument("SERVICE")
 @grammar.pass_session
 def approve(session: Session, detach: bool, quiet: bool, name: str) -> None:
-    found = session.client.get(item("services", name))
-    session.client.post(PATH + item("services", found["ID"], "approve"), version=found["Version"]["Index"])
+    found = session.client.get(object_path("services", name))
+    session.client.post(
+        CLUSTER_PATH + object_path("services", found["ID"], "approve"), version=found["Version"]["Index"]
+    )
     print(name, flush=True)
-    converge(session.client, found["ID"], detach=detach, quiet=quiet)
+    wait_for_service(session.client, found["ID"], detach=detach, quiet=quiet)

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from cli.flags import grammar
-from cli.flags.field import field
-from cli.flags.grammar import command, words
-from cli.flags.shared import detach_option, silent_option
+from cli.flags.field import field_option
+from cli.flags.grammar import command, trailing_args
+from cli.flags.shared import detach_option, no_progress_option
 from cli.service import collections, scalars
-from cli.service.pinning import account_headers, pin
-from cli.service.references import resolve
-from cli.service.releases import check_daemon
-from cli.service.spec import MODES, new_spec
-from cli.service.watch import converge
+from cli.service.pinning import pin_image, service_auth_headers
+from cli.service.references import resolve_references
+from cli.service.releases import check_daemon_features
+from cli.service.spec import MODES, build_service_spec
+from cli.service.watch import wait_for_service
 from cli.session import Session
 
 
@@ -30,26 +30,26 @@ from cli.session import Session
 @detach_option
 @grammar.option("--env-file", multiple=True, metavar="FILE", help="File of environment variables")
 @grammar.option("--mode", type=grammar.Choice(MODES), help="Service mode (default replicated)")
-@field("Name", "--name", help="Name of the service")
+@field_option("Name", "--name", help="Name of the service")
 @grammar.option("--no-resolve-image", is_flag=True, help="Do not ask the registry for the image's digest")
-@silent_option
+@no_progress_option
 @grammar.option("--with-registry-auth", is_flag=True, help="Send your registry account to the service's nodes")
 @scalars.options
 @collections.create_options
 @grammar.argument("image", metavar="IMAGE")
-@words()
+@trailing_args()
 @grammar.pass_session
 def create(
     session: Session, /, detach: bool, quiet: bool, no_resolve_image: bool, with_registry_auth: bool, **_: object
 ) -> None:
-    spec = new_spec(grammar.current())
-    check_daemon(session.client, spec)
-    resolve(session.client, spec)
+    spec = build_service_spec(grammar.current_invocation())
+    check_daemon_features(session.client, spec)
+    resolve_references(session.client, spec)
     if not no_resolve_image:
-        pin(session.client, spec)
-    headers = account_headers(spec) if with_registry_auth else {}
+        pin_image(session.client, spec)
+    headers = service_auth_headers(spec) if with_registry_auth else {}
     created = session.client.post("/services/create", spec, headers)
     for warning in created.get("Warnings") or []:
         grammar.echo(f"WARNING: {warning}", err=True)
     print(created["ID"], flush=True)
-    converge(session.client, created["ID"], detach=detach, quiet=quiet)
+    wait_for_service(session.client, created["ID"], detach=detach, quiet=quiet)

@@ -5,46 +5,46 @@ from __future__ import annotations
 import shlex
 from typing import Any
 
-from cli.api.urls import item
+from cli.api.urls import object_path
 from cli.flags.grammar import command, pass_session
-from cli.flags.shared import list_format_option, name
-from cli.service.runs import runs_of
+from cli.flags.shared import list_format_option, name_argument
+from cli.service.runs import job_runs
 from cli.session import Session
 from cli.show.listing import Columns, print_list
-from cli.show.units import ago_text
-from cli.visible import visible
-from common.notation.times import seconds
+from cli.show.units import format_timestamp_age
+from cli.visible import escape_controls
+from common.notation.times import timestamp_seconds
 from common.notation.units import duration_text
 
-SHOWN = ["Run", "Due", "Started", "Took", "State", "ExitCode", "Error"]
+DEFAULT_COLUMNS = ["Run", "Due", "Started", "Took", "State", "ExitCode", "Error"]
 
 
 @command(usage="JOB", examples=["shoal service history backup", "shoal service logs --run 7 backup"])
 @list_format_option
-@name("JOB")
+@name_argument("JOB")
 @pass_session
 def history(session: Session, form: str, name: str) -> None:
-    found = session.client.get(item("services", name))
-    print_list(list(reversed(runs_of(found))), COLUMNS, SHOWN, form=form)
+    found = session.client.get(object_path("services", name))
+    print_list(list(reversed(job_runs(found))), COLUMNS, DEFAULT_COLUMNS, form=form)
 
 
-def _took(run: dict[str, Any]) -> str:
+def _format_run_duration(run: dict[str, Any]) -> str:
     if not run.get("EndedAt") or not run.get("StartedAt"):
         return ""
-    return duration_text(max(round(seconds(run["EndedAt"]) - seconds(run["StartedAt"])), 0) * 10**9)
+    return duration_text(max(round(timestamp_seconds(run["EndedAt"]) - timestamp_seconds(run["StartedAt"])), 0) * 10**9)
 
 
-def _is_over(run: dict[str, Any]) -> bool:
+def _is_finished(run: dict[str, Any]) -> bool:
     return run["State"] in ("complete", "failed")
 
 
 COLUMNS: Columns = {
     "Run": ("RUN", lambda r: str(r.get("Number", 0)) if r.get("StartedAt") else ""),
     "Due": ("DUE", lambda r: r["Due"][:16].replace("T", " ") + " UTC" if r.get("Due") else ""),
-    "Started": ("STARTED", lambda r: ago_text(r["StartedAt"]) if r.get("StartedAt") else ""),
-    "Took": ("TOOK", _took),
+    "Started": ("STARTED", lambda r: format_timestamp_age(r["StartedAt"]) if r.get("StartedAt") else ""),
+    "Took": ("TOOK", _format_run_duration),
     "State": ("STATE", lambda r: r["State"]),
-    "ExitCode": ("EXIT CODE", lambda r: str(r.get("ExitCode", 0)) if _is_over(r) else ""),
-    "Error": ("ERROR", lambda r: visible(r.get("Err", ""))),
-    "Args": ("ARGS", lambda r: visible(shlex.join(r.get("Args") or ()))),
+    "ExitCode": ("EXIT CODE", lambda r: str(r.get("ExitCode", 0)) if _is_finished(r) else ""),
+    "Error": ("ERROR", lambda r: escape_controls(r.get("Err", ""))),
+    "Args": ("ARGS", lambda r: escape_controls(shlex.join(r.get("Args") or ()))),
 }

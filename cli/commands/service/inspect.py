@@ -5,25 +5,25 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from cli.api.urls import item
-from cli.commands.service.ls import image_of, mode_of
+from cli.api.urls import object_path
+from cli.commands.service.ls import service_image_name, service_mode
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.flags.shared import format_option, names
-from cli.service.comparing import comparison
-from cli.service.runs import runs_of
+from cli.flags.shared import format_option, names_argument
+from cli.service.comparing import format_canary_comparison
+from cli.service.runs import job_runs
 from cli.session import Session
 from cli.show.detail import print_objects
-from cli.show.listing import labels_text
+from cli.show.listing import format_labels
 from common.notation.rollouts import APPROVE
 from common.notation.units import duration_text
-from common.sizes import binary_size
+from common.sizes import format_binary_size
 
 
 @command(usage="SERVICE [SERVICE...]", examples=["shoal service inspect --pretty web"])
 @format_option
 @grammar.option("--pretty", is_flag=True, help="Show a summary for people")
-@names("SERVICE")
+@names_argument("SERVICE")
 @grammar.pass_session
 def inspect(session: Session, form: str, pretty: bool, names: tuple[str, ...]) -> None:
     if pretty and form:
@@ -31,10 +31,10 @@ def inspect(session: Session, form: str, pretty: bool, names: tuple[str, ...]) -
 
     def summary(service: dict[str, Any]) -> Iterator[str]:
         yield from pretty_lines(service)
-        yield from comparison(session.client, service)
+        yield from format_canary_comparison(session.client, service)
 
     def fetch(name: str) -> Any:
-        return session.client.get(item("services", name), explain=pretty or None)
+        return session.client.get(object_path("services", name), explain=pretty or None)
 
     print_objects(names, fetch, form, summary if pretty else None)
 
@@ -42,26 +42,28 @@ def inspect(session: Session, form: str, pretty: bool, names: tuple[str, ...]) -
 def pretty_lines(service: dict[str, Any]) -> Iterator[str]:
     """A service in words, line by line."""
     spec = service["Spec"]
-    yield from _fields("", ID=service["ID"], Name=spec["Name"], Labels=labels_text(spec.get("Labels")))
-    yield from _fields("", **{"Service Mode": mode_of(service).capitalize()})
+    yield from _format_fields("", ID=service["ID"], Name=spec["Name"], Labels=format_labels(spec.get("Labels")))
+    yield from _format_fields("", **{"Service Mode": service_mode(service).capitalize()})
     replicated = (spec.get("Mode") or {}).get("Replicated")
     if replicated is not None:
-        yield from _fields(" ", Replicas=replicated.get("Replicas", 0))
-    yield from _section("Autoscale", _autoscale(service))
-    yield from _section("UpdateStatus", _update_status(service.get("UpdateStatus") or {}))
-    yield from _section("Schedule", _schedule(service))
-    placement = _placement(spec["TaskTemplate"].get("Placement") or {})
-    yield from _section("Placement", {**placement, "Rebalancing": service.get("Rebalancing")})
-    yield from _section(
-        "UpdateConfig", {**_rollout(spec.get("UpdateConfig") or {}), **_canary(spec.get("Canary") or {})}
+        yield from _format_fields(" ", Replicas=replicated.get("Replicas", 0))
+    yield from _format_section("Autoscale", _autoscale_fields(service))
+    yield from _format_section("UpdateStatus", _update_status_fields(service.get("UpdateStatus") or {}))
+    yield from _format_section("Schedule", _schedule_fields(service))
+    placement = _placement_fields(spec["TaskTemplate"].get("Placement") or {})
+    yield from _format_section("Placement", {**placement, "Rebalancing": service.get("Rebalancing")})
+    yield from _format_section(
+        "UpdateConfig", {**_rollout_fields(spec.get("UpdateConfig") or {}), **_canary_fields(spec.get("Canary") or {})}
     )
-    yield from _section("RollbackConfig", _rollout(spec.get("RollbackConfig") or {}))
-    yield from _section("ContainerSpec", _container(spec))
-    yield from _fields("", **{"Registry Account": service.get("RegistryAccount")})
-    yield from _section("Resources", _resources(spec["TaskTemplate"].get("Resources") or {}))
-    yield from _section("Networks", {"": " ".join(n["Target"] for n in spec["TaskTemplate"].get("Networks") or [])})
+    yield from _format_section("RollbackConfig", _rollout_fields(spec.get("RollbackConfig") or {}))
+    yield from _format_section("ContainerSpec", _container_fields(spec))
+    yield from _format_fields("", **{"Registry Account": service.get("RegistryAccount")})
+    yield from _format_section("Resources", _resource_fields(spec["TaskTemplate"].get("Resources") or {}))
+    yield from _format_section(
+        "Networks", {"": " ".join(n["Target"] for n in spec["TaskTemplate"].get("Networks") or [])}
+    )
     endpoint = service.get("Endpoint") or {}
-    yield from _fields("", **{"Endpoint Mode": (endpoint.get("Spec") or {}).get("Mode")})
+    yield from _format_fields("", **{"Endpoint Mode": (endpoint.get("Spec") or {}).get("Mode")})
     for port in endpoint.get("Ports") or []:
         published = f"PublishedPort = {port.get('PublishedPort', 0)}"
         way = "".join(f" {name} = {port[name]}" for name in ("Policy", "HealthPort", "ProxyProtocol") if port.get(name))
@@ -70,20 +72,20 @@ def pretty_lines(service: dict[str, Any]) -> Iterator[str]:
         yield f"Address:\t{url}"
 
 
-def _section(title: str, values: dict[str, Any]) -> Iterator[str]:
-    lines = list(_fields(" ", **values))
+def _format_section(title: str, values: dict[str, Any]) -> Iterator[str]:
+    lines = list(_format_fields(" ", **values))
     if lines:
         yield f"{title}:"
         yield from lines
 
 
-def _fields(indent: str, **values: Any) -> Iterator[str]:
+def _format_fields(indent: str, **values: Any) -> Iterator[str]:
     for name, value in values.items():
         if value not in (None, "", [], {}):
             yield f"{indent}{name + ':' if name else ''}\t{value}" if name else f"{indent}{value}"
 
 
-def _autoscale(service: dict[str, Any]) -> dict[str, Any]:
+def _autoscale_fields(service: dict[str, Any]) -> dict[str, Any]:
     rule, last = service["Spec"].get("Autoscale"), service.get("Scaling") or {}
     if not rule:
         return {}
@@ -91,7 +93,7 @@ def _autoscale(service: dict[str, Any]) -> dict[str, Any]:
     lines = {"Tasks": f"{rule.get('Min', 1)} to {rule.get('Max', 1)}"}
     for name, key, amount in (("CPU", "NanoCPUs", "one CPU"), ("Memory", "MemoryBytes", "")):
         if share := rule.get(name):
-            lines[name] = f"{share}% of {_whole(resources, key) or amount}"
+            lines[name] = f"{share}% of {_describe_baseline(resources, key) or amount}"
     if rule.get("URL"):
         what = f"{rule['Metric']} at {rule['URL']}" if rule.get("Metric") else rule["URL"]
         lines["Number"] = f"{what}, {rule['PerTask']:g} for each task"
@@ -101,13 +103,13 @@ def _autoscale(service: dict[str, Any]) -> dict[str, Any]:
     return {**lines, "Trouble": last.get("Trouble")}
 
 
-def _whole(resources: dict[str, Any], key: str) -> str:
+def _describe_baseline(resources: dict[str, Any], key: str) -> str:
     """What shares are measured against, as the managers have it."""
     kinds = (("Reservations", "what a task reserves"), ("Limits", "a task's limit"))
     return next((text for kind, text in kinds if (resources.get(kind) or {}).get(key)), "")
 
 
-def _update_status(status: dict[str, Any]) -> dict[str, Any]:
+def _update_status_fields(status: dict[str, Any]) -> dict[str, Any]:
     return {
         "State": status.get("State"),
         "Started": status.get("StartedAt"),
@@ -116,11 +118,11 @@ def _update_status(status: dict[str, Any]) -> dict[str, Any]:
     }
 
 
-def _schedule(service: dict[str, Any]) -> dict[str, Any]:
+def _schedule_fields(service: dict[str, Any]) -> dict[str, Any]:
     schedule, status = service["Spec"].get("Schedule"), service.get("JobStatus") or {}
     if not schedule:
         return {}
-    last = next((run for run in reversed(runs_of(service)) if run["State"] != "skipped"), None)
+    last = next((run for run in reversed(job_runs(service)) if run["State"] != "skipped"), None)
     return {
         "Times": f"{schedule['Cron']} ({schedule.get('Timezone') or 'UTC'})",
         "Overlap": schedule.get("Overlap") or "allow",
@@ -130,7 +132,7 @@ def _schedule(service: dict[str, Any]) -> dict[str, Any]:
     }
 
 
-def _placement(placement: dict[str, Any]) -> dict[str, Any]:
+def _placement_fields(placement: dict[str, Any]) -> dict[str, Any]:
     preferences = [p["Spread"]["SpreadDescriptor"] for p in placement.get("Preferences") or []]
     return {
         "Constraints": ", ".join(placement.get("Constraints") or []),
@@ -139,7 +141,7 @@ def _placement(placement: dict[str, Any]) -> dict[str, Any]:
     }
 
 
-def _rollout(config: dict[str, Any]) -> dict[str, Any]:
+def _rollout_fields(config: dict[str, Any]) -> dict[str, Any]:
     if not config:
         return {}
     return {
@@ -152,17 +154,17 @@ def _rollout(config: dict[str, Any]) -> dict[str, Any]:
     }
 
 
-def _canary(canary: dict[str, Any]) -> dict[str, Any]:
+def _canary_fields(canary: dict[str, Any]) -> dict[str, Any]:
     if not canary:
         return {}
     quiet = canary.get("Quiet", 0)
     return {"Canary": canary["Tasks"], "Then": duration_text(quiet) if quiet else APPROVE}
 
 
-def _container(spec: dict[str, Any]) -> dict[str, Any]:
+def _container_fields(spec: dict[str, Any]) -> dict[str, Any]:
     container = spec["TaskTemplate"].get("ContainerSpec") or {}
     return {
-        "Image": image_of(spec),
+        "Image": service_image_name(spec),
         "Command": " ".join(container.get("Command") or []),
         "Args": " ".join(container.get("Args") or []),
         "Env": " ".join(container.get("Env") or []),
@@ -176,11 +178,11 @@ def _container(spec: dict[str, Any]) -> dict[str, Any]:
     }
 
 
-def _resources(resources: dict[str, Any]) -> dict[str, Any]:
+def _resource_fields(resources: dict[str, Any]) -> dict[str, Any]:
     lines = {}
     for kind, key in (("Reservations", "Reservations"), ("Limits", "Limits")):
         found = resources.get(key) or {}
         cpu, memory = found.get("NanoCPUs"), found.get("MemoryBytes")
-        parts = ([f"{cpu / 1e9:g} CPU"] if cpu else []) + ([f"{binary_size(memory)} memory"] if memory else [])
+        parts = ([f"{cpu / 1e9:g} CPU"] if cpu else []) + ([f"{format_binary_size(memory)} memory"] if memory else [])
         lines[kind] = ", ".join(parts)
     return lines

@@ -6,14 +6,14 @@ from typing import Any
 
 from cli.api.client import Client
 from cli.api.errors import ApiError
-from cli.api.urls import item
+from cli.api.urls import object_path
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.flags.shared import name, no_trunc_option
-from cli.flags.types import MOMENT, UINT
+from cli.flags.shared import name_argument, no_trunc_option
+from cli.flags.types import TIMESTAMP, UINT
 from cli.session import Session
-from cli.show.logs import Naming, follow
-from cli.show.tasks import Names
+from cli.show.logs import LogPrefixer, stream_logs
+from cli.show.tasks import NameResolver
 
 
 @command(usage="SERVICE|TASK", examples=["shoal service logs -f --tail 20 web"])
@@ -24,34 +24,36 @@ from cli.show.tasks import Names
 @no_trunc_option
 @grammar.option("--raw", is_flag=True, help="Show the lines without prefixes")
 @grammar.option("--run", type=UINT, help="Only of this run of a job")
-@grammar.option("--since", type=MOMENT, help="Start of the time range: 2026-01-02T15:04:05Z, a UNIX time, or 42m (ago)")
+@grammar.option(
+    "--since", type=TIMESTAMP, help="Start of the time range: 2026-01-02T15:04:05Z, a UNIX time, or 42m (ago)"
+)
 @grammar.option("-n", "--tail", default="all", help="Number of lines from the end of each task's log")
 @grammar.option("-t", "--timestamps", is_flag=True, help="Show timestamps")
-@name("SERVICE|TASK")
+@name_argument("SERVICE|TASK")
 @grammar.pass_session
 def logs(session: Session, /, name: str, no_resolve: bool, raw: bool, **given: Any) -> None:
-    path, tty = _target(session.client, name)
+    path, tty = _resolve_log_source(session.client, name)
     pretty = not raw and not tty
     query = {key: given[key] for key in ("follow", "run", "since", "tail", "timestamps")}
     query |= {"stdout": True, "stderr": True, "details": pretty or given["details"]}
-    naming = Naming(Names(session.client, not no_resolve), not given["no_task_ids"], not given["no_trunc"])
-    follow(session.client, path, query, naming if pretty else None, details=given["details"], tty=tty)
+    naming = LogPrefixer(NameResolver(session.client, not no_resolve), not given["no_task_ids"], not given["no_trunc"])
+    stream_logs(session.client, path, query, naming if pretty else None, details=given["details"], tty=tty)
 
 
-def _target(client: Client, name: str) -> tuple[str, bool]:
+def _resolve_log_source(client: Client, name: str) -> tuple[str, bool]:
     """(path of the logs, whether they are a terminal's) of a service or task."""
     try:
-        found = client.get(item("services", name))
+        found = client.get(object_path("services", name))
     except ApiError as error:
         if error.status != 404:
             raise
         try:
-            found = client.get(item("tasks", name))
+            found = client.get(object_path("tasks", name))
         except ApiError:
             raise ApiError(404, f"no such task or service: {name}") from None
-        return item("tasks", found["ID"], "logs"), _tty(found["Spec"])
-    return item("services", found["ID"], "logs"), _tty(found["Spec"]["TaskTemplate"])
+        return object_path("tasks", found["ID"], "logs"), _has_tty(found["Spec"])
+    return object_path("services", found["ID"], "logs"), _has_tty(found["Spec"]["TaskTemplate"])
 
 
-def _tty(spec: dict[str, Any]) -> bool:
+def _has_tty(spec: dict[str, Any]) -> bool:
     return bool((spec.get("ContainerSpec") or {}).get("TTY"))

@@ -7,12 +7,12 @@ from typing import Any
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import filter_option, list_format_option, quiet_option
-from cli.service.timetable import next_run
+from cli.service.timetable import format_next_run
 from cli.session import Session
 from cli.show.listing import Columns, print_list
 from cli.show.units import short_id
 
-SHOWN = ["ID", "Name", "Mode", "Replicas", "Image", "Ports"]
+DEFAULT_COLUMNS = ["ID", "Name", "Mode", "Replicas", "Image", "Ports"]
 
 
 @command(examples=["shoal service ls -f mode=global", "shoal service ls -f secret=db_password"])
@@ -30,20 +30,20 @@ def ls(session: Session, filters: dict[str, list[str]], form: str, quiet: bool) 
 def print_services(found: list[dict[str, Any]], *, form: str, quiet: bool) -> None:
     """The list of services, by name."""
     found = sorted(found, key=lambda s: s["Spec"]["Name"])
-    completed = {"Replicas": ("REPLICAS", lambda s: replicas_text(s, whole=True))}
-    further = [name for name, is_there in FURTHER.items() if any(map(is_there, found))]
-    shown = [*SHOWN, *further]
+    completed = {"Replicas": ("REPLICAS", lambda s: format_replicas(s, whole=True))}
+    further = [name for name, is_there in OPTIONAL_COLUMNS.items() if any(map(is_there, found))]
+    shown = [*DEFAULT_COLUMNS, *further]
     print_list(found, COLUMNS if form else {**COLUMNS, **completed}, shown, form=form, quiet="ID" if quiet else "")
 
 
-def mode_of(service: dict[str, Any]) -> str:
+def service_mode(service: dict[str, Any]) -> str:
     """ "replicated", "global", "replicated job", "global job"."""
     names = {"Global": "global", "ReplicatedJob": "replicated job", "GlobalJob": "global job"}
     mode = service["Spec"].get("Mode") or {}
     return next((name for key, name in names.items() if mode.get(key) is not None), "replicated")
 
 
-def replicas_text(service: dict[str, Any], *, whole: bool = False) -> str:
+def format_replicas(service: dict[str, Any], *, whole: bool = False) -> str:
     """ "2/3", with what else limits it: "2/3 (max 1 per node)"; of a job "0/1 (1/1 completed)". With `whole` so it is for other services
     whose tasks ended well for good, too, and those that were stopped, wait for approval or are unhealthy say so."""
     status, health = service.get("ServiceStatus") or {}, service.get("Health") or {}
@@ -51,7 +51,7 @@ def replicas_text(service: dict[str, Any], *, whole: bool = False) -> str:
     if whole and service.get("Stopped"):
         return f"{running}/{desired} (stopped)"
     done = health.get("Done") or status.get("CompletedTasks", 0)
-    if (done and whole) or "job" in mode_of(service):
+    if (done and whole) or "job" in service_mode(service):
         job = (service["Spec"].get("Mode") or {}).get("ReplicatedJob") or {}
         total = health.get("Wanted") or job.get("TotalCompletions") or desired + done
         return f"{running}/{desired} ({done}/{total} completed)"
@@ -63,14 +63,14 @@ def replicas_text(service: dict[str, Any], *, whole: bool = False) -> str:
     return f"{running}/{desired}" + (f" (max {most} per node)" if most else "")
 
 
-def ports_text(service: dict[str, Any]) -> str:
+def format_service_ports(service: dict[str, Any]) -> str:
     ports = (service.get("Endpoint") or {}).get("Ports") or []
     return ", ".join(
         f"*:{p['PublishedPort']}->{p['TargetPort']}/{p['Protocol']}" for p in ports if p.get("PublishMode") != "host"
     )
 
 
-def image_of(spec: dict[str, Any]) -> str:
+def service_image_name(spec: dict[str, Any]) -> str:
     """The image's name without its digest."""
     container = (spec.get("TaskTemplate") or spec).get("ContainerSpec") or {}
     return str(container.get("Image", "")).partition("@")[0]
@@ -79,14 +79,14 @@ def image_of(spec: dict[str, Any]) -> str:
 COLUMNS: Columns = {
     "ID": ("ID", lambda s: short_id(s["ID"])),
     "Name": ("NAME", lambda s: s["Spec"]["Name"]),
-    "Mode": ("MODE", mode_of),
-    "Replicas": ("REPLICAS", replicas_text),
-    "Image": ("IMAGE", lambda s: image_of(s["Spec"])),
-    "Ports": ("PORTS", ports_text),
+    "Mode": ("MODE", service_mode),
+    "Replicas": ("REPLICAS", format_replicas),
+    "Image": ("IMAGE", lambda s: service_image_name(s["Spec"])),
+    "Ports": ("PORTS", format_service_ports),
     "URLs": ("ADDRESSES", lambda s: ", ".join(s.get("URLs") or ())),
-    "NextRun": ("NEXT RUN", next_run),
+    "NextRun": ("NEXT RUN", format_next_run),
 }
-FURTHER = {
+OPTIONAL_COLUMNS = {
     "URLs": lambda s: s.get("URLs"),
-    "NextRun": next_run,
+    "NextRun": format_next_run,
 }  # columns that are there where a service has something in them

@@ -7,13 +7,13 @@ from typing import Any
 
 from cli.api.client import Client
 from cli.api.errors import ApiError, CliError
-from cli.api.urls import item
+from cli.api.urls import object_path
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.flags.shared import filter_option, names, tasks_options
+from cli.flags.shared import filter_option, names_argument, task_list_options
 from cli.session import Session
 from cli.show.tasks import print_tasks
-from cli.show.units import ago_text
+from cli.show.units import format_timestamp_age
 
 Service = dict[str, Any]
 
@@ -22,21 +22,21 @@ Service = dict[str, Any]
     usage="SERVICE [SERVICE...]", examples=["shoal service ps web", "shoal service ps -f desired-state=running -q web"]
 )
 @filter_option("name=web.1, node=NODE, desired-state=running")
-@tasks_options
-@names("SERVICE")
+@task_list_options
+@names_argument("SERVICE")
 @grammar.pass_session
 def ps(session: Session, filters: dict[str, list[str]], names: tuple[str, ...], **shown: Any) -> None:
-    found, errors = _services(session.client, names)
+    found, errors = _fetch_services(session.client, names)
     if found:
         tasks = session.client.get("/tasks", filters={**filters, "service": [service["ID"] for service in found]})
-        print_tasks(session.client, tasks, canary=_canaries(session.client, found), **shown)
+        print_tasks(session.client, tasks, canary=_canary_task_ids(session.client, found), **shown)
         if not (shown["quiet"] or shown["form"]):
-            print("".join(map(scaled, found)), end="", file=sys.stderr)
+            print("".join(map(format_scaling_status, found)), end="", file=sys.stderr)
     if errors:
         raise CliError("\n".join(errors))
 
 
-def scaled(service: Service) -> str:
+def format_scaling_status(service: Service) -> str:
     """Why a service that follows its load has so many tasks, as a line; "" for others."""
     last, name = service.get("Scaling") or {}, service["Spec"]["Name"]
     if trouble := last.get("Trouble"):
@@ -44,24 +44,22 @@ def scaled(service: Service) -> str:
     if "At" not in last:
         return ""
     number = service["Spec"]["Mode"]["Replicated"]["Replicas"]
-    return (
-        f"{name}: scaled from {last.get('Before', 0)} to {number} tasks {ago_text(last['At']).lower()}: {last['Why']}\n"
-    )
+    return f"{name}: scaled from {last.get('Before', 0)} to {number} tasks {format_timestamp_age(last['At']).lower()}: {last['Why']}\n"
 
 
-def _canaries(client: Client, services: list[Service]) -> set[str]:
+def _canary_task_ids(client: Client, services: list[Service]) -> set[str]:
     """Ids of the tasks that alone have an update which waits."""
     if not (waiting := [service["ID"] for service in services if service.get("Trial")]):
         return set()
     return {task["ID"] for task in client.get("/tasks", filters={"service": waiting, "_up-to-date": ["true"]})}
 
 
-def _services(client: Client, names: tuple[str, ...]) -> tuple[list[Service], list[str]]:
+def _fetch_services(client: Client, names: tuple[str, ...]) -> tuple[list[Service], list[str]]:
     """(the services, messages about those that do not exist)."""
     found, errors = [], []
     for name in names:
         try:
-            found.append(client.get(item("services", name)))
+            found.append(client.get(object_path("services", name)))
         except ApiError as error:
             if error.status != 404:
                 raise

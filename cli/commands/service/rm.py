@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from cli.api.urls import item
+from cli.api.urls import object_path
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.flags.shared import names
+from cli.flags.shared import names_argument
 from cli.session import Session
-from cli.show.detail import each
+from cli.show.detail import for_each_name
 
 
 @command(usage="SERVICE [SERVICE...]")
-@names("SERVICE")
+@names_argument("SERVICE")
 @grammar.pass_session
 def rm(session: Session, names: tuple[str, ...]) -> None:
-    each(names, lambda n: session.client.delete(item("services", n)))
+    for_each_name(names, lambda n: session.client.delete(object_path("services", n)))

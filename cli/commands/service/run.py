@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from cli.api.errors import Silent
-from cli.api.urls import item
+from cli.api.errors import SilentExit
+from cli.api.urls import object_path
 from cli.flags import grammar
-from cli.flags.grammar import command, words
-from cli.service.runs import attend
+from cli.flags.grammar import command, trailing_args
+from cli.service.runs import follow_job_run
 from cli.session import Session
 
 
@@ -17,17 +17,17 @@ from cli.session import Session
 )
 @grammar.option("-d", "--detach", is_flag=True, help="Do not wait for the run's end")
 @grammar.argument("name", metavar="JOB")
-@words()
+@trailing_args()
 @grammar.pass_session
 def run(session: Session, detach: bool, name: str, words: tuple[str, ...]) -> None:
     """Run a job now. ARGs take the place of its own ones.
 
     Shows what it writes, and ends with its exit code.
     """
-    found = session.client.get(item("services", name))
+    found = session.client.get(object_path("services", name))
     asked = {"Args": list(words)} if words else {}
-    number = session.client.post(item("shoal/v1/cluster/services", found["ID"], "run"), asked)["Run"]
+    number = session.client.post(object_path("shoal/v1/cluster/services", found["ID"], "run"), asked)["Run"]
     if detach:
         print(number)
         return
-    raise Silent(attend(session.client, found["ID"], number))
+    raise SilentExit(follow_job_run(session.client, found["ID"], number))

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from cli.api.client import Client
 from cli.api.errors import ApiError, CliError
-from cli.api.urls import item
-from cli.commands.service.update import send
+from cli.api.urls import object_path
+from cli.commands.service.update import update_service
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.flags.shared import names
-from cli.service.spec import scale as set_scale
-from cli.service.watch import converge
+from cli.flags.shared import names_argument
+from cli.service.spec import set_replicas as set_scale
+from cli.service.watch import wait_for_service
 from cli.session import Session
 
 
@@ -19,31 +19,31 @@ from cli.session import Session
     examples=["shoal service scale web=5", "shoal service scale web=5 api=2"],
 )
 @grammar.option("-d", "--detach", is_flag=True, help="Do not wait until the services have converged")
-@names("SERVICE=REPLICAS")
+@names_argument("SERVICE=REPLICAS")
 @grammar.pass_session
 def scale(session: Session, detach: bool, names: tuple[str, ...]) -> None:
-    wanted = dict(_parse(text) for text in names)
+    wanted = dict(_parse_scale(text) for text in names)
     errors, scaled = [], []
     for name, replicas in wanted.items():
         try:
-            scaled.append(_scale(session.client, name, replicas))
+            scaled.append(_scale_service(session.client, name, replicas))
             print(f"{name} scaled to {replicas}", flush=True)
         except (ApiError, ValueError) as error:
             errors.append(f"{name}: {error}")
     for service_id in scaled:
-        converge(session.client, service_id, detach=detach)
+        wait_for_service(session.client, service_id, detach=detach)
     if errors:
         raise CliError("\n".join(errors))
 
 
-def _parse(text: str) -> tuple[str, int]:
+def _parse_scale(text: str) -> tuple[str, int]:
     name, _, count = text.partition("=")
     if not name or not count.isdigit():
         raise grammar.UsageError(f"invalid scale specifier {text!r}: write SERVICE=REPLICAS")
     return name, int(count)
 
 
-def _scale(client: Client, name: str, replicas: int) -> str:
-    found = client.get(item("services", name))
+def _scale_service(client: Client, name: str, replicas: int) -> str:
+    found = client.get(object_path("services", name))
     set_scale(found["Spec"], replicas)
-    return send(client, found, found["Spec"])
+    return update_service(client, found, found["Spec"])

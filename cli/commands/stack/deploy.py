@@ -7,28 +7,28 @@ from typing import Any
 
 from cli.api.client import Client
 from cli.compose.find import Project
-from cli.compose.refusal import told, warned
-from cli.compose.typed import typed
+from cli.compose.refusal import print_compose_warnings, reporting_compose_errors
+from cli.compose.typed import coerce_types
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.flags.shared import name, silent_option
-from cli.service.pinning import warn
-from cli.service.watch import converge
+from cli.flags.shared import name_argument, no_progress_option
+from cli.service.pinning import warn_unpinned_image
+from cli.service.watch import wait_for_service
 from cli.session import Session
-from cli.stack.node import Node
-from cli.stack.plan import Plan, tell_notes
-from cli.stack.request import body_of
-from cli.stack.request import deploy as deploy_stack
-from common.compose.names import IMAGE, NAMESPACE, check_stack
-from common.composefile.contents import contents
-from common.composefile.interpolate import escaped
-from common.composefile.load import Compose, load
-from common.composefile.normalize import active, normalized
+from cli.stack.node import DeployNode
+from cli.stack.plan import Plan, print_plan_notes
+from cli.stack.request import encode_deployment
+from cli.stack.request import send_deployment as deploy_stack
+from common.compose.names import IMAGE_LABEL, STACK_LABEL, check_stack_name
+from common.composefile.contents import read_contents
+from common.composefile.interpolate import escape_dollars
+from common.composefile.load import Compose, load_compose
+from common.composefile.normalize import apply_profiles, normalize_project
 
-RESOLVE = ("always", "changed", "never")
+RESOLVE_IMAGE_MODES = ("always", "changed", "never")
 Service = dict[str, Any]  # as the API has it
-_WORDS = {"create": "Creating", "remove": "Removing"}
-_FILES = grammar.option(
+_ACTION_VERBS = {"create": "Creating", "remove": "Removing"}
+_FILES_OPTION = grammar.option(
     "-c",
     "--compose-file",
     "files",
@@ -45,20 +45,20 @@ _FILES = grammar.option(
         "shoal stack deploy --prune --detach=false -c compose.yml shop",
     ],
 )
-@_FILES
+@_FILES_OPTION
 @grammar.option(
     "-d", "--detach", is_flag=True, default=True, help="Do not wait until the services have converged (default true)"
 )
 @grammar.option("--prune", is_flag=True, help="Remove services that the file no longer names")
-@silent_option
+@no_progress_option
 @grammar.option(
     "--resolve-image",
-    type=grammar.Choice(RESOLVE),
-    default=RESOLVE[0],
+    type=grammar.Choice(RESOLVE_IMAGE_MODES),
+    default=RESOLVE_IMAGE_MODES[0],
     help="When to ask the registries for the images' digests (default always)",
 )
 @grammar.option("--with-registry-auth", is_flag=True, help="Send your registry accounts to the nodes")
-@name("STACK")
+@name_argument("STACK")
 @grammar.pass_session
 def deploy(
     session: Session,
@@ -71,17 +71,19 @@ def deploy(
     name: str,
 ) -> None:
     """All of it in one transaction, or nothing."""
-    client, compose = session.client, _active(_read(files))
-    with told(file=compose):
-        check_stack(name)
-        project, held = normalized(compose), contents(compose)
+    client, compose = session.client, _apply_profiles(_load_compose(files))
+    with reporting_compose_errors(file=compose):
+        check_stack_name(name)
+        project, held = normalize_project(compose), read_contents(compose)
     images = {key: str(service.get("image") or "") for key, service in project["services"].items()}
     if resolve_image == "changed":
-        before = {there["Spec"]["Name"]: there["Spec"]["Labels"].get(IMAGE) for there in _services(client, name)}
+        before = {
+            there["Spec"]["Name"]: there["Spec"]["Labels"].get(IMAGE_LABEL) for there in _stack_services(client, name)
+        }
         settled = [key for key, image in images.items() if before.get(f"{name}_{key}") == image]
     else:
         settled = [*images] if resolve_image == "never" else []
-    body = body_of(
+    body = encode_deployment(
         project,
         held,
         Images={key: {} for key in settled},
@@ -89,36 +91,36 @@ def deploy(
         Only=[] if prune else [*images],
         KeepNetworks=True,
     )
-    plan = deploy_stack(Node(client), Project(name, compose), body, exit_code=1)
-    tell_notes(plan)
-    for service in _done(plan, _services(client, name)):
+    plan = deploy_stack(DeployNode(client), Project(name, compose), body, exit_code=1)
+    print_plan_notes(plan)
+    for service in _report_steps(plan, _stack_services(client, name)):
         if resolve_image != "never" and "@" not in (image := service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"]):
-            warn(image)
-        converge(client, service["ID"], detach=detach, quiet=quiet)
+            warn_unpinned_image(image)
+        wait_for_service(client, service["ID"], detach=detach, quiet=quiet)
 
 
-def _active(compose: Compose) -> Compose:
-    with told(file=compose):
-        compose, left_out = active(compose, os.environ.get("COMPOSE_PROFILES", ""))
+def _apply_profiles(compose: Compose) -> Compose:
+    with reporting_compose_errors(file=compose):
+        compose, left_out = apply_profiles(compose, os.environ.get("COMPOSE_PROFILES", ""))
     for service in left_out:
         print(f"Leaving out service {service}: none of its profiles is in COMPOSE_PROFILES", flush=True)
     return compose
 
 
-def _services(client: Client, stack: str) -> list[Service]:
-    found: list[Service] = client.get("/services", filters={"label": [f"{NAMESPACE}={stack}"]})
+def _stack_services(client: Client, stack: str) -> list[Service]:
+    found: list[Service] = client.get("/services", filters={"label": [f"{STACK_LABEL}={stack}"]})
     return found
 
 
-def _done(plan: Plan, present: list[Service]) -> list[Service]:
+def _report_steps(plan: Plan, present: list[Service]) -> list[Service]:
     """Say what was done in Docker's words, which programs read. Returns the file's services."""
     services, found = {f"service {service['Spec']['Name']}": service for service in present}, []
     for step in plan["Steps"]:
         what = f"{step['Kind']} {step['Name']}"
         if step["Kind"] == "volume":
             continue
-        if step["Action"] in _WORDS:
-            print(f"{_WORDS[step['Action']]} {what}", flush=True)
+        if step["Action"] in _ACTION_VERBS:
+            print(f"{_ACTION_VERBS[step['Action']]} {what}", flush=True)
         elif what in services:
             print(f"Updating {what} (id: {services[what]['ID']})", flush=True)
         if what in services and step["Action"] != "remove":
@@ -127,24 +129,26 @@ def _done(plan: Plan, present: list[Service]) -> list[Service]:
 
 
 @command()
-@_FILES
+@_FILES_OPTION
 @grammar.option("--skip-interpolation", is_flag=True, help="Do not replace variables")
 def config(files: tuple[str, ...], skip_interpolation: bool) -> None:
     import yaml
 
-    found = _read(files, variables=not skip_interpolation)
+    found = _load_compose(files, variables=not skip_interpolation)
     sections: Any = {name: section for name, section in found.sections.items() if section}
     if not skip_interpolation:
-        sections = escaped(typed(sections))  # what is shown can be deployed: no variable is looked for again
+        sections = escape_dollars(
+            coerce_types(sections)
+        )  # what is shown can be deployed: no variable is looked for again
     print(yaml.safe_dump(sections, sort_keys=False, allow_unicode=True), end="")
 
 
-@told()
-def _read(files: tuple[str, ...], *, variables: bool = True) -> Compose:
-    return warned(load(_given(files), variables=variables))
+@reporting_compose_errors()
+def _load_compose(files: tuple[str, ...], *, variables: bool = True) -> Compose:
+    return print_compose_warnings(load_compose(_compose_paths(files), variables=variables))
 
 
-def _given(files: tuple[str, ...]) -> list[str]:
+def _compose_paths(files: tuple[str, ...]) -> list[str]:
     """Each -c is a file, or several with commas between them."""
     if not files:
         raise grammar.UsageError("name a compose file by -c FILE")

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from cli.api.errors import CliError
 from cli.compose.find import stack_name
-from cli.credentials import Account, Accounts, header, server_of
+from cli.credentials import CredentialStore, RegistryAuth, encode_auth_header, registry_server
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.types import DURATION
@@ -62,14 +62,14 @@ def follow(
         return
     name = stack_name(project, repository)
     wanted = {"URL": repository, "Branch": branch, "Path": path, "Every": every, "Secret": secret}
-    headers = {"X-Registry-Config": header(_accounts(registries))} if registries else {}
+    headers = {"X-Registry-Config": encode_auth_header(_require_credentials(registries))} if registries else {}
     session.client.post(stack_path(name, "follow"), wanted, headers)
     print(f"Stack {name} follows the repository: `shoal stack history {name}` shows what was deployed")
 
 
-def _accounts(registries: Sequence[str]) -> dict[str, Account]:
-    kept = Accounts()
-    found = {server: kept.get(server) for server in (server_of(f"{name}/") for name in registries)}
+def _require_credentials(registries: Sequence[str]) -> dict[str, RegistryAuth]:
+    kept = CredentialStore()
+    found = {server: kept.get(server) for server in (registry_server(f"{name}/") for name in registries)}
     if lacking := [server for server, account in found.items() if not account]:
         raise CliError(f"there is no account for {lacking[0]} here: log in by `shoal login`")
     return found

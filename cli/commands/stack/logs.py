@@ -6,40 +6,42 @@ from typing import Any
 
 from cli.api.client import Client
 from cli.api.errors import ApiError
-from cli.api.urls import item
+from cli.api.urls import object_path
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.flags.shared import name
-from cli.flags.types import MOMENT
-from cli.names.meaning import Meaning
+from cli.flags.shared import name_argument
+from cli.flags.types import TIMESTAMP
+from cli.names.meaning import ServiceMatch
 from cli.session import Session
-from cli.show.logs import follow
-from cli.stack.logs import Short
+from cli.show.logs import stream_logs
+from cli.stack.logs import ComposeLogPrefixer
 from cli.stack.request import stack_path
-from common.compose.names import NAMESPACE
+from common.compose.names import STACK_LABEL
 
 
 @command(usage="STACK", examples=["shoal stack logs -f --tail 20 shop"])
 @grammar.option("-f", "--follow", is_flag=True, help="Follow the logs")
-@grammar.option("--since", type=MOMENT, help="Start of the time range: 2026-01-02T15:04:05Z, a UNIX time, or 42m (ago)")
+@grammar.option(
+    "--since", type=TIMESTAMP, help="Start of the time range: 2026-01-02T15:04:05Z, a UNIX time, or 42m (ago)"
+)
 @grammar.option("-n", "--tail", default="all", help="Number of lines from the end of each task's log")
 @grammar.option("-t", "--timestamps", is_flag=True, help="Show timestamps")
-@grammar.option("--until", type=MOMENT, help="End of the time range")
-@name("STACK")
+@grammar.option("--until", type=TIMESTAMP, help="End of the time range")
+@name_argument("STACK")
 @grammar.pass_session
 def logs(session: Session, /, name: str, **query: Any) -> None:
     """The lines of all its services, in order of time."""
-    services = session.client.get("/services", filters={"label": [f"{NAMESPACE}={name}"]})
+    services = session.client.get("/services", filters={"label": [f"{STACK_LABEL}={name}"]})
     if not services:
         raise ApiError(404, f"nothing found in stack: {name}")
-    show(session.client, Meaning(services, name), {"stdout": True, "stderr": True, **query})
+    print_service_logs(session.client, ServiceMatch(services, name), {"stdout": True, "stderr": True, **query})
 
 
-def show(client: Client, meant: Meaning, query: dict[str, Any]) -> None:
+def print_service_logs(client: Client, meant: ServiceMatch, query: dict[str, Any]) -> None:
     """`query`: that of a container's logs."""
-    path = stack_path(meant.stack, "logs") if meant.stack else item("services", meant.services[0]["ID"], "logs")
+    path = stack_path(meant.stack, "logs") if meant.stack else object_path("services", meant.services[0]["ID"], "logs")
     template = meant.services[0]["Spec"]["TaskTemplate"].get("ContainerSpec") or {}
     tty = not meant.stack and bool(template.get("TTY"))
     details = bool(query.get("details"))
-    naming = None if tty else Short(client, meant.services)
-    follow(client, path, {**query, "details": details or not tty}, naming, details=details, tty=tty)
+    naming = None if tty else ComposeLogPrefixer(client, meant.services)
+    stream_logs(client, path, {**query, "details": details or not tty}, naming, details=details, tty=tty)

@@ -6,16 +6,23 @@ from collections import Counter
 from typing import Any
 
 from cli.api.errors import ApiError, CliError
-from cli.api.urls import item
+from cli.api.urls import object_path
 from cli.commands.service.ls import print_services
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.flags.shared import filter_option, list_format_option, name, names, quiet_option, tasks_options
+from cli.flags.shared import (
+    filter_option,
+    list_format_option,
+    name_argument,
+    names_argument,
+    quiet_option,
+    task_list_options,
+)
 from cli.session import Session
 from cli.show.listing import Columns, print_list
 from cli.show.tasks import print_tasks
 from cli.stack.request import stack_path
-from common.compose.names import NAMESPACE
+from common.compose.names import STACK_LABEL
 
 _COLUMNS: Columns = {
     "Name": ("NAME", lambda s: s["Name"]),
@@ -28,24 +35,24 @@ _COLUMNS: Columns = {
 @list_format_option
 @grammar.pass_session
 def ls(session: Session, form: str) -> None:
-    found = session.client.get("/services", filters={"label": [NAMESPACE]})
-    counts = Counter(service["Spec"]["Labels"][NAMESPACE] for service in found)
+    found = session.client.get("/services", filters={"label": [STACK_LABEL]})
+    counts = Counter(service["Spec"]["Labels"][STACK_LABEL] for service in found)
     rows = [{"Name": stack, "Services": count} for stack, count in sorted(counts.items())]
     print_list(rows, _COLUMNS, ["Name", "Services"], form=form)
 
 
-def _of_stack(filters: dict[str, list[str]], stack: str) -> dict[str, list[str]]:
-    return {**filters, "label": [*filters.get("label", []), f"{NAMESPACE}={stack}"]}
+def _with_stack_filter(filters: dict[str, list[str]], stack: str) -> dict[str, list[str]]:
+    return {**filters, "label": [*filters.get("label", []), f"{STACK_LABEL}={stack}"]}
 
 
 @command(usage="STACK")
 @filter_option("name=shop_web, mode=replicated")
 @list_format_option
 @quiet_option
-@name("STACK")
+@name_argument("STACK")
 @grammar.pass_session
 def services(session: Session, filters: dict[str, list[str]], form: str, quiet: bool, name: str) -> None:
-    found = session.client.get("/services", filters=_of_stack(filters, name), status=True)
+    found = session.client.get("/services", filters=_with_stack_filter(filters, name), status=True)
     if not found:
         raise CliError(f"nothing found in stack: {name}")
     print_services(found, form=form, quiet=quiet)
@@ -53,24 +60,24 @@ def services(session: Session, filters: dict[str, list[str]], form: str, quiet: 
 
 @command(usage="STACK")
 @filter_option("name=shop_web.1, desired-state=running")
-@tasks_options
-@name("STACK")
+@task_list_options
+@name_argument("STACK")
 @grammar.pass_session
 def ps(session: Session, filters: dict[str, list[str]], name: str, **shown: Any) -> None:
-    found = session.client.get("/tasks", filters=_of_stack(filters, name))
+    found = session.client.get("/tasks", filters=_with_stack_filter(filters, name))
     if not found:
         raise CliError(f"nothing found in stack: {name}")
     print_tasks(session.client, found, **shown)
 
 
 @command(usage="STACK [STACK...]")
-@names("STACK")
+@names_argument("STACK")
 @grammar.pass_session
 def rm(session: Session, names: tuple[str, ...]) -> None:
     missing = []
     for stack in names:
         # `docker stack deploy` makes a network of this node where the file says so, then fails.
-        local = session.client.get("/networks", filters={**_of_stack({}, stack), "scope": ["local"]})
+        local = session.client.get("/networks", filters={**_with_stack_filter({}, stack), "scope": ["local"]})
         try:
             steps = session.client.delete(stack_path(stack))["Steps"]
         except ApiError as error:
@@ -83,6 +90,6 @@ def rm(session: Session, names: tuple[str, ...]) -> None:
             print(f"Removing {step['Kind']} {step['Name']}", flush=True)
         for network in local:
             print(f"Removing network {network['Name']}", flush=True)
-            session.client.delete(item("networks", network["Id"]))
+            session.client.delete(object_path("networks", network["Id"]))
     if missing:
         raise CliError("\n".join(missing))

@@ -6,88 +6,88 @@ import difflib
 from typing import Any
 
 from cli.api.errors import CliError
-from cli.api.urls import target
-from cli.commands.stack.up import converge
+from cli.api.urls import with_query
+from cli.commands.stack.up import wait_for_stack
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.flags.shared import list_format_option, name
+from cli.flags.shared import list_format_option, name_argument
 from cli.session import Session
-from cli.show.lines import Lines
+from cli.show.lines import StatusLines
 from cli.show.listing import Columns, print_list
-from cli.show.style import coloured, paint
-from cli.show.units import ago_text
-from cli.stack.plan import describe
-from cli.stack.request import stack_path, user
-from cli.visible import visible, visible_lines
+from cli.show.style import colorize, should_use_color
+from cli.show.units import format_timestamp_age
+from cli.stack.plan import format_plan
+from cli.stack.request import deploying_user, stack_path
+from cli.visible import escape_controls, escape_multiline
 
 Revision = dict[str, Any]
 _COLUMNS: Columns = {
     "Number": ("REVISION", lambda r: str(r["Number"])),
-    "At": ("DEPLOYED", lambda r: ago_text(r["At"])),
+    "At": ("DEPLOYED", lambda r: format_timestamp_age(r["At"])),
     "By": ("BY", lambda r: r.get("By", "")),
     "Services": ("SERVICES", lambda r: str(len(r["Project"]["services"]))),
     "Note": ("NOTE", lambda r: r.get("Note", "")),
 }
-_COLOURS = {"+": "green", "-": "red", "@": "cyan"}
+_DIFF_COLORS = {"+": "green", "-": "red", "@": "cyan"}
 
 
 @command(usage="STACK", examples=["shoal stack history shop"])
 @list_format_option
-@name("STACK")
+@name_argument("STACK")
 @grammar.pass_session
 def history(session: Session, form: str, name: str) -> None:
     """The last ten are kept, the newest first. Of a stack that follows a git repository, it also says why a commit was not deployed."""
     stack = session.client.get(stack_path(name))
-    found = stack["Revisions"] if "Follow" in stack else _revisions(stack)
+    found = stack["Revisions"] if "Follow" in stack else _require_revisions(stack)
     print_list([*reversed(found)], _COLUMNS, [*_COLUMNS], form=form)
     if follow := stack.get("Follow"):
-        grammar.echo(visible(f"Follows {follow['Path']} of {follow['URL']}"), err=True)
+        grammar.echo(escape_controls(f"Follows {follow['Path']} of {follow['URL']}"), err=True)
     if trouble := stack.get("Trouble"):
-        grammar.echo(visible_lines(f"Not deployed, and tried again later: {trouble}"), err=True)
+        grammar.echo(escape_multiline(f"Not deployed, and tried again later: {trouble}"), err=True)
 
 
 @command(usage="STACK", examples=["shoal stack rollback shop", "shoal stack rollback --to 4 --dry-run shop"])
 @grammar.option("--to", type=int, metavar="REVISION", help="The revision (default: the one before the present one)")
 @grammar.option("--dry-run", is_flag=True, help="Only show what would change")
 @grammar.option("-d", "--detach", is_flag=True, help="Do not wait until all services are as wanted")
-@name("STACK")
+@name_argument("STACK")
 @grammar.pass_session
 def rollback(session: Session, to: int | None, dry_run: bool, detach: bool, name: str) -> None:
     """Images, secrets and configs are those of that revision, too. It becomes a new revision."""
-    query = {"to": to, "by": user(), "dry-run": dry_run or None}
-    plan = session.client.post(target(stack_path(name, "rollback"), query))
-    print(*describe(plan), sep="\n")
+    query = {"to": to, "by": deploying_user(), "dry-run": dry_run or None}
+    plan = session.client.post(with_query(stack_path(name, "rollback"), query))
+    print(*format_plan(plan), sep="\n")
     if not dry_run and not detach:
         steps = [step for step in plan["Steps"] if step["Kind"] == "service" and step["Action"] != "remove"]
-        converge(session.client, plan, Lines(step["Key"].partition(".")[2] for step in steps))
+        wait_for_stack(session.client, plan, StatusLines(step["Key"].partition(".")[2] for step in steps))
 
 
 @command(usage="STACK REVISION [REVISION]", examples=["shoal stack diff shop 4 5", "shoal stack diff shop 4"])
-@name("STACK")
+@name_argument("STACK")
 @grammar.argument("old", type=int, metavar="REVISION")
 @grammar.argument("new", type=int, metavar="[REVISION]", required=False, default=None)
 @grammar.pass_session
 def diff(session: Session, name: str, old: int, new: int | None) -> None:
     """Without a second revision, with the present one."""
-    found = {revision["Number"]: revision for revision in _revisions(session.client.get(stack_path(name)))}
+    found = {revision["Number"]: revision for revision in _require_revisions(session.client.get(stack_path(name)))}
     new = max(found) if new is None else new
     for number in (old, new):
         if number not in found:
             raise CliError(f"stack {name} has no revision {number}: kept are {', '.join(map(str, found))}")
-    before, after = (_text(found[number]) for number in (old, new))
+    before, after = (_revision_lines(found[number]) for number in (old, new))
     for line in difflib.unified_diff(before, after, f"revision {old}", f"revision {new}", lineterm=""):
-        colour = _COLOURS.get(line[:1], "") if coloured() else ""
-        print(paint(visible(line), colour))
+        colour = _DIFF_COLORS.get(line[:1], "") if should_use_color() else ""
+        print(colorize(escape_controls(line), colour))
 
 
-def _revisions(stack: dict[str, Any]) -> list[Revision]:
+def _require_revisions(stack: dict[str, Any]) -> list[Revision]:
     found: list[Revision] = stack["Revisions"]
     if not found:
         raise CliError(f"stack {stack['Name']} has no revisions: deploys by `docker` make none")
     return found
 
 
-def _text(revision: Revision) -> list[str]:
+def _revision_lines(revision: Revision) -> list[str]:
     """The project as a file, each image with its digest, each secret and config with a mark that changes with its content."""
     import yaml
 

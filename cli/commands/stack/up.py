@@ -7,27 +7,27 @@ import time
 from typing import Any
 
 from cli.api.client import Client
-from cli.api.errors import EXIT_INTERRUPTED, ApiError, CliError, Silent
+from cli.api.errors import EXIT_INTERRUPTED, ApiError, CliError, SilentExit
 from cli.compose.find import Project, find_project, project_name
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.session import Session
-from cli.show.lines import Lines
-from cli.stack.addresses import tell_addresses
-from cli.stack.building import build_all, built_before, present_images
-from cli.stack.ending import take_down
-from cli.stack.logs import Logs
-from cli.stack.node import Node
-from cli.stack.options import given_project, project_options, service_options
-from cli.stack.plan import Plan, describe, tell_notes
-from cli.stack.request import deploy, deployment
-from cli.stack.watching import CALM, Watch
+from cli.show.lines import StatusLines
+from cli.stack.addresses import print_service_addresses
+from cli.stack.building import build_project_images, deployed_images, find_built_images
+from cli.stack.ending import remove_stack
+from cli.stack.logs import StackLogs
+from cli.stack.node import DeployNode
+from cli.stack.options import project_options, project_options_from, service_options
+from cli.stack.plan import Plan, format_plan, print_plan_notes
+from cli.stack.request import build_deployment, send_deployment
+from cli.stack.watching import SHORT_MONITOR_PERIOD, DeploymentMonitor
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from cli.develop.session import Develop
+    from cli.develop.session import WatchSession
 
-CHANGES = 2  # the exit code of `shoal plan` where something would change
+EXIT_CHANGES_PENDING = 2  # the exit code of `shoal plan` where something would change
 
 
 @command(
@@ -77,55 +77,59 @@ def up(
         raise CliError("--rm takes the whole stack down: leave it out, or the names of services")
     if develop and (detach or wait or dry_run or as_json):
         raise CliError("--watch goes on until Ctrl-C: leave out --detach, --wait, --dry-run and --json")
-    project, client = find_project(given_project(given)), session.client
-    node = Node(client)
+    project, client = find_project(project_options_from(given)), session.client
+    node = DeployNode(client)
     if dry_run:
-        _tell(_planned(node, project, built_before(node, project) if no_build else None), as_json=as_json)
+        _print_plan(
+            _compute_plan(node, project, find_built_images(node, project) if no_build else None), as_json=as_json
+        )
         return
-    files = _followed(client, project, builds=not no_build) if develop else None
-    lines, begun = Lines(project.only or project.compose["services"], quiet=as_json), time.time()
-    built = built_before(node, project) if no_build else build_all(node, project, lines)
-    plan = deploy(node, project, {**deployment(node, project, built), "RenewVolumes": renew})
-    tell_notes(plan)
+    files = _create_watch_session(client, project, builds=not no_build) if develop else None
+    lines, begun = StatusLines(project.only or project.compose["services"], quiet=as_json), time.time()
+    built = find_built_images(node, project) if no_build else build_project_images(node, project, lines)
+    plan = send_deployment(node, project, {**build_deployment(node, project, built), "RenewVolumes": renew})
+    print_plan_notes(plan)
     if as_json:
-        _tell(plan, as_json=True)
+        _print_plan(plan, as_json=True)
     changed = project.only or [*project.compose["services"]]
     if detach and not wait:
-        Watch(client, plan).start(lines)
+        DeploymentMonitor(client, plan).wait_until_started(lines)
         if not as_json:
-            tell_addresses(node, project.name, changed, every=True)
+            print_service_addresses(node, project.name, changed, every=True)
         return
     try:
         if files:
-            tell_addresses(node, project.name, changed)
-            Logs(client, project.name, begun).follow_beside(Watch(client, plan))
-            files.follow(plan)
+            print_service_addresses(node, project.name, changed)
+            StackLogs(client, project.name, begun).follow_in_background(DeploymentMonitor(client, plan))
+            files.run(plan)
             return
         alone = wait or as_json
-        watch = converge(client, plan, lines, limit=wait_timeout, strict=alone)
+        watch = wait_for_stack(client, plan, lines, limit=wait_timeout, strict=alone)
         if not as_json:
-            tell_addresses(node, project.name, changed)
+            print_service_addresses(node, project.name, changed)
         if not alone:
-            Logs(client, project.name, begun).follow(watch)
+            StackLogs(client, project.name, begun).follow(watch)
     except KeyboardInterrupt:
-        lines.end()
+        lines.finish()
         if rm:
-            take_down(client, project.name)
+            remove_stack(client, project.name)
         else:
             grammar.echo(f"\nStack {project.name} runs on: `shoal down -p {project.name}` takes it down", err=True)
-        raise Silent(EXIT_INTERRUPTED) from None
+        raise SilentExit(EXIT_INTERRUPTED) from None
 
 
-def _followed(client: Client, project: Project, *, builds: bool) -> Develop:
-    from cli.develop.session import Develop
+def _create_watch_session(client: Client, project: Project, *, builds: bool) -> WatchSession:
+    from cli.develop.session import WatchSession
 
-    return Develop(client, project, builds=builds)
+    return WatchSession(client, project, builds=builds)
 
 
-def converge(client: Client, plan: Plan, lines: Lines, *, limit: int = 0, strict: bool = True) -> Watch:
+def wait_for_stack(
+    client: Client, plan: Plan, lines: StatusLines, *, limit: int = 0, strict: bool = True
+) -> DeploymentMonitor:
     """Wait for a deploy's services. `strict`: raises CliError where one fails; else their logs follow, which show more than waiting."""
-    watch = Watch(client, plan) if strict else Watch(client, plan, calm=CALM)
-    watch.wait(lines, limit=limit, strict=strict)
+    watch = DeploymentMonitor(client, plan) if strict else DeploymentMonitor(client, plan, calm=SHORT_MONITOR_PERIOD)
+    watch.wait_until_converged(lines, limit=limit, strict=strict)
     return watch
 
 
@@ -139,10 +143,10 @@ def converge(client: Client, plan: Plan, lines: Lines, *, limit: int = 0, strict
 @grammar.pass_session
 def plan(session: Session, as_json: bool, **given: Any) -> None:
     """Nothing is changed, and nothing is built. Exit code 2: something would change."""
-    found = _planned(Node(session.client), find_project(given_project(given)))
-    _tell(found, as_json=as_json)
+    found = _compute_plan(DeployNode(session.client), find_project(project_options_from(given)))
+    _print_plan(found, as_json=as_json)
     if found["Changed"]:
-        raise Silent(CHANGES)
+        raise SilentExit(EXIT_CHANGES_PENDING)
 
 
 @command(examples=["shoal down", "shoal down -v -p shop"])
@@ -151,20 +155,20 @@ def plan(session: Session, as_json: bool, **given: Any) -> None:
 @grammar.pass_session
 def down(session: Session, volumes: bool, **given: Any) -> None:
     """Its services end, and its networks, secrets and configs go when nothing else uses them. What is not there needs nothing."""
-    name = project_name(given_project(given))
+    name = project_name(project_options_from(given))
     try:
-        take_down(session.client, name, volumes=volumes)
+        remove_stack(session.client, name, volumes=volumes)
     except ApiError as error:
         if error.status != 404:
             raise
         grammar.echo(f"Nothing to take down: there is no stack {name}", err=True)
 
 
-def _planned(node: Node, project: Project, built: dict[str, tuple[str, str]] | None = None) -> Plan:
+def _compute_plan(node: DeployNode, project: Project, built: dict[str, tuple[str, str]] | None = None) -> Plan:
     """What `up` would still build keeps its present image here: nobody knows the next one before it is built."""
     unknown = built is None
-    built = present_images(node, project) if built is None else built
-    found = deploy(node, project, deployment(node, project, built), dry_run=True)
+    built = deployed_images(node, project) if built is None else built
+    found = send_deployment(node, project, build_deployment(node, project, built), dry_run=True)
     if built and unknown:
         found["Notes"] = [
             *(found.get("Notes") or []),
@@ -173,9 +177,9 @@ def _planned(node: Node, project: Project, built: dict[str, tuple[str, str]] | N
     return found
 
 
-def _tell(plan: Plan, *, as_json: bool) -> None:
+def _print_plan(plan: Plan, *, as_json: bool) -> None:
     if as_json:
         print(json.dumps(plan, indent=2, ensure_ascii=False))
         return
-    tell_notes(plan)
-    print(*describe(plan), sep="\n")
+    print_plan_notes(plan)
+    print(*format_plan(plan), sep="\n")

@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from typing import Any
 
-from cli.api.errors import EXIT_INTERRUPTED, Silent
+from cli.api.errors import EXIT_INTERRUPTED, SilentExit
 from cli.compose.find import find_project
-from cli.develop.session import Develop
+from cli.develop.session import WatchSession
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.session import Session
-from cli.show.lines import Lines
-from cli.stack.building import build_all
-from cli.stack.node import Node
-from cli.stack.options import given_project, project_options, service_options
-from cli.stack.plan import tell_notes
-from cli.stack.request import deploy, deployment
+from cli.show.lines import StatusLines
+from cli.stack.building import build_project_images
+from cli.stack.node import DeployNode
+from cli.stack.options import project_options, project_options_from, service_options
+from cli.stack.plan import print_plan_notes
+from cli.stack.request import build_deployment, send_deployment
 
 
 @command(usage="[SERVICE...]", examples=["shoal watch", "shoal watch --no-up web"])
@@ -28,17 +28,17 @@ from cli.stack.request import deploy, deployment
 def watch(session: Session, no_up: bool, prune: bool, quiet: bool, **given: Any) -> None:
     """Build and deploy the services, as `shoal up` does, then do what develop.watch in the file says when files change. Ctrl-C leaves the
     stack running."""
-    project, client = find_project(given_project(given)), session.client
-    with Develop(client, project, quiet=quiet, prune=prune) as files:
+    project, client = find_project(project_options_from(given)), session.client
+    with WatchSession(client, project, quiet=quiet, prune=prune) as files:
         plan = None
         if not no_up:
-            lines = Lines(project.only or project.compose["services"], quiet=quiet)
-            node = Node(client)
-            built = build_all(node, project, lines)
-            files.built(built)
-            plan = deploy(node, project, deployment(node, project, built))
-            tell_notes(plan)
+            lines = StatusLines(project.only or project.compose["services"], quiet=quiet)
+            node = DeployNode(client)
+            built = build_project_images(node, project, lines)
+            files.record_build(built)
+            plan = send_deployment(node, project, build_deployment(node, project, built))
+            print_plan_notes(plan)
         try:
-            files.follow(plan)
+            files.run(plan)
         except KeyboardInterrupt:
-            raise Silent(EXIT_INTERRUPTED) from None
+            raise SilentExit(EXIT_INTERRUPTED) from None

@@ -10,16 +10,16 @@ from typing import Any, NamedTuple
 
 from cli.api.errors import CliError
 from cli.commands.swarm.current import update_swarm
-from cli.commands.swarm.member import parse_external_ca, root_of_user
+from cli.commands.swarm.member import parse_external_ca, root_ca_options
 from cli.flags import grammar
-from cli.flags.field import body, field, many
+from cli.flags.field import build_request_body, field_list, field_option
 from cli.flags.grammar import command
-from cli.flags.shared import silent_option
-from cli.flags.types import DURATION, Parsed
+from cli.flags.shared import no_progress_option
+from cli.flags.types import DURATION, ValueType
 from cli.session import Session
-from cli.show.lines import Area
+from cli.show.lines import StatusArea
 
-POLL = 0.2  # seconds
+POLL_INTERVAL = 0.2  # seconds
 Json = dict[str, Any]
 
 
@@ -30,62 +30,62 @@ Json = dict[str, Any]
         "shoal swarm ca --rotate --ca-cert ca.pem --ca-key ca-key.pem",
     ]
 )
-@root_of_user("")
-@field("CAConfig.NodeCertExpiry", "--cert-expiry", type=DURATION, help="Lifetime of the nodes' certificates")
+@root_ca_options("")
+@field_option("CAConfig.NodeCertExpiry", "--cert-expiry", type=DURATION, help="Lifetime of the nodes' certificates")
 @grammar.option("-d", "--detach", is_flag=True, help="Do not wait until all nodes have changed over")
-@many(
+@field_list(
     "CAConfig.ExternalCAs",
     "--external-ca",
-    type=Parsed("external-ca", parse_external_ca),
+    type=ValueType("external-ca", parse_external_ca),
     help="CA that signs certificates, protocol=cfssl,url=URL",
 )
-@silent_option
+@no_progress_option
 @grammar.option("--rotate", is_flag=True, help="Change to a new root CA; without --ca-cert one is created")
 @grammar.pass_session
 def ca(session: Session, /, detach: bool, quiet: bool, rotate: bool, **_: object) -> None:
-    changes = body(grammar.current())
+    changes = build_request_body(grammar.current_invocation())
     if not rotate:
         if changes:
             raise grammar.UsageError("these flags need --rotate")
-        print(_trust_root(session), end="")
+        print(_fetch_trust_root(session), end="")
         return
     config = changes.setdefault("CAConfig", {})
     if "SigningCAKey" in config and "SigningCACert" not in config:
         raise grammar.UsageError("--ca-key needs --ca-cert")
-    config["ForceRotate"] = _next_rotation(session)
+    config["ForceRotate"] = _next_rotation_counter(session)
     update_swarm(session, changes)
     if not detach:
-        _wait(session, quiet)
-        print(_trust_root(session), end="")
+        _wait_for_rotation(session, quiet)
+        print(_fetch_trust_root(session), end="")
 
 
-def _trust_root(session: Session) -> str:
+def _fetch_trust_root(session: Session) -> str:
     root = session.client.get("/swarm").get("TLSInfo", {}).get("TrustRoot", "")
     if not root:
         raise CliError("No CA information available: `shoal swarm init` makes the CA")
     return str(root)
 
 
-def _next_rotation(session: Session) -> int:
+def _next_rotation_counter(session: Session) -> int:
     config: dict[str, Any] = session.client.get("/swarm")["Spec"].get("CAConfig") or {}
     return int(config.get("ForceRotate") or 0) + 1
 
 
-def _wait(session: Session, quiet: bool) -> None:
+def _wait_for_rotation(session: Session, quiet: bool) -> None:
     """Until all nodes that are there have followed; shows how far they are. The certificate alone goes to stdout."""
     try:
-        with Area(sys.stderr, quiet=quiet) as area:
+        with StatusArea(sys.stderr, quiet=quiet) as area:
             while True:
-                now = rotation(session.client.get("/swarm"), session.client.get("/nodes"))
-                area.show(now.lines)
+                now = rotation_progress(session.client.get("/swarm"), session.client.get("/nodes"))
+                area.update(now.lines)
                 if now.over:
                     return
-                time.sleep(POLL)
+                time.sleep(POLL_INTERVAL)
     except KeyboardInterrupt:
         raise CliError("The change of the root CA continues in the background.", 130) from None
 
 
-class Rotation(NamedTuple):
+class RotationProgress(NamedTuple):
     """`certified` of `nodes` have a certificate by the new root, `trusting` trust what they have to. `late`: the others' names."""
 
     digest: str
@@ -108,15 +108,15 @@ class Rotation(NamedTuple):
         return shown
 
 
-def rotation(swarm: Json, nodes: Sequence[Json]) -> Rotation:
+def rotation_progress(swarm: Json, nodes: Sequence[Json]) -> RotationProgress:
     wanted = swarm["TLSInfo"]
     told = [(node, node.get("Description", {}).get("TLSInfo") or {}) for node in nodes]
     certified = [node for node, info in told if info.get("CertIssuerPublicKey") == wanted.get("CertIssuerPublicKey")]
     trusting = [node for node, info in told if info.get("TrustRoot") == wanted["TrustRoot"]]
     done = [node for node in certified if node in trusting]
-    away = [node for node in nodes if node not in done and _is_away(node)]
+    away = [node for node in nodes if node not in done and _is_unreachable(node)]
     busy = bool(swarm.get("RootRotationInProgress"))
-    return Rotation(
+    return RotationProgress(
         digest=hashlib.sha256(wanted["TrustRoot"].encode()).hexdigest(),
         nodes=len(nodes),
         certified=len(certified),
@@ -126,7 +126,7 @@ def rotation(swarm: Json, nodes: Sequence[Json]) -> Rotation:
     )
 
 
-def _is_away(node: Json) -> bool:
+def _is_unreachable(node: Json) -> bool:
     """Also a locked manager, whose node works on."""
     manager = node.get("ManagerStatus") or {}
     return node["Status"]["State"] == "down" or manager.get("Reachability") == "unreachable"

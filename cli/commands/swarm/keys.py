@@ -11,10 +11,10 @@ from cli.commands.swarm.current import manager_address, print_unlock_key, update
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.session import Session
-from cli.show.files import typed_input
+from cli.show.files import read_stdin_text
 
-POLL = 0.2  # seconds
-PATIENCE, WORRY = (
+POLL_INTERVAL = 0.2  # seconds
+WAIT_NOTICE_DELAY, WAIT_HINT_DELAY = (
     3.0,
     30.0,
 )  # seconds until managers are named that have not got the key, and until something may be wrong with them
@@ -63,7 +63,7 @@ def unlock_key(session: Session, quiet: bool, rotate: bool) -> None:
 @grammar.pass_session
 def unlock(session: Session) -> None:
     _check_locked(session.client.get("/info")["Swarm"]["LocalNodeState"])
-    key = getpass.getpass("Please enter unlock key: ") if sys.stdin.isatty() else typed_input().partition("\n")[0]
+    key = getpass.getpass("Please enter unlock key: ") if sys.stdin.isatty() else read_stdin_text().partition("\n")[0]
     session.client.post("/swarm/unlock", {"UnlockKey": key.strip()})
 
 
@@ -88,9 +88,9 @@ def rotate_key(session: Session) -> None:
     while (swarm := session.client.get("/swarm"))["KeyRotationInProgress"]:
         late, passed = swarm.get("KeyRotationAwaits") or [], time.monotonic() - begun
         text = f"waiting for {', '.join(late)} to take the new key"
-        if passed > WORRY:
+        if passed > WAIT_HINT_DELAY:
             text += ": one that is locked needs `shoal swarm unlock`, one of an earlier release an upgrade"
-        if late and passed > PATIENCE and text != told:
+        if late and passed > WAIT_NOTICE_DELAY and text != told:
             told = text
             print(text, file=sys.stderr)
-        time.sleep(POLL)
+        time.sleep(POLL_INTERVAL)

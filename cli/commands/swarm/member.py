@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from cli.commands.node.rebalance import PATH as BALANCE
+from cli.commands.node.rebalance import BALANCE_PATH as BALANCE
 from cli.commands.swarm.current import manager_address, show_unlock_key, update_swarm
-from cli.commands.web import PATH as WEB
-from cli.commands.web import counting, labels_option
+from cli.commands.web import WEB_PATH as WEB
+from cli.commands.web import labels_option, route_labels_setting
 from cli.flags import grammar
-from cli.flags.field import body, field, many, switch, together
+from cli.flags.field import build_request_body, field_flag, field_list, field_option, option_group
 from cli.flags.grammar import command
-from cli.flags.types import DURATION, UINT, Parsed
+from cli.flags.types import DURATION, UINT, ValueType
 from cli.session import Session
 from common.notation.fields import parse_fields
 from common.textfiles import read_text
@@ -47,12 +47,14 @@ def parse_external_ca(text: str) -> dict[str, Any]:
     return result
 
 
-def root_of_user(base: str) -> Decorator:
+def root_ca_options(base: str) -> Decorator:
     """A root CA that the user brings."""
-    pem = Parsed("pem-file", read_pem)
-    return together(
-        field(f"{base}CAConfig.SigningCACert", "--ca-cert", type=pem, help="Certificate of a root CA of your own"),
-        field(
+    pem = ValueType("pem-file", read_pem)
+    return option_group(
+        field_option(
+            f"{base}CAConfig.SigningCACert", "--ca-cert", type=pem, help="Certificate of a root CA of your own"
+        ),
+        field_option(
             f"{base}CAConfig.SigningCAKey",
             "--ca-key",
             type=pem,
@@ -61,36 +63,36 @@ def root_of_user(base: str) -> Decorator:
     )
 
 
-def settings(base: str) -> Decorator:
+def swarm_spec_options(base: str) -> Decorator:
     """Settings of the swarm that `init` and `update` have in common; `base` is the spec's place in the request."""
-    return together(
-        switch(
+    return option_group(
+        field_flag(
             f"{base}EncryptionConfig.AutoLockManagers",
             "--autolock",
             help="Lock restarted managers until the unlock key is given",
         ),
-        field(
+        field_option(
             f"{base}CAConfig.NodeCertExpiry", "--cert-expiry", type=DURATION, help="Lifetime of the nodes' certificates"
         ),
-        field(
+        field_option(
             f"{base}Dispatcher.HeartbeatPeriod", "--dispatcher-heartbeat", type=DURATION, help="Time between heartbeats"
         ),
-        many(
+        field_list(
             f"{base}CAConfig.ExternalCAs",
             "--external-ca",
-            type=Parsed("external-ca", parse_external_ca),
+            type=ValueType("external-ca", parse_external_ca),
             help="CA that signs certificates, protocol=cfssl,url=URL",
         ),
-        field(
+        field_option(
             f"{base}Raft.KeepOldSnapshots", "--max-snapshots", type=UINT, help="Number of additional snapshots to keep"
         ),
-        field(
+        field_option(
             f"{base}Raft.SnapshotInterval",
             "--snapshot-interval",
             type=UINT,
             help="Number of log entries between snapshots",
         ),
-        field(
+        field_option(
             f"{base}Orchestration.TaskHistoryRetentionLimit",
             "--task-history-limit",
             type=int,
@@ -99,39 +101,43 @@ def settings(base: str) -> Decorator:
     )
 
 
-def _addresses() -> Sequence[Decorator]:
+def _node_options() -> Sequence[Decorator]:
     return (
-        field(
+        field_option(
             "AdvertiseAddr", "--advertise-addr", help="Address that others reach this node by, ADDRESS|INTERFACE[:PORT]"
         ),
-        field(
+        field_option(
             "Availability",
             "--availability",
             type=AVAILABILITY,
             help="Whether the node takes tasks: active, pause or drain (default active)",
         ),
-        field("DataPathAddr", "--data-path-addr", help="Address or interface for the traffic between containers"),
-        field(
+        field_option(
+            "DataPathAddr", "--data-path-addr", help="Address or interface for the traffic between containers"
+        ),
+        field_option(
             "ListenAddr", "--listen-addr", default="0.0.0.0:2377", help="Address to listen on (default 0.0.0.0:2377)"
         ),
     )
 
 
 @command(examples=["shoal swarm init --advertise-addr 192.168.1.10"])
-@together(*_addresses())
-@field("DataPathPort", "--data-path-port", type=UINT, help="UDP port for the traffic between containers (default 4789)")
-@many("DefaultAddrPool", "--default-addr-pool", help="Address pool for the networks' subnets")
-@field(
+@option_group(*_node_options())
+@field_option(
+    "DataPathPort", "--data-path-port", type=UINT, help="UDP port for the traffic between containers (default 4789)"
+)
+@field_list("DefaultAddrPool", "--default-addr-pool", help="Address pool for the networks' subnets")
+@field_option(
     "SubnetSize", "--default-addr-pool-mask-length", type=UINT, help="Prefix length of a network's subnet (default 24)"
 )
-@switch(
+@field_flag(
     "ForceNewCluster", "--force-new-cluster", help="Continue with this node as the only manager, with its present state"
 )
-@settings("Spec.")
-@root_of_user("Spec.")
+@swarm_spec_options("Spec.")
+@root_ca_options("Spec.")
 @grammar.pass_session
 def init(session: Session, /, **_: object) -> None:
-    request = {"Spec": {}, **body(grammar.current())}
+    request = {"Spec": {}, **build_request_body(grammar.current_invocation())}
     node_id = session.client.post("/swarm/init", request)
     print(f"Swarm initialized: current node ({node_id}) is now a manager.\n")
     token = session.client.get("/swarm")["JoinTokens"]["Worker"]
@@ -143,12 +149,12 @@ def init(session: Session, /, **_: object) -> None:
 
 
 @command(usage="HOST:PORT", examples=["shoal swarm join --token SWMTKN-1-… 192.168.1.10:2377"])
-@together(*_addresses())
-@field("JoinToken", "--token", help="Token of the swarm, which `shoal swarm join-token` shows on a manager")
+@option_group(*_node_options())
+@field_option("JoinToken", "--token", help="Token of the swarm, which `shoal swarm join-token` shows on a manager")
 @grammar.argument("remote", metavar="HOST:PORT")
 @grammar.pass_session
 def join(session: Session, /, remote: str, **_: object) -> None:
-    session.client.post("/swarm/join", {"RemoteAddrs": [remote], **body(grammar.current())})
+    session.client.post("/swarm/join", {"RemoteAddrs": [remote], **build_request_body(grammar.current_invocation())})
     info = session.client.get("/info")["Swarm"]
     print(f"This node joined a swarm as a {'manager' if info.get('ControlAvailable') else 'worker'}.")
 
@@ -162,17 +168,19 @@ def leave(session: Session, force: bool) -> None:
 
 
 @command(examples=["shoal swarm update --task-history-limit 2", "shoal swarm update --volumes home"])
-@settings("")
+@swarm_spec_options("")
 @grammar.option(
     "--volumes",
     type=grammar.Choice(["home", "any"]),
     help="home: tasks of all services go where their volumes are; any: only those of `shoal up` do",
 )
-@switch("Rebalance", "--rebalance", help="Also move running tasks to nodes that join or come back (see node rebalance)")
+@field_flag(
+    "Rebalance", "--rebalance", help="Also move running tasks to nodes that join or come back (see node rebalance)"
+)
 @labels_option("--web-labels")
 @grammar.pass_session
 def update(session: Session, /, volumes: str | None, web_labels: str | None, **_: object) -> None:
-    changes, web = body(grammar.current()), counting(web_labels)
+    changes, web = build_request_body(grammar.current_invocation()), route_labels_setting(web_labels)
     rebalance = changes.pop("Rebalance", None)
     if not changes and not volumes and rebalance is None and not web:
         raise grammar.UsageError("nothing to update: give one of the flags")

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from typing import Any
 
-from cli.commands.container.ls import columns as container_columns
-from cli.commands.image.ls import columns as image_columns
-from cli.commands.image.ls import names_of
+from cli.commands.container.ls import container_list_columns as container_columns
+from cli.commands.image.ls import image_list_columns as image_columns
+from cli.commands.image.ls import image_rows
 from cli.commands.volume.manage import COLUMNS as VOLUME_COLUMNS
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import list_format_option
 from cli.session import Session
 from cli.show.listing import Columns, print_list
-from common.sizes import size
+from common.sizes import format_size
 
 
 @command(examples=["shoal system df", "shoal system df -v"])
@@ -23,21 +23,21 @@ from common.sizes import size
 def df(session: Session, form: str, verbose: bool) -> None:
     usage = session.client.get("/system/df")
     if verbose and not form:
-        _print_all(usage)
+        _print_verbose(usage)
     else:
-        print_list(summary(usage), _COLUMNS, list(_COLUMNS), form=form)
+        print_list(summarize_disk_usage(usage), _COLUMNS, list(_COLUMNS), form=form)
 
 
 _COLUMNS: Columns = {
     "Type": ("TYPE", lambda r: r["Type"]),
     "TotalCount": ("TOTAL", lambda r: str(r["Total"])),
     "Active": ("ACTIVE", lambda r: str(r["Active"])),
-    "Size": ("SIZE", lambda r: size(r["Size"])),
-    "Reclaimable": ("RECLAIMABLE", lambda r: _reclaimable(r["Size"], r["Reclaimable"])),
+    "Size": ("SIZE", lambda r: format_size(r["Size"])),
+    "Reclaimable": ("RECLAIMABLE", lambda r: _format_reclaimable(r["Size"], r["Reclaimable"])),
 }
 
 
-def summary(usage: dict[str, Any]) -> list[dict[str, Any]]:
+def summarize_disk_usage(usage: dict[str, Any]) -> list[dict[str, Any]]:
     """One row per kind of object: how many there are, are in use, and what they take."""
     images = usage.get("Images") or []
     used = sum(i["Size"] - max(i.get("SharedSize", 0), 0) for i in images if i.get("Containers", 0) > 0)
@@ -45,36 +45,40 @@ def summary(usage: dict[str, Any]) -> list[dict[str, Any]]:
     containers = usage.get("Containers") or []
     volumes = usage.get("Volumes") or []
     return [
-        _row("Images", images, sum(i.get("Containers", 0) > 0 for i in images), layers, max(layers - used, 0)),
-        _measured("Containers", containers, lambda c: c["State"] in ("running", "paused", "restarting"), _written),
-        _measured("Local Volumes", volumes, lambda v: _volume(v, "RefCount") > 0, lambda v: _volume(v, "Size")),
-        _measured("Build Cache", usage.get("BuildCache") or [], lambda b: b["InUse"], lambda b: b["Size"]),
+        _summary_row("Images", images, sum(i.get("Containers", 0) > 0 for i in images), layers, max(layers - used, 0)),
+        _summarize_kind(
+            "Containers", containers, lambda c: c["State"] in ("running", "paused", "restarting"), _writable_layer_size
+        ),
+        _summarize_kind(
+            "Local Volumes", volumes, lambda v: _volume_usage(v, "RefCount") > 0, lambda v: _volume_usage(v, "Size")
+        ),
+        _summarize_kind("Build Cache", usage.get("BuildCache") or [], lambda b: b["InUse"], lambda b: b["Size"]),
     ]
 
 
-def _measured(kind: str, items: list[Any], active: Any, measure: Any) -> dict[str, Any]:
+def _summarize_kind(kind: str, items: list[Any], active: Any, measure: Any) -> dict[str, Any]:
     free = sum(measure(item) for item in items if not active(item))
-    return _row(kind, items, sum(bool(active(i)) for i in items), sum(measure(i) for i in items), free)
+    return _summary_row(kind, items, sum(bool(active(i)) for i in items), sum(measure(i) for i in items), free)
 
 
-def _row(kind: str, items: list[Any], active: int, whole: int, free: int) -> dict[str, Any]:
+def _summary_row(kind: str, items: list[Any], active: int, whole: int, free: int) -> dict[str, Any]:
     return {"Type": kind, "Total": len(items), "Active": active, "Size": whole, "Reclaimable": free}
 
 
-def _written(container: dict[str, Any]) -> int:
+def _writable_layer_size(container: dict[str, Any]) -> int:
     return int(container.get("SizeRw") or 0)
 
 
-def _volume(volume: dict[str, Any], name: str) -> int:
+def _volume_usage(volume: dict[str, Any], name: str) -> int:
     return max(int((volume.get("UsageData") or {}).get(name, 0)), 0)
 
 
-def _reclaimable(whole: int, free: int) -> str:
-    return f"{size(free)} ({100 * free // whole}%)" if whole else size(free)
+def _format_reclaimable(whole: int, free: int) -> str:
+    return f"{format_size(free)} ({100 * free // whole}%)" if whole else format_size(free)
 
 
-def _print_all(usage: dict[str, Any]) -> None:
-    images = [named for image in usage.get("Images") or [] for named in names_of(image)]
+def _print_verbose(usage: dict[str, Any]) -> None:
+    images = [named for image in usage.get("Images") or [] for named in image_rows(image)]
     print("Images space usage:\n")
     shown = ["Repository", "Tag", "ID", "CreatedSince", "Size", "SharedSize", "Containers"]
     print_list(images, image_columns(True), shown)

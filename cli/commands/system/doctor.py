@@ -2,31 +2,31 @@
 
 from __future__ import annotations
 
-from cli.api.errors import Silent
+from cli.api.errors import SilentExit
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import list_format_option
 from cli.session import Session
 from cli.show.listing import Columns, print_list
-from cli.show.style import coloured, paint
-from cli.visible import visible
+from cli.show.style import colorize, should_use_color
+from cli.visible import escape_controls
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from typing import Any
 
-PATH = "/shoal/v1/checkup"
-COLUMNS: Columns = {
+CHECKUP_PATH = "/shoal/v1/checkup"
+FINDING_COLUMNS: Columns = {
     "Level": ("LEVEL", lambda one: one["level"]),
     "Node": ("NODE", lambda one: one["node"]),
     "Topic": ("TOPIC", lambda one: one["topic"]),
     "Text": ("TEXT", lambda one: one["text"]),
     "Next": ("NEXT", lambda one: one["next"]),
 }
-_COLOURS = {"error": "red", "warning": "yellow", "unknown": "magenta", "repaired": "green"}
-_NAMED = 5  # nodes in one line
-_WIDTH = max(map(len, _COLOURS))
+_LEVEL_COLORS = {"error": "red", "warning": "yellow", "unknown": "magenta", "repaired": "green"}
+_MAX_LISTED_NODES = 5  # nodes in one line
+_LEVEL_WIDTH = max(map(len, _LEVEL_COLORS))
 
 
 @command(examples=["shoal doctor", "shoal doctor --repair", "shoal doctor --format '{{.Node}}: {{.Text}}'"])
@@ -41,35 +41,35 @@ def doctor(session: Session, repair: bool, form: str) -> None:
     """Looks at time, disks, memory, firewalls, ports, programs, versions, certificates, managers, control groups, kernels, networks,
     services, web addresses and the registry. The worst comes first, each with the next step. The exit code is 1 if there is an error,
     and 0 otherwise, also with warnings and with what could not be looked at."""
-    found = session.client.post(PATH, {"Repair": repair})
+    found = session.client.post(CHECKUP_PATH, {"Repair": repair})
     if form:
-        print_list(found["findings"], COLUMNS, [*COLUMNS], form=form)
+        print_list(found["findings"], FINDING_COLUMNS, [*FINDING_COLUMNS], form=form)
     else:
-        print(*lines(found, colour=coloured()), sep="\n")
+        print(*format_doctor_report(found, colour=should_use_color()), sep="\n")
     if any(one["level"] == "error" for one in found["findings"]):
-        raise Silent(1)
+        raise SilentExit(1)
 
 
-def lines(found: dict[str, Any], *, colour: bool = False) -> Iterator[str]:
-    same = _together(found["findings"])
-    yield from told(found["findings"], colour=colour)
+def format_doctor_report(found: dict[str, Any], *, colour: bool = False) -> Iterator[str]:
+    same = _group_findings(found["findings"])
+    yield from format_findings(found["findings"], colour=colour)
     count = len(found["nodes"])
     where = f"{count} node{'' if count == 1 else 's'}"
     levels = [level for level, _, _ in same]
-    counts = [_count(levels.count(level), level) for level in _COLOURS if level in levels]
+    counts = [_format_count(levels.count(level), level) for level in _LEVEL_COLORS if level in levels]
     yield f"Looked at {where}: {', '.join(counts) or 'all is well'}."
 
 
-def told(findings: list[dict[str, Any]], *, colour: bool = False) -> Iterator[str]:
+def format_findings(findings: list[dict[str, Any]], *, colour: bool = False) -> Iterator[str]:
     """Each with its next step; what is the same on several nodes once."""
-    for (word, text, step), nodes in _together(findings).items():
-        level = word.ljust(_WIDTH)
-        yield f"{paint(level, _COLOURS.get(word, '')) if colour else level}  {visible(_where(nodes) + text)}"
+    for (word, text, step), nodes in _group_findings(findings).items():
+        level = word.ljust(_LEVEL_WIDTH)
+        yield f"{colorize(level, _LEVEL_COLORS.get(word, '')) if colour else level}  {escape_controls(_format_node_prefix(nodes) + text)}"
         if step:
-            yield f"{'':{_WIDTH}}  → {visible(step)}"
+            yield f"{'':{_LEVEL_WIDTH}}  → {escape_controls(step)}"
 
 
-def _together(findings: list[dict[str, Any]]) -> dict[tuple[str, str, str], list[str]]:
+def _group_findings(findings: list[dict[str, Any]]) -> dict[tuple[str, str, str], list[str]]:
     """The nodes of each level, text and next step."""
     same: dict[tuple[str, str, str], list[str]] = {}
     for one in findings:
@@ -77,10 +77,10 @@ def _together(findings: list[dict[str, Any]]) -> dict[tuple[str, str, str], list
     return same
 
 
-def _where(nodes: list[str]) -> str:
-    more = f" and {len(nodes) - _NAMED} more" if len(nodes) > _NAMED else ""
-    return f"{', '.join(nodes[:_NAMED])}{more}: " if nodes[0] else ""
+def _format_node_prefix(nodes: list[str]) -> str:
+    more = f" and {len(nodes) - _MAX_LISTED_NODES} more" if len(nodes) > _MAX_LISTED_NODES else ""
+    return f"{', '.join(nodes[:_MAX_LISTED_NODES])}{more}: " if nodes[0] else ""
 
 
-def _count(number: int, level: str) -> str:
+def _format_count(number: int, level: str) -> str:
     return f"{number} {level}" + ("s" if number > 1 and level in ("error", "warning") else "")

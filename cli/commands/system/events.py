@@ -10,11 +10,11 @@ from typing import Any
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import filter_option, list_format_option
-from cli.flags.types import MOMENT
+from cli.flags.types import TIMESTAMP
 from cli.session import Session
-from cli.visible import visible
+from cli.visible import escape_controls
 
-AUDIT = "/shoal/v1/cluster/audit"
+AUDIT_PATH = "/shoal/v1/cluster/audit"
 
 
 @command(
@@ -26,53 +26,55 @@ AUDIT = "/shoal/v1/cluster/audit"
 )
 @filter_option("type=container, event=die, container=web, label=key; with --audit user=anna, type, event or name")
 @list_format_option
-@grammar.option("--since", type=MOMENT, help="Start of the time range: 2026-01-02T15:04:05Z, a UNIX time, or 42m (ago)")
-@grammar.option("--until", type=MOMENT, help="End of the time range")
+@grammar.option(
+    "--since", type=TIMESTAMP, help="Start of the time range: 2026-01-02T15:04:05Z, a UNIX time, or 42m (ago)"
+)
+@grammar.option("--until", type=TIMESTAMP, help="End of the time range")
 @grammar.option("--audit", is_flag=True, help="Show who changed what in the cluster, and from where")
 @grammar.pass_session
 def events(
     session: Session, filters: dict[str, list[str]], form: str, since: str | None, until: str | None, audit: bool
 ) -> None:
-    show = _printer(form, record if audit else line)
+    show = _choose_formatter(form, format_audit_record if audit else format_event)
     query = {"since": since, "until": until, "filters": filters}
-    with session.client.stream("GET", AUDIT if audit else "/events", query=query) as response:
-        for event in response.documents():
+    with session.client.stream("GET", AUDIT_PATH if audit else "/events", query=query) as response:
+        for event in response.iter_json():
             print(show(event), flush=True)
 
 
-def _printer(form: str, plain: Callable[[dict[str, Any]], str]) -> Any:
+def _choose_formatter(form: str, plain: Callable[[dict[str, Any]], str]) -> Any:
     if form == "json":
         return lambda event: json.dumps(event, ensure_ascii=False)
     if not form:
         return plain
-    from cli.show.form import renderer
+    from cli.show.form import compile_template
 
-    return renderer(form)
+    return compile_template(form)
 
 
-def line(event: dict[str, Any]) -> str:
+def format_event(event: dict[str, Any]) -> str:
     """One event as a line: time, kind, action, id, attributes."""
     actor = event.get("Actor") or {}
     attributes = ", ".join(f"{k}={v}" for k, v in sorted((actor.get("Attributes") or {}).items()))
-    text = f"{_moment(event)} {event.get('Type', '')} {event.get('Action', '')} {actor.get('ID', '')}"
-    return visible(f"{text} ({attributes})" if attributes else text)
+    text = f"{_format_event_time(event)} {event.get('Type', '')} {event.get('Action', '')} {actor.get('ID', '')}"
+    return escape_controls(f"{text} ({attributes})" if attributes else text)
 
 
-def record(change: dict[str, Any]) -> str:
+def format_audit_record(change: dict[str, Any]) -> str:
     """One record of the audit as a line: time, who, from where, what became of which objects."""
     moment = datetime.fromisoformat(change["Time"]).astimezone().isoformat(timespec="milliseconds")
-    done = [_done(one) for one in change["Objects"]]
+    done = [_format_object_change(one) for one in change["Objects"]]
     if change["More"]:
         done.append(f"and {change['More']} more")
-    return visible(f"{moment} {change['User'] or '-'}@{change['Address'] or change['Node']} {', '.join(done)}")
+    return escape_controls(f"{moment} {change['User'] or '-'}@{change['Address'] or change['Node']} {', '.join(done)}")
 
 
-def _done(one: dict[str, Any]) -> str:
+def _format_object_change(one: dict[str, Any]) -> str:
     text = f"{one['Action']} {one['Kind']} {one['Name'] or one['ID']}"
     return f"{text} ({', '.join(one['Fields'])})" if one["Fields"] else text
 
 
-def _moment(event: dict[str, Any]) -> str:
+def _format_event_time(event: dict[str, Any]) -> str:
     whole, rest = divmod(event.get("timeNano") or event.get("time", 0) * 10**9, 10**9)
     local = datetime.fromtimestamp(whole).astimezone()
     zone = local.strftime("%z")

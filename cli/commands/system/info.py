@@ -9,8 +9,8 @@ from cli.flags.grammar import command
 from cli.flags.shared import format_option
 from cli.session import Session
 from cli.show.detail import print_object
-from cli.visible import visible
-from common.sizes import binary_size
+from cli.visible import escape_controls
+from common.sizes import format_binary_size
 from common.version import VERSION
 
 
@@ -23,13 +23,13 @@ def info(session: Session, form: str) -> None:
         print_object(found, form)
         return
     print(f"Client:\n Version: {VERSION}\n Host: {session.endpoint.url}\n\nServer:")
-    for name, value in fields(found):
-        print(visible(f" {name}: {value}".rstrip()))
+    for name, value in info_fields(found):
+        print(escape_controls(f" {name}: {value}".rstrip()))
     for warning in found.get("Warnings") or []:
         grammar.echo(f"WARNING: {warning}", err=True)
 
 
-def fields(found: dict[str, Any]) -> list[tuple[str, Any]]:
+def info_fields(found: dict[str, Any]) -> list[tuple[str, Any]]:
     """The lines of GET /info; two more spaces stand before what belongs to the line above."""
     return [
         ("Containers", found.get("Containers", 0)),
@@ -43,7 +43,7 @@ def fields(found: dict[str, Any]) -> list[tuple[str, Any]]:
         ("Cgroup Driver", found.get("CgroupDriver", "")),
         ("Cgroup Version", found.get("CgroupVersion", "")),
         *[(f"{kind} Plugins", " ".join(names)) for kind, names in (found.get("Plugins") or {}).items() if names],
-        *_swarm(found.get("Swarm") or {}),
+        *_swarm_fields(found.get("Swarm") or {}),
         ("Runtimes", " ".join(found.get("Runtimes") or {})),
         ("Default Runtime", found.get("DefaultRuntime", "")),
         ("Security Options", " ".join(found.get("SecurityOptions") or [])),
@@ -52,7 +52,7 @@ def fields(found: dict[str, Any]) -> list[tuple[str, Any]]:
         ("OSType", found.get("OSType", "")),
         ("Architecture", found.get("Architecture", "")),
         ("CPUs", found.get("NCPU", 0)),
-        ("Total Memory", binary_size(found.get("MemTotal", 0))),
+        ("Total Memory", format_binary_size(found.get("MemTotal", 0))),
         ("Name", found.get("Name", "")),
         ("ID", found.get("ID", "")),
         ("Root Dir", found.get("DockerRootDir", "")),
@@ -60,7 +60,7 @@ def fields(found: dict[str, Any]) -> list[tuple[str, Any]]:
     ]
 
 
-def _swarm(swarm: dict[str, Any]) -> list[tuple[str, Any]]:
+def _swarm_fields(swarm: dict[str, Any]) -> list[tuple[str, Any]]:
     lines: list[tuple[str, Any]] = [("Swarm", swarm.get("LocalNodeState", "inactive"))]
     if swarm.get("Error"):
         lines.append((" Error", swarm["Error"]))

@@ -6,25 +6,25 @@ from typing import Any
 
 from cli.api.client import Client
 from cli.api.errors import ApiError
-from cli.api.urls import image, item
+from cli.api.urls import image_api_path, object_path
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.flags.shared import format_option, names
+from cli.flags.shared import format_option, names_argument
 from cli.session import Session
 from cli.show.detail import print_objects
 
-_PATHS = {
-    "container": lambda name: item("containers", name, "json"),
-    "image": lambda name: image(name, "json"),
-    "network": lambda name: item("networks", name),
-    "volume": lambda name: item("volumes", name),
-    "service": lambda name: item("services", name),
-    "task": lambda name: item("tasks", name),
-    "node": lambda name: item("nodes", name),
-    "secret": lambda name: item("secrets", name),
-    "config": lambda name: item("configs", name),
+_PATH_BUILDERS = {
+    "container": lambda name: object_path("containers", name, "json"),
+    "image": lambda name: image_api_path(name, "json"),
+    "network": lambda name: object_path("networks", name),
+    "volume": lambda name: object_path("volumes", name),
+    "service": lambda name: object_path("services", name),
+    "task": lambda name: object_path("tasks", name),
+    "node": lambda name: object_path("nodes", name),
+    "secret": lambda name: object_path("secrets", name),
+    "config": lambda name: object_path("configs", name),
 }
-_ABSENT = (404, 400, 406, 503)  # answers of an endpoint that does not know the name, or is not in a swarm
+_NOT_FOUND_STATUSES = (404, 400, 406, 503)  # answers of an endpoint that does not know the name, or is not in a swarm
 
 
 @command(
@@ -33,21 +33,21 @@ _ABSENT = (404, 400, 406, 503)  # answers of an endpoint that does not know the 
 )
 @format_option
 @grammar.option("-s", "--size", "sizes", is_flag=True, help="Show the containers' sizes")
-@grammar.option("--type", "kind", type=grammar.Choice(list(_PATHS)), help="Look only for objects of this kind")
-@names("NAME|ID")
+@grammar.option("--type", "kind", type=grammar.Choice(list(_PATH_BUILDERS)), help="Look only for objects of this kind")
+@names_argument("NAME|ID")
 @grammar.pass_session
 def inspect(session: Session, form: str, sizes: bool, kind: str | None, names: tuple[str, ...]) -> None:
-    kinds = [kind] if kind else list(_PATHS)
-    print_objects(names, lambda n: _find(session.client, n, kinds, sizes), form)
+    kinds = [kind] if kind else list(_PATH_BUILDERS)
+    print_objects(names, lambda n: _find_object(session.client, n, kinds, sizes), form)
 
 
-def _find(client: Client, name: str, kinds: list[str], sizes: bool) -> Any:
+def _find_object(client: Client, name: str, kinds: list[str], sizes: bool) -> Any:
     """The first object of that name; the last endpoint's refusal counts where only one was asked."""
     for kind in kinds:
         query = {"size": True} if sizes and kind == "container" else {}
         try:
-            return client.get(_PATHS[kind](name), **query)
+            return client.get(_PATH_BUILDERS[kind](name), **query)
         except ApiError as error:
-            if error.status not in _ABSENT or len(kinds) == 1:
+            if error.status not in _NOT_FOUND_STATUSES or len(kinds) == 1:
                 raise
     raise ApiError(404, f"no such object: {name}")

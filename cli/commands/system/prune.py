@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import Any
 
 from cli.api.errors import CliError
-from cli.commands.image.rm import print_removed
+from cli.commands.image.rm import print_removed_images
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import filter_option, force_option
 from cli.session import Session
-from cli.show.prompt import agree
-from common.sizes import size
+from cli.show.prompt import confirm
+from common.sizes import format_size
 
 
 @command(examples=["shoal system prune -f", "shoal system prune -af --volumes"])
@@ -25,17 +25,17 @@ from common.sizes import size
 def prune(session: Session, everything: bool, filters: dict[str, list[str]], force: bool, volumes: bool) -> None:
     if volumes and "until" in filters:
         raise CliError('the "until" filter is not supported with "--volumes"')
-    agree(force, _warning(everything, volumes))
+    confirm(force, _confirmation_text(everything, volumes))
     reclaimed = 0
-    for title, path, query in _steps(everything, volumes, filters):
+    for title, path, query in _prune_requests(everything, volumes, filters):
         every = "1" if everything and title == "Caches" else None
         report = session.client.post(path, filters=query, all=every)
         reclaimed += report.get("SpaceReclaimed") or 0
         _print_removed(title, report)
-    print(f"Total reclaimed space: {size(reclaimed)}")
+    print(f"Total reclaimed space: {format_size(reclaimed)}")
 
 
-def _steps(
+def _prune_requests(
     everything: bool, volumes: bool, filters: dict[str, list[str]]
 ) -> list[tuple[str, str, dict[str, list[str]]]]:
     steps = [("Containers", "/containers/prune", filters), ("Networks", "/networks/prune", filters)]
@@ -53,13 +53,13 @@ def _print_removed(title: str, report: dict[str, Any]) -> None:
         return
     print(f"Deleted {title}:")
     if title == "Images":
-        print_removed(removed)
+        print_removed_images(removed)
     else:
         print(*removed, sep="\n")
     print()
 
 
-def _warning(everything: bool, volumes: bool) -> str:
+def _confirmation_text(everything: bool, volumes: bool) -> str:
     lines = ["all stopped containers", "all networks not used by at least one container"]
     if volumes:
         lines.append("all anonymous volumes not used by at least one container")

@@ -8,16 +8,16 @@ from typing import Any, NamedTuple
 
 from cli.api.client import Client
 from cli.api.errors import ApiError
-from cli.api.urls import image, item
+from cli.api.urls import image_api_path, object_path
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.flags.shared import list_format_option, name, quiet_option
+from cli.flags.shared import list_format_option, name_argument, quiet_option
 from cli.session import Session
 from cli.show.listing import Columns, print_list
-from cli.visible import visible
+from cli.visible import escape_controls
 
 
-class Kind(NamedTuple):
+class ResourceKind(NamedTuple):
     """`filter`: of lists, by which users are found; `there`: the path that knows whether there is such a thing."""
 
     filter: str
@@ -25,7 +25,7 @@ class Kind(NamedTuple):
     containers: bool = True  # may have one
 
 
-class User(NamedTuple):
+class ResourceConsumer(NamedTuple):
     used: str
     kind: str
     name: str
@@ -33,12 +33,12 @@ class User(NamedTuple):
 
 
 _KINDS = {
-    "secret": Kind("secret", lambda name: item("secrets", name), containers=False),
-    "config": Kind("config", lambda name: item("configs", name), containers=False),
-    "network": Kind("network", lambda name: item("networks", name)),
-    "volume": Kind("volume", lambda name: item("volumes", name)),
-    "image": Kind("ancestor", lambda name: image(name, "json")),
-    "port": Kind("publish"),
+    "secret": ResourceKind("secret", lambda name: object_path("secrets", name), containers=False),
+    "config": ResourceKind("config", lambda name: object_path("configs", name), containers=False),
+    "network": ResourceKind("network", lambda name: object_path("networks", name)),
+    "volume": ResourceKind("volume", lambda name: object_path("volumes", name)),
+    "image": ResourceKind("ancestor", lambda name: image_api_path(name, "json")),
+    "port": ResourceKind("publish"),
 }
 _COLUMNS: Columns = {
     "Used": ("USED", lambda user: user.used),
@@ -47,7 +47,9 @@ _COLUMNS: Columns = {
     "Node": ("NODE", lambda user: user.node),
 }
 
-_REST = "Not looked at: containers outside of services on other nodes, unless they run with --managers-reach all"
+_INCOMPLETE_SEARCH_NOTE = (
+    "Not looked at: containers outside of services on other nodes, unless they run with --managers-reach all"
+)
 
 
 @command(
@@ -57,26 +59,26 @@ _REST = "Not looked at: containers outside of services on other nodes, unless th
 @grammar.option("--type", "kind", type=grammar.Choice([*_KINDS]), help="Look only for a thing of this kind")
 @list_format_option
 @quiet_option
-@name("SECRET|CONFIG|NETWORK|VOLUME|IMAGE|PORT", "thing")
+@name_argument("SECRET|CONFIG|NETWORK|VOLUME|IMAGE|PORT", "thing")
 @grammar.pass_session
 def who_uses(session: Session, thing: str, kind: str | None, form: str, quiet: bool) -> None:
     """Shows the services and the containers outside of services that have it, and changes nothing. Stopped ones count, too, except for
     ports."""
     info = session.client.get("/info")
-    found = {one: [*_users(session.client, one, thing, info["Name"])] for one in _kinds(kind, thing)}
-    known = [one for one, users in found.items() if users or _is_there(session.client, one, thing)]
+    found = {one: [*_find_consumers(session.client, one, thing, info["Name"])] for one in _candidate_kinds(kind, thing)}
+    known = [one for one, users in found.items() if users or _resource_exists(session.client, one, thing)]
     if not known:
         raise ApiError(404, f"no such {kind or 'thing'}: {thing}")
     users = sorted(user for one in known for user in found[one])
     if users or form or quiet:
         print_list(users, _COLUMNS, [*_COLUMNS], form=form, quiet="Name" if quiet else "")
     else:
-        print(f"Nothing uses {' or '.join(known)} {visible(thing)}.")
+        print(f"Nothing uses {' or '.join(known)} {escape_controls(thing)}.")
     if any(_KINDS[one].containers for one in known) and (info.get("Swarm") or {}).get("Nodes", 1) > 1:
-        print(_REST, file=sys.stderr)
+        print(_INCOMPLETE_SEARCH_NOTE, file=sys.stderr)
 
 
-def _kinds(kind: str | None, thing: str) -> list[str]:
+def _candidate_kinds(kind: str | None, thing: str) -> list[str]:
     """What may be meant: a port is a number, "80/udp" or "8000-8010"."""
     if kind:
         return [kind]
@@ -84,21 +86,23 @@ def _kinds(kind: str | None, thing: str) -> list[str]:
     return ["port"] if is_port else [one for one in _KINDS if one != "port"]
 
 
-def _users(client: Client, kind: str, thing: str, here: str) -> Iterator[User]:
+def _find_consumers(client: Client, kind: str, thing: str, here: str) -> Iterator[ResourceConsumer]:
     """`here`: the name of the node that is asked."""
     wanted = {_KINDS[kind].filter: [thing]}
     used = f"{kind} {thing}"
-    for service in _list(client, "/services", filters=wanted):
-        yield User(used, "service", service["Spec"]["Name"])
+    for service in _list_or_empty(client, "/services", filters=wanted):
+        yield ResourceConsumer(used, "service", service["Spec"]["Name"])
     if _KINDS[kind].containers:
         query = {"all": True, "filters": {**wanted, "is-task": ["false"]}}
-        own = [{"Node": here, **container} for container in _list(client, "/containers/json", **query)]
-        known = {container["Id"]: container for container in (*_list(client, "/shoal/v1/containers", **query), *own)}
+        own = [{"Node": here, **container} for container in _list_or_empty(client, "/containers/json", **query)]
+        known = {
+            container["Id"]: container for container in (*_list_or_empty(client, "/shoal/v1/containers", **query), *own)
+        }
         for container in known.values():
-            yield User(used, "container", container["Names"][0].removeprefix("/"), container["Node"])
+            yield ResourceConsumer(used, "container", container["Names"][0].removeprefix("/"), container["Node"])
 
 
-def _list(client: Client, path: str, **query: Any) -> list[dict[str, Any]]:
+def _list_or_empty(client: Client, path: str, **query: Any) -> list[dict[str, Any]]:
     """Nothing where the node is in no cluster, is no manager, or the daemon is Docker's."""
     try:
         found = client.get(path, **query)
@@ -109,7 +113,7 @@ def _list(client: Client, path: str, **query: Any) -> list[dict[str, Any]]:
     return list(found["Containers"] if isinstance(found, dict) else found)
 
 
-def _is_there(client: Client, kind: str, thing: str) -> bool:
+def _resource_exists(client: Client, kind: str, thing: str) -> bool:
     path = _KINDS[kind].there
     if path is None:
         return True

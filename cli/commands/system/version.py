@@ -10,17 +10,17 @@ from cli.flags.grammar import command
 from cli.flags.shared import format_option
 from cli.session import Session
 from cli.show.detail import print_object
-from cli.visible import visible
+from cli.visible import escape_controls
 from common.version import VERSION
 
-CLIENT_API = "1.51"
+CLIENT_API_VERSION = "1.51"
 
 
 @command(examples=["shoal version", "shoal version --format '{{.Server.Version}}'"])
 @format_option
 @grammar.pass_session
 def version(session: Session, form: str) -> None:
-    client = {"Version": VERSION, "ApiVersion": CLIENT_API, "Os": sys.platform, "Host": session.endpoint.url}
+    client = {"Version": VERSION, "ApiVersion": CLIENT_API_VERSION, "Os": sys.platform, "Host": session.endpoint.url}
     try:
         server, failure = session.client.get("/version"), None
     except CliError as error:
@@ -35,7 +35,7 @@ def version(session: Session, form: str) -> None:
 
 def _print_plain(client: dict[str, str], server: dict[str, str] | None) -> None:
     print("Client:")
-    _print_fields([("Version", client["Version"]), ("API version", CLIENT_API), ("Host", client["Host"])])
+    _print_fields([("Version", client["Version"]), ("API version", CLIENT_API_VERSION), ("Host", client["Host"])])
     if server is not None:
         api = f"{server.get('ApiVersion', '')} (minimum version {server.get('MinAPIVersion', '')})"
         print("\nServer:")
@@ -51,4 +51,4 @@ def _print_plain(client: dict[str, str], server: dict[str, str] | None) -> None:
 
 def _print_fields(fields: list[tuple[str, str]]) -> None:
     for name, value in fields:
-        print(visible(f" {name + ':':<14}{value}"))
+        print(escape_controls(f" {name + ':':<14}{value}"))

@@ -2,38 +2,38 @@
 
 from __future__ import annotations
 
-from cli.api.urls import item
+from cli.api.urls import object_path
 from cli.flags import grammar
-from cli.flags.field import body, field, many, pairs
+from cli.flags.field import build_request_body, field_list, field_option, pairs_to_dict
 from cli.flags.grammar import command
-from cli.flags.shared import filter_option, force_option, format_option, list_format_option, names
+from cli.flags.shared import filter_option, force_option, format_option, list_format_option, names_argument
 from cli.flags.types import LABEL, PAIR
 from cli.session import Session
-from cli.show.detail import each_unless_missing, print_objects
-from cli.show.listing import Columns, labels_text, print_list
-from cli.show.prompt import agree
-from cli.show.units import ago_text
-from common.sizes import size
+from cli.show.detail import print_objects, remove_each
+from cli.show.listing import Columns, format_labels, print_list
+from cli.show.prompt import confirm
+from cli.show.units import format_timestamp_age
+from common.sizes import format_size
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from typing import Any
 
-EVERYWHERE = "shoal/v1/cluster/volumes"  # those of all nodes
+CLUSTER_VOLUMES_PATH = "shoal/v1/cluster/volumes"  # those of all nodes
 
 
 @command(
     usage="[VOLUME]",
     examples=["shoal volume create data", "shoal volume create -o type=tmpfs -o device=tmpfs -o o=size=64m scratch"],
 )
-@field("Driver", "-d", "--driver", default="local", help="Driver (default local)")
-@many("Labels", "--label", type=LABEL, shape=pairs, help="Label, key=value")
-@many("DriverOpts", "-o", "--opt", type=PAIR, shape=pairs, help="Option of the driver: type, device, o")
+@field_option("Driver", "-d", "--driver", default="local", help="Driver (default local)")
+@field_list("Labels", "--label", type=LABEL, shape=pairs_to_dict, help="Label, key=value")
+@field_list("DriverOpts", "-o", "--opt", type=PAIR, shape=pairs_to_dict, help="Option of the driver: type, device, o")
 @grammar.argument("name", required=False, default="", metavar="[VOLUME]")
 @grammar.pass_session
 def create(session: Session, /, name: str, **_: object) -> None:
-    request = body(grammar.current())
+    request = build_request_body(grammar.current_invocation())
     if name:
         request["Name"] = name
     print(session.client.post("/volumes/create", request)["Name"])
@@ -49,9 +49,13 @@ def ls(session: Session, filters: dict[str, list[str]], form: str, quiet: bool, 
     if cluster:
         if filters:
             raise grammar.UsageError("--filter is for the volumes of one node: leave out --cluster")
-        everywhere = session.client.get(f"/{EVERYWHERE}")
-        shown = [name for name in OF_CLUSTER if name in _ALWAYS or any(OF_CLUSTER[name][1](v) for v in everywhere)]
-        print_list(everywhere, OF_CLUSTER, shown, form=form, quiet="Name" if quiet else "")
+        everywhere = session.client.get(f"/{CLUSTER_VOLUMES_PATH}")
+        shown = [
+            name
+            for name in CLUSTER_COLUMNS
+            if name in _REQUIRED_COLUMNS or any(CLUSTER_COLUMNS[name][1](v) for v in everywhere)
+        ]
+        print_list(everywhere, CLUSTER_COLUMNS, shown, form=form, quiet="Name" if quiet else "")
         return
     answer = session.client.get("/volumes", filters=filters)
     for warning in answer.get("Warnings") or []:
@@ -60,38 +64,38 @@ def ls(session: Session, filters: dict[str, list[str]], form: str, quiet: bool, 
     print_list(found, COLUMNS, ["Driver", "Name"], form=form, quiet="Name" if quiet else "")
 
 
-def _usage(volume: dict[str, dict[str, int]], name: str) -> int:
+def _usage_value(volume: dict[str, dict[str, int]], name: str) -> int:
     return (volume.get("UsageData") or {}).get(name, -1)
 
 
-_ALWAYS = ("Name", "Home", "Nodes", "Services")
-OF_CLUSTER: Columns = {
+_REQUIRED_COLUMNS = ("Name", "Home", "Nodes", "Services")
+CLUSTER_COLUMNS: Columns = {
     "Name": ("VOLUME NAME", lambda v: v["Name"]),
     "Home": ("HOME", lambda v: v["Home"]),
-    "Size": ("SIZE", lambda v: size(v["Size"], 3) if v.get("Size") else ""),
-    "Copies": ("COPIES", lambda v: ", ".join(map(_copy, v.get("Copies") or ()))),
-    "Nodes": ("NODES", lambda v: ", ".join(map(_where, v["Nodes"]))),
+    "Size": ("SIZE", lambda v: format_size(v["Size"], 3) if v.get("Size") else ""),
+    "Copies": ("COPIES", lambda v: ", ".join(map(_format_replica, v.get("Copies") or ()))),
+    "Nodes": ("NODES", lambda v: ", ".join(map(_format_node, v["Nodes"]))),
     "Services": ("SERVICES", lambda v: ", ".join(v["Services"])),
-    "Backup": ("BACKUP", lambda v: ", ".join(_backups(v))),
-    "Notes": ("NOTES", lambda v: "; ".join(_notes(v))),
+    "Backup": ("BACKUP", lambda v: ", ".join(_backup_status(v))),
+    "Notes": ("NOTES", lambda v: "; ".join(_volume_notes(v))),
 }
 
 
-def _backups(volume: dict[str, Any]) -> Iterator[str]:
+def _backup_status(volume: dict[str, Any]) -> Iterator[str]:
     """ "6 hours ago", "now 40 % (began 2 minutes ago)"."""
     if volume.get("BackedUp"):
-        yield ago_text(volume["BackedUp"])
+        yield format_timestamp_age(volume["BackedUp"])
     if now := volume.get("Saving"):
-        yield f"now {now['Percent']} % (began {ago_text(now['Since'])})"
+        yield f"now {now['Percent']} % (began {format_timestamp_age(now['Since'])})"
 
 
-def _copy(copy: dict[str, str]) -> str:
+def _format_replica(copy: dict[str, str]) -> str:
     """ "node2 (40 seconds ago)"."""
     state = [] if copy["State"] == "ready" else [copy["State"]]
-    return f"{copy['Node']} ({', '.join([*state, ago_text(copy['Taken']) if copy['Taken'] else 'on its way'])})"
+    return f"{copy['Node']} ({', '.join([*state, format_timestamp_age(copy['Taken']) if copy['Taken'] else 'on its way'])})"
 
 
-def _notes(volume: dict[str, Any]) -> Iterator[str]:
+def _volume_notes(volume: dict[str, Any]) -> Iterator[str]:
     """What somebody should know."""
     if volume.get("Moving"):
         yield f"moves to {volume['Moving']}"
@@ -101,7 +105,7 @@ def _notes(volume: dict[str, Any]) -> Iterator[str]:
     yield from filter(None, (volume.get("Note"), volume.get("Trouble")))
 
 
-def _where(node: dict[str, str]) -> str:
+def _format_node(node: dict[str, str]) -> str:
     return node["Name"] if node["State"] == "ready" else f"{node['Name']} ({node['State']})"
 
 
@@ -110,33 +114,33 @@ COLUMNS: Columns = {
     "Name": ("VOLUME NAME", lambda v: v["Name"]),
     "Scope": ("SCOPE", lambda v: v["Scope"]),
     "Mountpoint": ("MOUNTPOINT", lambda v: v["Mountpoint"]),
-    "Labels": ("LABELS", lambda v: labels_text(v.get("Labels"))),
-    "Links": ("LINKS", lambda v: "N/A" if _usage(v, "RefCount") < 0 else str(_usage(v, "RefCount"))),
-    "Size": ("SIZE", lambda v: "N/A" if _usage(v, "Size") < 0 else size(_usage(v, "Size"), 3)),
+    "Labels": ("LABELS", lambda v: format_labels(v.get("Labels"))),
+    "Links": ("LINKS", lambda v: "N/A" if _usage_value(v, "RefCount") < 0 else str(_usage_value(v, "RefCount"))),
+    "Size": ("SIZE", lambda v: "N/A" if _usage_value(v, "Size") < 0 else format_size(_usage_value(v, "Size"), 3)),
 }
 
 
 @command(usage="VOLUME [VOLUME...]")
 @format_option
-@names("VOLUME")
+@names_argument("VOLUME")
 @grammar.pass_session
 def inspect(session: Session, form: str, names: tuple[str, ...]) -> None:
-    print_objects(names, lambda n: session.client.get(item("volumes", n)), form)
+    print_objects(names, lambda n: session.client.get(object_path("volumes", n)), form)
 
 
 @command(usage="VOLUME [VOLUME...]")
 @grammar.option("-f", "--force", is_flag=True, help="Do not fail if it does not exist")
 @grammar.option("--cluster", is_flag=True, help="Remove it from all nodes, with its copies")
-@names("VOLUME")
+@names_argument("VOLUME")
 @grammar.pass_session
 def rm(session: Session, force: bool, cluster: bool, names: tuple[str, ...]) -> None:
     def remove(name: str) -> None:
         if cluster:
-            session.client.delete(item(EVERYWHERE, name))
+            session.client.delete(object_path(CLUSTER_VOLUMES_PATH, name))
         else:
-            session.client.delete(item("volumes", name), force=force)
+            session.client.delete(object_path("volumes", name), force=force)
 
-    each_unless_missing(names, remove, force)
+    remove_each(names, remove, force)
 
 
 @command(examples=["shoal volume prune -af"])
@@ -147,7 +151,7 @@ def rm(session: Session, force: bool, cluster: bool, names: tuple[str, ...]) -> 
 @force_option
 @grammar.pass_session
 def prune(session: Session, everything: bool, filters: dict[str, list[str]], force: bool) -> None:
-    agree(
+    confirm(
         force,
         f"This will remove {'all' if everything else 'anonymous'} local volumes not used by at least one container or service.",
     )
@@ -156,4 +160,4 @@ def prune(session: Session, everything: bool, filters: dict[str, list[str]], for
     report = session.client.post("/volumes/prune", filters=filters)
     if report.get("VolumesDeleted"):
         print("Deleted Volumes:", *report["VolumesDeleted"], "", sep="\n")
-    print(f"Total reclaimed space: {size(report.get('SpaceReclaimed') or 0)}")
+    print(f"Total reclaimed space: {format_size(report.get('SpaceReclaimed') or 0)}")

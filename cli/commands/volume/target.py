@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from cli.api.urls import item
-from cli.commands.volume.backup import PATH, key_of, key_option
+from cli.api.urls import object_path
+from cli.commands.volume.backup import VOLUMES_PATH, key_file_option, read_key_field
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.flags.shared import list_format_option, name, names, quiet_option
+from cli.flags.shared import list_format_option, name_argument, names_argument, quiet_option
 from cli.session import Session
-from cli.show.detail import each
+from cli.show.detail import for_each_name
 from cli.show.listing import Columns, print_list
-from cli.visible import visible
-from common.notation.pairs import environment
+from cli.visible import escape_controls
+from common.notation.pairs import collect_environment
 
 
 @command(
@@ -26,17 +26,18 @@ from common.notation.pairs import environment
     "-e", "--env", multiple=True, metavar="NAME[=VALUE]", help="Variable for restic, as AWS_ACCESS_KEY_ID; repeatable"
 )
 @grammar.option("--env-file", multiple=True, metavar="FILE", help="File of such variables")
-@key_option
-@name("NAME")
+@key_file_option
+@name_argument("NAME")
 @grammar.argument("repository", metavar="REPOSITORY")
 @grammar.pass_session
 def add(
     session: Session, name: str, repository: str, env: tuple[str, ...], env_file: tuple[str, ...], key_file: str
 ) -> None:
     """For all nodes of the cluster. It makes the repository, unless there is one, and shows its key this once."""
-    variables = environment(env_file, env)
+    variables = collect_environment(env_file, env)
     made = session.client.post(
-        f"{PATH}/targets", {"Name": name, "Repository": repository, "Env": variables, **key_of(key_file)}
+        f"{VOLUMES_PATH}/targets",
+        {"Name": name, "Repository": repository, "Env": variables, **read_key_field(key_file)},
     )
     if made["Warning"]:
         grammar.echo(f"WARNING: this node cannot use the target yet: {made['Warning']}", err=True)
@@ -49,10 +50,10 @@ def add(
 
 
 COLUMNS: Columns = {
-    "Name": ("NAME", lambda t: visible(t["Name"])),
-    "Repository": ("REPOSITORY", lambda t: visible(t["Repository"])),
+    "Name": ("NAME", lambda t: escape_controls(t["Name"])),
+    "Repository": ("REPOSITORY", lambda t: escape_controls(t["Repository"])),
     "Cluster": ("FOR", lambda t: "the cluster" if t["Cluster"] else "this node"),
-    "Env": ("VARIABLES", lambda t: visible(", ".join(t["Env"]))),
+    "Env": ("VARIABLES", lambda t: escape_controls(", ".join(t["Env"]))),
 }
 
 
@@ -61,12 +62,16 @@ COLUMNS: Columns = {
 @quiet_option
 @grammar.pass_session
 def ls(session: Session, form: str, quiet: bool) -> None:
-    print_list(session.client.get(f"{PATH}/targets"), COLUMNS, [*COLUMNS], form=form, quiet="Name" if quiet else "")
+    print_list(
+        session.client.get(f"{VOLUMES_PATH}/targets"), COLUMNS, [*COLUMNS], form=form, quiet="Name" if quiet else ""
+    )
 
 
 @command(usage="NAME [NAME...]")
-@names("NAME")
+@names_argument("NAME")
 @grammar.pass_session
 def rm(session: Session, names: tuple[str, ...]) -> None:
     """Note the key before: without it, nobody can read the backups."""
-    each(names, lambda target: session.client.delete(item(f"{PATH.removeprefix('/')}/targets", target)))
+    for_each_name(
+        names, lambda target: session.client.delete(object_path(f"{VOLUMES_PATH.removeprefix('/')}/targets", target))
+    )

@@ -9,11 +9,11 @@ import click
 
 from examples.lab.layout import DEFAULT_FOLDER, Folder
 
-HOSTS = "HOSTS are names and roles with commas: manager1 · manager1,worker2 · managers · workers · all."
-PASS_ON = {"ignore_unknown_options": True, "allow_interspersed_args": False}
+HOSTS_HELP = "HOSTS are names and roles with commas: manager1 · manager1,worker2 · managers · workers · all."
+PASSTHROUGH_SETTINGS = {"ignore_unknown_options": True, "allow_interspersed_args": False}
 
 
-class Command(click.Command):
+class CommandWithExamples(click.Command):
     """A command whose help ends with its examples, as they are written."""
 
     def __init__(self, *args: Any, examples: str = "", **options: Any) -> None:
@@ -27,14 +27,14 @@ class Command(click.Command):
                 formatter.write(f"  {line}\n")
 
 
-class Root(click.Group):
-    command_class = Command
+class RootGroup(click.Group):
+    command_class = CommandWithExamples
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(self.commands)  # in the order in which they were added
 
 
-@click.group(cls=Root, context_settings={"help_option_names": ["-h", "--help"]})
+@click.group(cls=RootGroup, context_settings={"help_option_names": ["-h", "--help"]})
 @click.option("--name", default="default", show_default=True, help="Which lab; several can be up side by side")
 @click.option(
     "--dir",

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import click
 
-from examples.lab.commands.base import HOSTS, root
+from examples.lab.commands.base import HOSTS_HELP, root
 from examples.lab.hosts import Lab
 from examples.lab.layout import Folder
 
 
-@root.command(examples="lab start worker1\nlab start all", epilog=HOSTS)
+@root.command(examples="lab start worker1\nlab start all", epilog=HOSTS_HELP)
 @click.argument("hosts")
 @click.pass_obj
 def start(folder: Folder, hosts: str) -> None:
@@ -18,7 +18,7 @@ def start(folder: Folder, hosts: str) -> None:
     lab.each(lambda host: host.start(), lab.some(hosts))
 
 
-@root.command(examples="lab stop manager1", epilog=HOSTS)
+@root.command(examples="lab stop manager1", epilog=HOSTS_HELP)
 @click.argument("hosts")
 @click.pass_obj
 def stop(folder: Folder, hosts: str) -> None:
@@ -27,7 +27,7 @@ def stop(folder: Folder, hosts: str) -> None:
     lab.each(lambda host: host.stop(), lab.some(hosts))
 
 
-@root.command(examples="lab restart manager1\nlab restart workers", epilog=HOSTS)
+@root.command(examples="lab restart manager1\nlab restart workers", epilog=HOSTS_HELP)
 @click.argument("hosts")
 @click.pass_obj
 def restart(folder: Folder, hosts: str) -> None:
@@ -37,7 +37,7 @@ def restart(folder: Folder, hosts: str) -> None:
     lab.each(lambda host: host.start(), lab.some(hosts))
 
 
-@root.command(examples="lab kill manager1\nlab kill worker1,worker2", epilog=HOSTS)
+@root.command(examples="lab kill manager1\nlab kill worker1,worker2", epilog=HOSTS_HELP)
 @click.argument("hosts")
 @click.pass_obj
 def kill(folder: Folder, hosts: str) -> None:
@@ -46,7 +46,7 @@ def kill(folder: Folder, hosts: str) -> None:
         host.kill()
 
 
-@root.command("kill-daemon", examples="lab kill-daemon worker1\nlab kill-daemon --manager manager2", epilog=HOSTS)
+@root.command("kill-daemon", examples="lab kill-daemon worker1\nlab kill-daemon --manager manager2", epilog=HOSTS_HELP)
 @click.option("--manager", is_flag=True, help="Only the manager child")
 @click.argument("hosts")
 @click.pass_obj
@@ -56,7 +56,7 @@ def kill_daemon(folder: Folder, hosts: str, manager: bool) -> None:
         host.kill_daemon("manager" if manager else "shoald")
 
 
-@root.command(examples="lab freeze worker1\nlab freeze --manager managers", epilog=HOSTS)
+@root.command(examples="lab freeze worker1\nlab freeze --manager managers", epilog=HOSTS_HELP)
 @click.option("--manager", is_flag=True, help="Only the manager child, by SIGSTOP")
 @click.option("--shoald", is_flag=True, help="Only the node daemon, by SIGSTOP")
 @click.argument("hosts")
@@ -70,7 +70,7 @@ def freeze(folder: Folder, hosts: str, manager: bool, shoald: bool) -> None:
             host.freeze("manager")
 
 
-@root.command(examples="lab thaw all", epilog=HOSTS)
+@root.command(examples="lab thaw all", epilog=HOSTS_HELP)
 @click.argument("hosts")
 @click.pass_obj
 def thaw(folder: Folder, hosts: str) -> None:

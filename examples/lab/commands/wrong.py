@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from examples.lab.commands.base import HOSTS, root
+from examples.lab.commands.base import HOSTS_HELP, root
 from examples.lab.hosts import Lab
 from examples.lab.layout import Folder
 from examples.lab.links import OTHERS, parse_delay, parse_rate
@@ -15,7 +15,8 @@ _others = click.argument("others")
 
 
 @root.command(
-    examples="lab cut manager1\nlab cut manager1,worker1 managers\nlab cut --one-way worker1 managers", epilog=HOSTS
+    examples="lab cut manager1\nlab cut manager1,worker1 managers\nlab cut --one-way worker1 managers",
+    epilog=HOSTS_HELP,
 )
 @_one_way
 @_hosts
@@ -26,7 +27,7 @@ def cut(folder: Folder, hosts: str, others: str, one_way: bool) -> None:
     Lab.open(folder).cut(hosts, others, one_way=one_way)
 
 
-@root.command(examples="lab drop manager1 managers 30\nlab drop --one-way worker1 all 5", epilog=HOSTS)
+@root.command(examples="lab drop manager1 managers 30\nlab drop --one-way worker1 all 5", epilog=HOSTS_HELP)
 @_one_way
 @_hosts
 @_others
@@ -37,7 +38,7 @@ def drop(folder: Folder, hosts: str, others: str, percent: float, one_way: bool)
     Lab.open(folder).drop(hosts, others, percent, one_way=one_way)
 
 
-@root.command(examples="lab slow manager1 all 1mbit\nlab slow --one-way workers managers 200kbit", epilog=HOSTS)
+@root.command(examples="lab slow manager1 all 1mbit\nlab slow --one-way workers managers 200kbit", epilog=HOSTS_HELP)
 @_one_way
 @_hosts
 @_others
@@ -48,7 +49,7 @@ def slow(folder: Folder, hosts: str, others: str, rate: str, one_way: bool) -> N
     Lab.open(folder).slow(hosts, others, parse_rate(rate), one_way=one_way)
 
 
-@root.command(examples="lab delay managers managers 30ms\nlab delay --one-way worker1 all 200ms", epilog=HOSTS)
+@root.command(examples="lab delay managers managers 30ms\nlab delay --one-way worker1 all 200ms", epilog=HOSTS_HELP)
 @_one_way
 @_hosts
 @_others
@@ -59,7 +60,7 @@ def delay(folder: Folder, hosts: str, others: str, time: str, one_way: bool) -> 
     Lab.open(folder).delay(hosts, others, parse_delay(time), one_way=one_way)
 
 
-@root.command(examples="lab heal\nlab heal manager1\nlab heal workers managers", epilog=HOSTS)
+@root.command(examples="lab heal\nlab heal manager1\nlab heal workers managers", epilog=HOSTS_HELP)
 @_one_way
 @click.argument("hosts", default="all")
 @click.argument("others", default="all")
@@ -69,7 +70,7 @@ def heal(folder: Folder, hosts: str, others: str, one_way: bool) -> None:
     Lab.open(folder).heal(hosts, others, one_way=one_way)
 
 
-@root.command(examples="lab fill manager1\nlab fill --leave 4096 worker1", epilog=HOSTS)
+@root.command(examples="lab fill manager1\nlab fill --leave 4096 worker1", epilog=HOSTS_HELP)
 @click.option("--leave", default=0, metavar="BYTES", help="How much stays free")
 @_hosts
 @click.pass_obj
@@ -79,7 +80,7 @@ def fill(folder: Folder, hosts: str, leave: int) -> None:
         host.fill(leave)
 
 
-@root.command(examples="lab unfill manager1\nlab unfill all", epilog=HOSTS)
+@root.command(examples="lab unfill manager1\nlab unfill all", epilog=HOSTS_HELP)
 @_hosts
 @click.pass_obj
 def unfill(folder: Folder, hosts: str) -> None:

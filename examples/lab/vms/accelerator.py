@@ -8,31 +8,33 @@ from __future__ import annotations
 import subprocess
 from pathlib import Path
 
-from examples.lab.vms.files import Image
+from examples.lab.vms.files import VmImage
 
 KVM = "kvm"
 TCG = "tcg,thread=multi,tb-size=96"  # MiB of translated code for each machine
-_PROBE = 10.0  # seconds; KVM needs one
+_PROBE_TIMEOUT = 10.0  # seconds; KVM needs one
 
 
-def choose(image: Image) -> str:
+def choose_accelerator(image: VmImage) -> str:
     """The value of QEMU's -accel."""
     if not Path("/dev/kvm").exists():
         return TCG
     memory = image.folder / "accelerator"
     if not memory.exists():
-        memory.write_text(KVM if _boots(image, KVM) else TCG)
+        memory.write_text(KVM if _can_boot(image, KVM) else TCG)
     return memory.read_text()
 
 
-def _boots(image: Image, accelerator: str) -> bool:
+def _can_boot(image: VmImage, accelerator: str) -> bool:
     command = [
         "qemu-system-x86_64", "-M", "q35", "-accel", accelerator, "-cpu", "max", "-m", "256", "-nodefaults", "-no-reboot",
         "-display", "none", "-serial", "stdio", "-kernel", str(image.kernel), "-initrd", str(image.initramfs),
         "-append", "console=ttyS0 quiet panic=-1 lab.probe",
     ]  # fmt: skip
     try:
-        done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=_PROBE, check=False)
+        done = subprocess.run(
+            command, stdin=subprocess.DEVNULL, capture_output=True, timeout=_PROBE_TIMEOUT, check=False
+        )
     except subprocess.TimeoutExpired:
         return False
     return b"LAB-PROBE" in done.stdout

@@ -7,7 +7,7 @@ from pathlib import Path
 
 
 @dataclass(frozen=True)
-class Image:
+class VmImage:
     """The files of a finished image."""
 
     folder: Path

@@ -16,10 +16,10 @@ class GuestProcess(Process, frozen=True):
 
     command: Callable[..., list[str]] = msgspec.field(default=lambda *words: list(words))
 
-    def alive(self) -> bool:
+    def is_alive(self) -> bool:
         return self._kill(0) == 0
 
-    def send(self, number: signal.Signals) -> None:
+    def send_signal(self, number: signal.Signals) -> None:
         self._kill(number)
 
     def _kill(self, number: int) -> int:

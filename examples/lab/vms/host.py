@@ -15,35 +15,35 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from examples.lab import layout
-from examples.lab.host import SOCKET, Host, Part
-from examples.lab.layout import Address, LabError
-from examples.lab.processes import Process, run, until
+from examples.lab.host import SOCKET, Host, ProcessScope
+from examples.lab.layout import HostAddress, LabError
+from examples.lab.processes import Process, run, wait_for_condition
 from examples.lab.vms import tree
-from examples.lab.vms.files import Image
+from examples.lab.vms.files import VmImage
 from examples.lab.vms.guest_process import GuestProcess
-from examples.lab.vms.machine import Machine
+from examples.lab.vms.machine import QemuMachine
 
 if TYPE_CHECKING:
     from examples.lab.hosts import Lab
 
-_OFF = "/run/shoald.off"  # init starts no shoald while it is there
+_DISABLE_FILE = "/run/shoald.off"  # init starts no shoald while it is there
 _BALLAST = "/var/lib/shoal-lab-ballast"
-_BOOT = 120.0  # seconds
+_BOOT_TIMEOUT = 120.0  # seconds
 
 
 class VmHost(Host):
-    def __init__(self, lab: Lab, address: Address) -> None:
+    def __init__(self, lab: Lab, address: HostAddress) -> None:
         super().__init__(lab, address)
         vms = lab.blueprint.vms
         assert vms is not None  # else it would be another kind of host
-        self._image = Image(Path(vms.image))
-        self._machine = Machine(address, Path(vms.disks) / address.name, self._image, vms)
+        self._image = VmImage(Path(vms.image))
+        self._machine = QemuMachine(address, Path(vms.disks) / address.name, self._image, vms)
         self._socket = self.folder / "shoal.sock"
 
     # What runs in it
 
-    def _find(self, word: str) -> Process | None:
-        if self.init is None or not self._machine.up():
+    def _find_process(self, word: str) -> Process | None:
+        if self.init is None or not self._machine.has_booted():
             return None
         found = subprocess.run(
             self.command("pgrep", "-f", f"python3 -m shoal {word}"), capture_output=True, text=True, check=False
@@ -57,13 +57,15 @@ class VmHost(Host):
 
     @property
     def url(self) -> str:
-        self._connect()
+        self._forward_api_socket()
         return f"unix://{self._socket}"
 
     def command(self, *command: str) -> list[str]:
-        self._on()
-        until(lambda: self._machine.up() or self.init is None, f"{self.name} comes up", timeout=_BOOT)
-        self._on()
+        self._require_init()
+        wait_for_condition(
+            lambda: self._machine.has_booted() or self.init is None, f"{self.name} comes up", timeout=_BOOT_TIMEOUT
+        )
+        self._require_init()
         terminal = ["-t"] if len(command) == 1 and command[0].endswith("sh") and sys.stdin.isatty() else []
         return self._ssh(*terminal, f"root@{self.ip}", "--", *map(shlex.quote, command))
 
@@ -74,14 +76,14 @@ class VmHost(Host):
             "ControlMaster": "auto", "ControlPath": self.folder / "ssh", "ControlPersist": "yes",
         }  # fmt: skip
         options = [word for name, value in values.items() for word in ("-o", f"{name}={value}")]
-        return self._inside("ssh", "-F", "none", *options, *arguments)
+        return self._rack_command("ssh", "-F", "none", *options, *arguments)
 
-    def _inside(self, *command: str) -> list[str]:
+    def _rack_command(self, *command: str) -> list[str]:
         """The command line that runs `command` in the rack's namespaces, to end with it."""
-        rack = self.lab.rack.alive()
+        rack = self.lab.rack.require_init()
         return ["nsenter", f"--target={rack.pid}", "--mount", "--net", "--pid", "--", *command]
 
-    def _connect(self) -> None:
+    def _forward_api_socket(self) -> None:
         """Make the machine's API a socket on this side, where it is none yet."""
         if self._socket.exists():
             return
@@ -106,16 +108,22 @@ class VmHost(Host):
         self._machine.make_disk()
         names = "".join(f"{host.ip} {host.name}\n{host.ip6} {host.name}\n" for host in self.lab.addresses)
         tree.pack(self._machine.tree, names)
-        self._plug()
-        run(*self.group.join(*self._inside(*self._machine.qemu(self.log, self.lab.blueprint.flags))))
-        qemu = next((process for process in self.group.own() if "qemu" in "".join(process.words()[:1])), None)
+        self._create_tap()
+        run(
+            *self.group.wrap_command(
+                *self._rack_command(*self._machine.qemu_command(self.log, self.lab.blueprint.flags))
+            )
+        )
+        qemu = next(
+            (process for process in self.group.direct_processes() if "qemu" in "".join(process.cmdline()[:1])), None
+        )
         if qemu is None:
-            raise LabError(f"{self.name} has ended at once: {self._machine.said()}")
+            raise LabError(f"{self.name} has ended at once: {self._machine.console_tail()}")
         qemu.save(self.folder / "init.json")
-        self.lab.wires.apply()
+        self.lab.wires.reapply()
 
-    def _plug(self) -> None:
-        self.lab.rack.unplug(self.address)
+    def _create_tap(self) -> None:
+        self.lab.rack.disconnect_host(self.address)
         lines = f"tuntap add dev {self.name} mode tap\nlink set dev {self.name} master {layout.BRIDGE} up\n"
         self.lab.rack.run("ip", "-batch", "-", stdin=lines)
 
@@ -123,26 +131,26 @@ class VmHost(Host):
         running = self.init is not None
         self.boot()
         if running:
-            self.run("rm", "-f", _OFF)
+            self.run("rm", "-f", _DISABLE_FILE)
 
     def wait(self, timeout: float = 240) -> None:
         """A shoald that ends is started again by init: only its API tells. Raises LabError with the end of its log."""
 
-        def settled() -> bool:
-            return self.init is None or (self._machine.up() and self.answers())
+        def is_up_or_exited() -> bool:
+            return self.init is None or (self._machine.has_booted() and self.answers())
 
         try:
-            until(settled, f"{self.name} answers", timeout=timeout, every=0.2)
+            wait_for_condition(is_up_or_exited, f"{self.name} answers", timeout=timeout, every=0.2)
         except LabError as error:
             raise LabError(
-                f"{error}; the ends of its console and its log:\n{self._machine.said()}\n{self.tail()}"
+                f"{error}; the ends of its console and its log:\n{self._machine.console_tail()}\n{self.tail()}"
             ) from None
         if self.init is None:
-            raise LabError(f"{self.name} has ended; its console ended so:\n{self._machine.said()}")
+            raise LabError(f"{self.name} has ended; its console ended so:\n{self._machine.console_tail()}")
 
     def stop(self, timeout: float = 120) -> None:
         if self.state() == "running":
-            self.run("touch", _OFF)
+            self.run("touch", _DISABLE_FILE)
         super().stop(timeout)
 
     def kill(self) -> None:
@@ -150,13 +158,13 @@ class VmHost(Host):
         if self.lab.rack.process is not None:
             self._disconnect()
 
-    def kill_daemon(self, part: Part = "shoald") -> None:
-        self._part(part)
+    def kill_daemon(self, part: ProcessScope = "shoald") -> None:
+        self._require_process(part)
         if part != "manager":
-            self.run("touch", _OFF)
+            self.run("touch", _DISABLE_FILE)
         super().kill_daemon(part)
 
-    def freeze(self, part: Part = "all") -> None:
+    def freeze(self, part: ProcessScope = "all") -> None:
         if part == "all":
             self._disconnect()
         super().freeze(part)
@@ -164,7 +172,7 @@ class VmHost(Host):
     def answers(self) -> bool:
         """Whether its Docker API answers a ping within ten seconds: the machine may be slow."""
         try:
-            self._connect()
+            self._forward_api_socket()
             with socket.socket(socket.AF_UNIX) as client:
                 client.settimeout(10)
                 client.connect(str(self._socket))
@@ -177,7 +185,7 @@ class VmHost(Host):
 
     def used(self) -> tuple[int, int]:
         if self.state() in ("off", "frozen"):
-            return self._machine.written(), 0
+            return self._machine.allocated_bytes(), 0
         total, free = map(int, self.run("stat", "-f", "-c", "%b %a", "/").split())
         return (total - free) * 4096, free * 4096
 

@@ -13,19 +13,19 @@ import subprocess
 import tomllib
 from pathlib import Path
 
-from examples.lab.layout import LabError, Vms
+from examples.lab.layout import LabError, VmConfig
 from examples.lab.processes import run
-from examples.lab.vms.accelerator import choose
-from examples.lab.vms.files import Image
+from examples.lab.vms.accelerator import choose_accelerator
+from examples.lab.vms.files import VmImage
 
 PROJECT = Path(__file__).resolve().parents[3]
-GUEST = Path(__file__).parent / "guest"
+GUEST_FILES_DIR = Path(__file__).parent / "guest"
 CACHE = Path("/var/tmp/shoal-lab-vms")
 _SUITE = "bookworm"  # the Debian whose Python and crun Shoal is made for
 _KERNEL = "linux-image-cloud-amd64"
 _PYTHON = "3.11"
-_DISK = "4G"  # sparse
-_BAKED = ("initramfs", "inittab", "lab-start")  # what of guest/ lies in the image; the rest comes with the tree
+_DISK_SIZE = "4G"  # sparse
+_BAKED_FILES = ("initramfs", "inittab", "lab-start")  # what of guest/ lies in the image; the rest comes with the tree
 _PACKAGES = (
     "apparmor", "busybox-static", "ca-certificates", "conntrack", "curl", "e2fsprogs", "iperf3", "iputils-ping", "kmod", "netbase",
     "nfs-common", "nfs-kernel-server", "openssh-server", "python3", "tcpdump",
@@ -35,13 +35,15 @@ _TOOLS = {"debootstrap": "debootstrap", "mke2fs": "e2fsprogs", "qemu-img": "qemu
 _TOOLS |= {"qemu-system-x86_64": "qemu-system-x86"}
 
 
-def equip(cache: Path, name: str, *, memory: int = 320, cpus: int = 1) -> Vms:
+def prepare_vms(cache: Path, name: str, *, memory: int = 320, cpus: int = 1) -> VmConfig:
     """What a lab called `name` needs for its virtual machines; builds the image where the cache has none. Raises LabError."""
-    image, disks = build(cache), cache.absolute() / f"lab-{name}"
-    own = Image(disks / "image")
+    image, disks = ensure_image(cache), cache.absolute() / f"lab-{name}"
+    own = VmImage(disks / "image")
     shutil.rmtree(disks, ignore_errors=True)
     shutil.copytree(image.folder, own.folder, copy_function=os.link)  # it stays when the cache gets a newer one
-    return Vms(image=str(own.folder), disks=str(disks), accelerator=choose(image), memory=memory, cpus=cpus)
+    return VmConfig(
+        image=str(own.folder), disks=str(disks), accelerator=choose_accelerator(image), memory=memory, cpus=cpus
+    )
 
 
 def missing_packages() -> list[str]:
@@ -50,15 +52,15 @@ def missing_packages() -> list[str]:
     return sorted({package for tool, package in _TOOLS.items() if shutil.which(tool, path=path) is None})
 
 
-def built(cache: Path = CACHE) -> Image | None:
+def find_cached_image(cache: Path = CACHE) -> VmImage | None:
     """The image for this tree where the cache has it."""
-    image = Image(cache / f"image-{_fingerprint()}")
+    image = VmImage(cache / f"image-{_fingerprint()}")
     return image if image.folder.is_dir() else None
 
 
-def build(cache: Path = CACHE) -> Image:
+def ensure_image(cache: Path = CACHE) -> VmImage:
     """The image, built where the cache has none (about two minutes); older ones are removed. Raises LabError."""
-    if image := built(cache):
+    if image := find_cached_image(cache):
         return image
     if packages := missing_packages():
         raise LabError(
@@ -69,14 +71,14 @@ def build(cache: Path = CACHE) -> Image:
         shutil.rmtree(old)
     final, work = cache / f"image-{_fingerprint()}", cache / f"new-{os.getpid()}"
     try:
-        _make(Image(work), work / "tree")
+        _build_image(VmImage(work), work / "tree")
         work.rename(final)
     finally:
         shutil.rmtree(work, ignore_errors=True)
-    return Image(final)
+    return VmImage(final)
 
 
-def _make(image: Image, tree: Path) -> None:
+def _build_image(image: VmImage, tree: Path) -> None:
     image.folder.mkdir(mode=0o700)
     include = ",".join([*_debian_packages(), *_PACKAGES])
     log, mirror = image.folder / "debootstrap.log", run(str(PROJECT / "packaging/mirror")).strip()
@@ -93,15 +95,15 @@ def _make(image: Image, tree: Path) -> None:
             raise LabError(f"debootstrap failed: {log.read_text(errors='replace')[-2000:]}")
     add_kernel(image, tree)
     _add_python(tree)
-    add_keys(image, tree)
-    _add_guest(tree)
+    add_ssh_keys(image, tree)
+    _add_guest_files(tree)
     shutil.rmtree(tree / "var/cache/apt/archives")
     shutil.rmtree(tree / "var/lib/apt/lists")
-    run("mke2fs", "-q", "-t", "ext4", "-E", "root_owner=0:0", "-d", str(tree), str(image.disk), _DISK)
+    run("mke2fs", "-q", "-t", "ext4", "-E", "root_owner=0:0", "-d", str(tree), str(image.disk), _DISK_SIZE)
     shutil.rmtree(tree)
 
 
-def add_kernel(image: Image, tree: Path) -> None:
+def add_kernel(image: VmImage, tree: Path) -> None:
     """The newest of the tree's release. Unpacked, not installed: its scripts would build an initramfs of their own."""
     inside = ["chroot", str(tree)]
     lines = run(*inside, "apt-cache", "depends", _KERNEL).splitlines()
@@ -121,12 +123,12 @@ def add_kernel(image: Image, tree: Path) -> None:
     )
 
 
-def _write_initramfs(image: Image, tree: Path, modules: list[str]) -> None:
+def _write_initramfs(image: VmImage, tree: Path, modules: list[str]) -> None:
     work = image.folder / "initramfs.d"
     for folder in ("bin", "proc", "dev", "root"):
         (work / folder).mkdir(parents=True)
     shutil.copy(tree / "bin/busybox", work / "bin/busybox")
-    shutil.copy(GUEST / "initramfs", work / "init")
+    shutil.copy(GUEST_FILES_DIR / "initramfs", work / "init")
     for module in modules:
         shutil.copy(tree / module.lstrip("/"), work)
     (work / "modules").write_text("".join(f"/{Path(module).name}\n" for module in modules))
@@ -147,7 +149,7 @@ def _add_python(tree: Path) -> None:
     run("chroot", str(tree), "python3", "-m", "compileall", "-q", "/opt/site", timeout=600)
 
 
-def add_keys(image: Image, tree: Path) -> None:
+def add_ssh_keys(image: VmImage, tree: Path) -> None:
     """For SSH, both ways."""
     run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "lab", "-f", str(image.key))
     ssh = tree / "etc/ssh"
@@ -165,11 +167,11 @@ def add_keys(image: Image, tree: Path) -> None:
     )
 
 
-def _add_guest(tree: Path) -> None:
+def _add_guest_files(tree: Path) -> None:
     (tree / "opt/shoal").mkdir()
     (tree / "var/lib/shoal").mkdir()
-    shutil.copy(GUEST / "inittab", tree / "etc/inittab")
-    shutil.copy(GUEST / "lab-start", tree / "etc/lab-start")
+    shutil.copy(GUEST_FILES_DIR / "inittab", tree / "etc/inittab")
+    shutil.copy(GUEST_FILES_DIR / "lab-start", tree / "etc/lab-start")
     (tree / "usr/local/bin/shoal").symlink_to("/opt/shoal/guest/shoal")
     (tree / "etc/fstab").write_text("")
     (tree / "etc/resolv.conf").write_text("")
@@ -187,5 +189,5 @@ def _dependencies() -> list[str]:
 
 def _fingerprint() -> str:
     parts = [*_debian_packages(), *_PACKAGES, *_dependencies(), _SUITE, _KERNEL, Path(__file__).read_text()]
-    parts += [(GUEST / name).read_text() for name in _BAKED]
+    parts += [(GUEST_FILES_DIR / name).read_text() for name in _BAKED_FILES]
     return hashlib.sha256("\0".join(parts).encode()).hexdigest()[:12]

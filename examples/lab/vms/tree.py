@@ -8,10 +8,10 @@ import tempfile
 from pathlib import Path
 
 from examples.lab.processes import run
-from examples.lab.vms.image import GUEST, PROJECT
+from examples.lab.vms.image import GUEST_FILES_DIR, PROJECT
 
 _PACKAGES = ("shoal", "cli", "common", "manager", "worker")
-_SIZE = "32M"
+_DISK_SIZE = "32M"
 
 
 def pack(disk: Path, hosts: str) -> None:
@@ -23,7 +23,7 @@ def pack(disk: Path, hosts: str) -> None:
         tree = Path(folder)
         for package in _PACKAGES:
             shutil.copytree(PROJECT / package, tree / package)
-        shutil.copytree(GUEST, tree / "guest")
+        shutil.copytree(GUEST_FILES_DIR, tree / "guest")
         (tree / "guest/hosts").write_text(hosts)
         run(sys.executable, "-m", "compileall", "-q", str(tree))
         tree.chmod(0o755)
@@ -40,5 +40,5 @@ def pack(disk: Path, hosts: str) -> None:
             "-d",
             str(tree),
             str(disk),
-            _SIZE,
+            _DISK_SIZE,
         )

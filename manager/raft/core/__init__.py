@@ -10,17 +10,17 @@ Files, sockets, time and what the entries mean belong to the driver around it (m
 from manager.raft.core.core import Core
 from manager.raft.core.messages import InstallSnapshot, Message, Propose, decode_message, encode_message
 from manager.raft.core.state import ReadState, Ready, Role, Settings
-from manager.raft.core.types import Config, Durable, Entry, EntryKind, HardState, Snapshot
+from manager.raft.core.types import Config, Entry, EntryKind, HardState, PersistedState, Snapshot
 
 __all__ = [
     "Config",
     "Core",
-    "Durable",
     "Entry",
     "EntryKind",
     "HardState",
     "InstallSnapshot",
     "Message",
+    "PersistedState",
     "Propose",
     "ReadState",
     "Ready",

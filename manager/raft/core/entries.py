@@ -14,14 +14,14 @@ class EntryLog:
     """`offset` is the index before the first entry kept; entries up to it live only in the snapshot."""
 
     def __init__(self, snapshot: Snapshot, entries: Sequence[Entry]) -> None:
-        self.snapshot = _bare(snapshot)
+        self.snapshot = _without_data(snapshot)
         self.offset = snapshot.index
         self._offset_term = snapshot.term
         self._entries = [entry for entry in entries if entry.index > snapshot.index]
         self.stable = self.last
-        self._dropped = -1
+        self._truncated_after = -1
         self.commit = snapshot.index
-        self.handed = snapshot.index  # committed entries up to here have left in a Ready
+        self.delivered = snapshot.index  # committed entries up to here have left in a Ready
 
     @property
     def last(self) -> int:
@@ -56,7 +56,7 @@ class EntryLog:
             end += 1
         return self.slice(start, end)
 
-    def up_to_date(self, last_index: int, last_term: int) -> bool:
+    def is_up_to_date(self, last_index: int, last_term: int) -> bool:
         """True where a log that ends so is at least as complete as this one."""
         return (last_term, last_index) >= (self.last_term, self.last)
 
@@ -68,28 +68,28 @@ class EntryLog:
         """Take a leader's entries in. What matches stays; the log is cut only at the first entry that conflicts."""
         for number, entry in enumerate(entries):
             if self.term(entry.index) != entry.term and entry.index > self.offset:
-                self._cut(entry.index)
+                self._truncate_from(entry.index)
                 self._entries.extend(entries[number:])
                 return
 
     def drop_uncommitted(self) -> None:
         """Forget all behind the commit index."""
         if self.last > self.commit:
-            self._cut(self.commit + 1)
-            self._dropped = self.commit
+            self._truncate_from(self.commit + 1)
+            self._truncated_after = self.commit
 
-    def take_dropped(self) -> int:
+    def take_truncation(self) -> int:
         """The index behind which the disk has to forget what it has, too; -1 where nothing was dropped since."""
-        dropped, self._dropped = self._dropped, -1
+        dropped, self._truncated_after = self._truncated_after, -1
         return dropped
 
-    def _cut(self, index: int) -> None:
+    def _truncate_from(self, index: int) -> None:
         if index <= self.last:
             assert index > self.commit, f"a leader wants to replace the committed entry {index}"
             del self._entries[index - self.offset - 1 :]
             self.stable = min(self.stable, index - 1)
 
-    def agreement(self, index: int, term: int) -> int:
+    def find_match_hint(self, index: int, term: int) -> int:
         """The highest index up to `index` at which a log whose entry there has `term` may still agree with this one."""
         index = min(index, self.last)
         while index > self.offset and self.term(index) > term:
@@ -112,15 +112,15 @@ class EntryLog:
     def take_committed(self) -> list[Entry]:
         """Committed entries on this disk that were not handed out yet; they count as handed out now."""
         end = min(self.commit, self.stable)
-        if end <= self.handed:
+        if end <= self.delivered:
             return []
-        found = self.slice(self.handed + 1, end + 1)
-        self.handed = end
+        found = self.slice(self.delivered + 1, end + 1)
+        self.delivered = end
         return found
 
     def compact(self, snapshot: Snapshot, keep: int) -> None:
         """`snapshot` is durable: forget entries up to its index, except the newest `keep` for slow followers."""
-        self.snapshot = _bare(snapshot)
+        self.snapshot = _without_data(snapshot)
         cut = min(snapshot.index - keep, self.stable)
         if cut > self.offset:
             term = self.term(cut)
@@ -129,12 +129,12 @@ class EntryLog:
 
     def restore(self, snapshot: Snapshot) -> None:
         """Start anew behind a leader's snapshot."""
-        self.snapshot = _bare(snapshot)
+        self.snapshot = _without_data(snapshot)
         self.offset, self._offset_term = snapshot.index, snapshot.term
         self._entries = []
-        self.stable = self.commit = self.handed = snapshot.index
+        self.stable = self.commit = self.delivered = snapshot.index
 
 
-def _bare(snapshot: Snapshot) -> Snapshot:
+def _without_data(snapshot: Snapshot) -> Snapshot:
     """Without the data, which would stay in memory for nothing."""
     return Snapshot(snapshot.index, snapshot.term, snapshot.config)

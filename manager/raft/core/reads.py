@@ -9,14 +9,14 @@ from manager.raft.core.messages import ReadReply, ReadRequest
 from manager.raft.core.state import PendingRead, ReadState, Role, State
 
 
-def read(state: State, origin: str, ticket: int) -> bool:
+def request_read_index(state: State, origin: str, ticket: int) -> bool:
     """Ask for the index from which reads are current; False where no leader is known to ask."""
     if state.role is Role.LEADER:
         if state.log.term(state.log.commit) == state.term:
-            _start(state, origin, ticket)
+            _start_read(state, origin, ticket)
         else:
             # Until its first commit a new leader does not know what is committed.
-            state.early_reads.append((origin, ticket))
+            state.deferred_reads.append((origin, ticket))
         return True
     if state.leader and origin == state.id:
         state.send(ReadRequest(state.id, state.leader, state.term, ticket))
@@ -24,29 +24,29 @@ def read(state: State, origin: str, ticket: int) -> bool:
     return False
 
 
-def start_early(state: State) -> None:
-    early, state.early_reads = state.early_reads, []
+def start_deferred_reads(state: State) -> None:
+    early, state.deferred_reads = state.deferred_reads, []
     for origin, ticket in early:
-        _start(state, origin, ticket)
+        _start_read(state, origin, ticket)
 
 
-def _start(state: State, origin: str, ticket: int) -> None:
+def _start_read(state: State, origin: str, ticket: int) -> None:
     state.read_number += 1
     state.pending_reads.append(PendingRead(state.read_number, state.log.commit, origin, ticket, {state.id}))
-    election.heartbeat(state)
-    _release(state)
+    election.broadcast_heartbeat(state)
+    _complete_confirmed_reads(state)
 
 
-def confirm(state: State, member: str, number: int) -> None:
+def record_read_ack(state: State, member: str, number: int) -> None:
     """`member` answered a heartbeat that asked about all reads up to `number`."""
     for pending in state.pending_reads:
         if pending.number <= number:
             pending.confirmed.add(member)
-    _release(state)
+    _complete_confirmed_reads(state)
 
 
-def _release(state: State) -> None:
-    while state.pending_reads and state.quorum_of(state.pending_reads[0].confirmed):
+def _complete_confirmed_reads(state: State) -> None:
+    while state.pending_reads and state.is_quorum(state.pending_reads[0].confirmed):
         done = state.pending_reads.pop(0)
         if done.origin == state.id:
             state.read_states.append(ReadState(done.ticket, done.index))
@@ -56,7 +56,7 @@ def _release(state: State) -> None:
 
 def on_read_request(state: State, message: ReadRequest) -> None:
     if state.role is Role.LEADER:
-        read(state, message.sender, message.ticket)
+        request_read_index(state, message.sender, message.ticket)
 
 
 def on_read_reply(state: State, message: ReadReply) -> None:

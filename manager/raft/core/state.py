@@ -13,7 +13,7 @@ import msgspec
 from manager.raft.core.entries import EntryLog
 from manager.raft.core.messages import Message
 from manager.raft.core.progress import Progress
-from manager.raft.core.types import Config, Durable, Entry, EntryKind, HardState, Snapshot, decode_config
+from manager.raft.core.types import Config, Entry, EntryKind, HardState, PersistedState, Snapshot, decode_config
 
 
 class Role(Enum):
@@ -71,7 +71,7 @@ class PendingRead(msgspec.Struct):
 
 
 class State:
-    def __init__(self, id: str, durable: Durable, rng: Random, settings: Settings) -> None:
+    def __init__(self, id: str, durable: PersistedState, rng: Random, settings: Settings) -> None:
         self.id = id
         self.settings = settings
         self.rng = rng
@@ -83,20 +83,20 @@ class State:
         self.config = durable.snapshot.config
         self.elapsed = 0  # ticks since the leader was heard of; as leader, since the quorum was last checked
         self.since_heartbeat = 0
-        self.patience = 0  # ticks without a leader before an election
+        self.election_timeout = 0  # ticks without a leader before an election
         self.votes: dict[str, bool] = {}
         self.progress: dict[str, Progress] = {}
         self.transferee = ""
         self.forced = False  # this candidacy was asked for by the leader
         self.first_index = 0  # of the entry that opened this member's own leadership
         self.read_number = 0
-        self.early_reads: list[tuple[str, int]] = []  # (origin, ticket) before this leader's first commit
+        self.deferred_reads: list[tuple[str, int]] = []  # (origin, ticket) before this leader's first commit
         self.pending_reads: list[PendingRead] = []
         self.read_states: list[ReadState] = []
         self.outbox: list[Message] = []
         self.incoming_snapshot: Snapshot | None = None
         self.commit_to(min(durable.hard_state.commit, self.log.last))
-        self.reset_patience()
+        self.reset_election_timer()
 
     # -- outbox
 
@@ -109,15 +109,15 @@ class State:
 
     # -- counting
 
-    def quorum_of(self, members: Iterable[str]) -> bool:
+    def is_quorum(self, members: Iterable[str]) -> bool:
         """True where `members` hold a majority of the voters."""
         return len(self.config.voters.intersection(members)) >= self.config.quorum
 
     # -- roles
 
-    def reset_patience(self) -> None:
+    def reset_election_timer(self) -> None:
         self.elapsed = 0
-        self.patience = self.settings.election + self.rng.randrange(self.settings.election)
+        self.election_timeout = self.settings.election + self.rng.randrange(self.settings.election)
 
     def _reset(self, term: int) -> None:
         if term != self.term:
@@ -127,9 +127,9 @@ class State:
         self.forced = False
         self.votes = {}
         self.progress = {}
-        self.early_reads, self.pending_reads = [], []
+        self.deferred_reads, self.pending_reads = [], []
         self.since_heartbeat = 0
-        self.reset_patience()
+        self.reset_election_timer()
 
     def become_follower(self, term: int, leader: str) -> None:
         self._reset(term)
@@ -153,14 +153,14 @@ class State:
         self.read_number = 0
         self.progress = {peer: self.new_progress() for peer in self.peers}
         self.first_index = self.log.last + 1
-        self.extend([(EntryKind.EMPTY, b"")])
+        self.append_entries([(EntryKind.EMPTY, b"")])
 
     def new_progress(self) -> Progress:
         return Progress(self.log.last + 1, self.settings.window)
 
     # -- log
 
-    def extend(self, items: Iterable[tuple[EntryKind, bytes]]) -> None:
+    def append_entries(self, items: Iterable[tuple[EntryKind, bytes]]) -> None:
         """As leader: append entries of this term."""
         start = self.log.last + 1
         self.log.append([Entry(start + n, self.term, data, kind) for n, (kind, data) in enumerate(items)])
@@ -172,10 +172,10 @@ class State:
             return False
         for entry in self.log.slice(before + 1, index + 1):
             if entry.kind is EntryKind.CONFIG:
-                self.adopt(decode_config(entry.data))
+                self.apply_config(decode_config(entry.data))
         return True
 
-    def adopt(self, config: Config) -> None:
+    def apply_config(self, config: Config) -> None:
         """Go by `config` from now on."""
         self.config = config
         if self.role is not Role.LEADER:

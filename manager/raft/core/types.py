@@ -38,7 +38,7 @@ class Config(msgspec.Struct, frozen=True):
     def quorum(self) -> int:
         return len(self.voters) // 2 + 1
 
-    def one_step_from(self, other: Config) -> bool:
+    def is_one_step_from(self, other: Config) -> bool:
         """True where at most one voter joins or leaves: then any two majorities of the two meet."""
         return len(self.voters ^ other.voters) <= 1 and bool(self.voters) and not self.voters & self.learners
 
@@ -64,7 +64,7 @@ class HardState(msgspec.Struct, frozen=True, array_like=True):
     commit: int = 0
 
 
-class Durable(msgspec.Struct):
+class PersistedState(msgspec.Struct):
     """What a member starts from: all that its disk holds. Entries follow the snapshot without a gap."""
 
     hard_state: HardState = HardState()

@@ -14,16 +14,25 @@ import structlog
 
 from common.backoff import Backoff
 from common.identity.client import ManagerClient
-from common.within import within
+from common.within import wait_event
 from manager.raft.core import Message, Propose, encode_message
 from manager.raft.core.messages import Append
-from manager.raft.peers.wire import FRAME, LARGEST, PROTOCOL, STREAM, Hello, decode_welcome, encode, pack
+from manager.raft.peers.wire import (
+    MAX_FRAME_BYTES,
+    PROTOCOL_VERSION,
+    STREAM_PATH,
+    TARGET_FRAME_BYTES,
+    Hello,
+    decode_welcome,
+    encode,
+    pack_frame,
+)
 
-LIMIT = 4096  # messages that wait; the oldest are dropped, as the network might have
-CONNECT = 1.5  # seconds for a connection with its greeting
-LINGER = 2  # turns of the loop that the news of a commit waits for the entry that its proposer proposes next
-BACKOFF = 0.05, 0.8  # seconds between tries: the first pause, and the longest
-LOST = (aiohttp.ClientError, OSError, TimeoutError, ssl.SSLError, msgspec.MsgspecError)
+MAX_QUEUED_MESSAGES = 4096  # messages that wait; the oldest are dropped, as the network might have
+CONNECT_TIMEOUT = 1.5  # seconds for a connection with its greeting
+LINGER_ITERATIONS = 2  # turns of the loop that the news of a commit waits for the entry that its proposer proposes next
+RECONNECT_BACKOFF = 0.05, 0.8  # seconds between tries: the first pause, and the longest
+CONNECTION_ERRORS = (aiohttp.ClientError, OSError, TimeoutError, ssl.SSLError, msgspec.MsgspecError)
 
 log = structlog.get_logger()
 
@@ -33,68 +42,70 @@ class PeerConnection:
 
     def __init__(self, client: ManagerClient, greet: Callable[[], tuple[str, Hello]]) -> None:
         self._client = client
-        self._greet = greet
+        self._get_handshake = greet
         self._queue: deque[Message] = deque()
-        self._some = asyncio.Event()
+        self._has_messages = asyncio.Event()
         self._retry = asyncio.Event()
-        self._greeted: Hello | None = None
+        self._sent_hello: Hello | None = None
         self.dropped = 0
 
     def send(self, message: Message) -> None:
-        if len(self._queue) >= LIMIT:
+        if len(self._queue) >= MAX_QUEUED_MESSAGES:
             self._queue.popleft()
             self.dropped += 1
-        if self._queue and _covers(message, self._queue[-1]):
+        if self._queue and _supersedes(message, self._queue[-1]):
             self._queue.pop()
         self._queue.append(message)
-        self._some.set()
+        self._has_messages.set()
 
-    def retry(self) -> None:
+    def retry_now(self) -> None:
         """The other side is there: do not wait to try again."""
         self._retry.set()
 
     async def run(self) -> None:
         """For ever: connect, send what is queued, and again where the connection is lost."""
-        backoff = Backoff(*BACKOFF)
+        backoff = Backoff(*RECONNECT_BACKOFF)
         while True:
-            await self._some.wait()
+            await self._has_messages.wait()
             try:
                 async with self._connect() as socket:
                     backoff.reset()
-                    await self._converse(socket)
-            except LOST as error:
-                self._forget()
-                log.debug("no line to a manager", to=self._greet()[1].to, reason=str(error) or type(error).__name__)
+                    await self._send_until_closed(socket)
+            except CONNECTION_ERRORS as error:
+                self._drop_stale_messages()
+                log.debug(
+                    "no line to a manager", to=self._get_handshake()[1].to, reason=str(error) or type(error).__name__
+                )
             self._retry.clear()
-            if not await within(backoff.pause, self._retry):
-                backoff.grow()
+            if not await wait_event(backoff.delay, self._retry):
+                backoff.next_delay()
 
-    def _forget(self) -> None:
+    def _drop_stale_messages(self) -> None:
         """What waited is out of date, except proposals, for which somebody waits."""
         kept = [message for message in self._queue if isinstance(message, Propose)]
         self.dropped += len(self._queue) - len(kept)
         self._queue = deque(kept)
         if not kept:
-            self._some.clear()
+            self._has_messages.clear()
 
     @asynccontextmanager
     async def _connect(self) -> AsyncIterator[aiohttp.ClientWebSocketResponse]:
-        async with asyncio.timeout(CONNECT):
-            address, hello = self._greet()
-            socket = await self._client.connect(address, STREAM, max_msg_size=LARGEST)
+        async with asyncio.timeout(CONNECT_TIMEOUT):
+            address, hello = self._get_handshake()
+            socket = await self._client.connect_websocket(address, STREAM_PATH, max_msg_size=MAX_FRAME_BYTES)
         async with socket:
-            async with asyncio.timeout(CONNECT):
+            async with asyncio.timeout(CONNECT_TIMEOUT):
                 await socket.send_bytes(encode(hello))
                 welcome = await socket.receive()
             if welcome.type is not aiohttp.WSMsgType.BINARY:
                 raise ConnectionRefusedError(f"{hello.to} at {address} refuses: {welcome.extra or socket.close_code}")
-            if decode_welcome(welcome.data).protocol > PROTOCOL:
+            if decode_welcome(welcome.data).protocol > PROTOCOL_VERSION:
                 raise ConnectionRefusedError(f"{hello.to} at {address} wants a protocol that is too new")
-            self._greeted = hello
+            self._sent_hello = hello
             log.info("line to a manager", to=hello.to, address=address)
             yield socket
 
-    async def _converse(self, socket: aiohttp.ClientWebSocketResponse) -> None:
+    async def _send_until_closed(self, socket: aiohttp.ClientWebSocketResponse) -> None:
         """Until the connection ends; then raises one of LOST."""
         writer = asyncio.ensure_future(self._write(socket))
         reader = asyncio.ensure_future(socket.receive())  # nothing comes but the end
@@ -110,35 +121,35 @@ class PeerConnection:
 
     async def _write(self, socket: aiohttp.ClientWebSocketResponse) -> None:
         while True:
-            await self._some.wait()
+            await self._has_messages.wait()
             await self._linger()
-            if self._greeted != self._greet()[1]:
+            if self._sent_hello != self._get_handshake()[1]:
                 return  # it, or this member, lives another life meanwhile
-            await socket.send_bytes(self._frame())
+            await socket.send_bytes(self._take_frame())
 
     async def _linger(self) -> None:
-        for _ in range(LINGER):
-            if not all(_is_news(message) for message in self._queue):
+        for _ in range(LINGER_ITERATIONS):
+            if not all(_is_commit_only(message) for message in self._queue):
                 return
             await asyncio.sleep(0)
 
-    def _frame(self) -> bytes:
+    def _take_frame(self) -> bytes:
         messages: list[bytes] = []
         size = 0
-        while self._queue and size < FRAME:
+        while self._queue and size < TARGET_FRAME_BYTES:
             messages.append(encode_message(self._queue.popleft()))
             size += len(messages[-1])
         if not self._queue:
-            self._some.clear()
-        return pack(messages)
+            self._has_messages.clear()
+        return pack_frame(messages)
 
 
-def _is_news(message: Message) -> bool:
+def _is_commit_only(message: Message) -> bool:
     """Whether it tells of nothing but a commit."""
     return isinstance(message, Append) and not message.entries
 
 
-def _covers(message: Message, former: Message) -> bool:
+def _supersedes(message: Message, former: Message) -> bool:
     """Whether `message` tells all that `former` does."""
     return (
         isinstance(message, Append)

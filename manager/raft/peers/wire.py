@@ -12,10 +12,10 @@ import msgspec
 
 from manager.raft.core import InstallSnapshot, Message, decode_message
 
-PROTOCOL, OLDEST = 1, 1  # what this version speaks, and the oldest that it still speaks
-STREAM, SNAPSHOT = "/shoal/v1/raft", "/shoal/v1/raft/snapshot"
-FRAME = 1 << 20  # bytes after which a frame takes no more messages
-LARGEST = 64 << 20  # bytes of the largest frame that is taken
+PROTOCOL_VERSION, MIN_PROTOCOL_VERSION = 1, 1  # what this version speaks, and the oldest that it still speaks
+STREAM_PATH, SNAPSHOT_PATH = "/shoal/v1/raft", "/shoal/v1/raft/snapshot"
+TARGET_FRAME_BYTES = 1 << 20  # bytes after which a frame takes no more messages
+MAX_FRAME_BYTES = 64 << 20  # bytes of the largest frame that is taken
 
 
 class Hello(msgspec.Struct, frozen=True):
@@ -26,8 +26,8 @@ class Hello(msgspec.Struct, frozen=True):
     address: str
     to: str
     to_incarnation: str = msgspec.field(name="to_birth")
-    protocol: int = PROTOCOL
-    oldest: int = OLDEST
+    protocol: int = PROTOCOL_VERSION
+    oldest: int = MIN_PROTOCOL_VERSION
 
 
 class Welcome(msgspec.Struct, frozen=True):
@@ -51,20 +51,20 @@ _decode_all = msgspec.msgpack.Decoder(list[Message]).decode
 _decode_each = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 
 
-def pack(messages: Sequence[bytes]) -> bytes:
+def pack_frame(messages: Sequence[bytes]) -> bytes:
     """A frame of up to 65,535 messages that are encoded already."""
     return b"\xdc" + len(messages).to_bytes(2, "big") + b"".join(messages)
 
 
-def unpack(frame: bytes) -> tuple[list[Message], int]:
+def unpack_frame(frame: bytes) -> tuple[list[Message], int]:
     """The messages of a frame, and how many more there were of an unknown kind. Raises msgspec.DecodeError where it is none."""
     try:
         return _decode_all(frame), 0
     except msgspec.ValidationError:
-        return _known(_decode_each(frame))
+        return _decode_known_messages(_decode_each(frame))
 
 
-def _known(raw: Sequence[msgspec.Raw]) -> tuple[list[Message], int]:
+def _decode_known_messages(raw: Sequence[msgspec.Raw]) -> tuple[list[Message], int]:
     known: list[Message] = []
     for item in raw:
         try:

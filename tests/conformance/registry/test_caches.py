@@ -5,7 +5,7 @@ from contextlib import AsyncExitStack
 
 import pytest
 
-from tests.harness.registry import Registry as Upstream
+from tests.harness.registry import FakeRegistry as Upstream
 from tests.harness.registry import digest_of
 from tests.harness.registry_client import RegistryClient, registry_client
 from tests.harness.registry_node import RegistryGroup, registry_group
@@ -38,7 +38,7 @@ async def on(group: RegistryGroup) -> AsyncIterator[dict[str, RegistryClient]]:
         }
 
 
-async def pull(client: RegistryClient, upstream: Upstream, reference: str = "1") -> None:
+async def pull_and_verify(client: RegistryClient, upstream: Upstream, reference: str = "1") -> None:
     """All of the image, compared with what the upstream has."""
     kind, data = upstream.manifests[reference]
     answer = await client.ask("GET", f"manifests/{reference}")
@@ -47,67 +47,69 @@ async def pull(client: RegistryClient, upstream: Upstream, reference: str = "1")
         assert (await client.ask("GET", f"blobs/{digest}")).body == upstream.blobs[digest]
 
 
-def asked(upstream: Upstream, method: str = "GET") -> list[str]:
+def upstream_request_paths(upstream: Upstream, method: str = "GET") -> list[str]:
     """What was fetched from the upstream."""
     return [path for how, path, _ in upstream.requests if how == method and path != "/v2/"]
 
 
-async def test_it_is_fetched_once_for_all_nodes(
+async def test_image_is_fetched_once_for_all_nodes(
     group: RegistryGroup, on: dict[str, RegistryClient], upstream: Upstream
 ) -> None:
     for client in on.values():
-        await pull(client, upstream)
-    fetched = asked(upstream)
+        await pull_and_verify(client, upstream)
+    fetched = upstream_request_paths(upstream)
     assert len(fetched) == len(set(fetched)) == 1 + len(LAYERS)
     for digest in upstream.layers("1"):
         await eventually(lambda digest=digest: len(group.holders(digest)) == 2)  # type: ignore[misc]
 
 
-async def test_it_is_there_when_the_upstream_is_not(
+async def test_cached_image_is_served_when_upstream_is_down(
     group: RegistryGroup, on: dict[str, RegistryClient], upstream: Upstream, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(caches, "FRESH", 0.0)
-    await pull(on["a"], upstream)
+    monkeypatch.setattr(caches, "TAG_TTL", 0.0)
+    await pull_and_verify(on["a"], upstream)
     for digest in upstream.layers("1"):
         await eventually(lambda digest=digest: len(group.holders(digest)) == 2)  # type: ignore[misc]
     for node in group.nodes.values():
-        elsewhere = caches.Upstream.parse("hub=http://127.0.0.1:1", [])
+        elsewhere = caches.CachedRegistry.parse("hub=http://127.0.0.1:1", [])
         monkeypatch.setitem(node.registry._caches._upstreams, "hub", elsewhere)
     await group.set_state("a", "down")
-    await pull(on["b"], upstream)
-    await pull(on["c"], upstream)
+    await pull_and_verify(on["b"], upstream)
+    await pull_and_verify(on["c"], upstream)
     answer = await on["c"].ask("GET", "manifests/2")
     assert answer.status == 503
     assert "does not answer, and 2 is not cached" in answer.json["errors"][0]["message"]
 
 
-async def test_a_tag_that_moved_is_followed_and_one_that_did_not_costs_no_pull(
+async def test_tag_is_refetched_only_if_it_changed_upstream(
     on: dict[str, RegistryClient], upstream: Upstream, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(caches, "FRESH", 0.0)
-    await pull(on["a"], upstream)
-    before = asked(upstream)
-    await pull(on["a"], upstream)
-    assert asked(upstream) == before
+    monkeypatch.setattr(caches, "TAG_TTL", 0.0)
+    await pull_and_verify(on["a"], upstream)
+    before = upstream_request_paths(upstream)
+    await pull_and_verify(on["a"], upstream)
+    assert upstream_request_paths(upstream) == before
     upstream.image("1", [b"another"])
-    await pull(on["b"], upstream)
+    await pull_and_verify(on["b"], upstream)
 
 
-async def test_indexes_and_what_they_lead_to(on: dict[str, RegistryClient], upstream: Upstream) -> None:
+async def test_index_and_child_manifests_are_served(on: dict[str, RegistryClient], upstream: Upstream) -> None:
     child = upstream.image("child", [b"layer"])
     kind = "application/vnd.oci.image.index.v1+json"
     upstream.manifest("all", kind, {"manifests": [child]})
     answer = await on["a"].ask("GET", "manifests/all")
     assert answer.headers["Content-Type"] == kind
-    await pull(on["b"], upstream, child["digest"])
+    await pull_and_verify(on["b"], upstream, child["digest"])
 
 
-async def test_what_the_upstream_has_not(on: dict[str, RegistryClient], upstream: Upstream) -> None:
+async def test_content_missing_upstream_returns_404(on: dict[str, RegistryClient], upstream: Upstream) -> None:
     assert (await on["a"].ask("GET", "manifests/none")).status == 404
     assert (await on["a"].ask("GET", f"blobs/{digest_of(b'none')}")).status == 404
 
 
-async def test_an_upstream_that_lies_is_not_believed(on: dict[str, RegistryClient], upstream: Upstream) -> None:
+async def test_corrupt_upstream_blob_is_rejected_and_not_cached(
+    on: dict[str, RegistryClient], upstream: Upstream
+) -> None:
     from aiohttp import web
 
     digest = upstream.layers("1")[0]
@@ -119,7 +121,7 @@ async def test_an_upstream_that_lies_is_not_believed(on: dict[str, RegistryClien
     assert (await on["a"].ask("GET", f"blobs/{digest}")).body == upstream.blobs[digest]
 
 
-async def test_nothing_is_pushed_to_another_registry(on: dict[str, RegistryClient], upstream: Upstream) -> None:
+async def test_push_to_cache_repository_is_denied(on: dict[str, RegistryClient], upstream: Upstream) -> None:
     for answer in (
         await on["a"].ask("POST", "blobs/uploads/"),
         await on["a"].put_manifest(upstream.manifests["1"][1], "2"),
@@ -127,7 +129,7 @@ async def test_nothing_is_pushed_to_another_registry(on: dict[str, RegistryClien
         assert (answer.status, answer.codes) == (403, ["DENIED"])
 
 
-async def test_containerds_way_of_asking_a_mirror(on: dict[str, RegistryClient], upstream: Upstream) -> None:
+async def test_containerd_ns_parameter_selects_upstream(on: dict[str, RegistryClient], upstream: Upstream) -> None:
     answer = await on["a"].of("team/app").ask("GET", "manifests/1?ns=hub")
     assert answer.body == upstream.manifests["1"][1]
     digest = upstream.layers("1")[0]

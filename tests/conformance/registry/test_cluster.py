@@ -31,19 +31,17 @@ async def on(group: RegistryGroup) -> AsyncIterator[dict[str, RegistryClient]]:
         }
 
 
-def has(group: RegistryGroup, node: str, digest: str = DIGEST) -> bool:
+def node_has_blob(group: RegistryGroup, node: str, digest: str = DIGEST) -> bool:
     return digest in group.nodes[node].parts.blobs
 
 
-async def test_a_push_is_answered_when_it_would_outlive_its_node(
-    group: RegistryGroup, on: dict[str, RegistryClient]
-) -> None:
+async def test_push_is_acknowledged_only_after_replication(group: RegistryGroup, on: dict[str, RegistryClient]) -> None:
     manifest = await on["a"].put_image("1", LAYER)
     for digest in (DIGEST, digest_of(manifest)):
         holders = group.holders(digest)
         assert "a" in holders
         assert len(holders) == 2
-        assert all(has(group, holder, digest) for holder in holders)
+        assert all(node_has_blob(group, holder, digest) for holder in holders)
     await group.set_state("a", "down")
     for name in ("b", "c"):
         assert (await on[name].ask("GET", "manifests/1")).body == manifest
@@ -51,18 +49,18 @@ async def test_a_push_is_answered_when_it_would_outlive_its_node(
         assert (await on[name].ask("GET", f"referrers/{DIGEST}")).status == 200
 
 
-async def test_a_lost_nodes_part_is_made_up_for(group: RegistryGroup, on: dict[str, RegistryClient]) -> None:
-    await group.nodes["a"].registry.directory.configure(registry.Configure(patience=0))
+async def test_blobs_are_rereplicated_after_node_loss(group: RegistryGroup, on: dict[str, RegistryClient]) -> None:
+    await group.nodes["a"].registry.metadata.configure(registry.ConfigureRequest(patience=0))
     await on["a"].put_image("1", LAYER)
     await group.set_state("a", "down")
-    await eventually(lambda: has(group, "b") and has(group, "c"))
+    await eventually(lambda: node_has_blob(group, "b") and node_has_blob(group, "c"))
     await eventually(lambda: group.holders(DIGEST) == ["b", "c"])
     await group.set_state("a", "ready")
     await asyncio.sleep(0)
     assert group.holders(DIGEST) == ["b", "c"]
 
 
-async def test_a_push_waits_for_no_node_that_is_away(group: RegistryGroup, on: dict[str, RegistryClient]) -> None:
+async def test_push_does_not_wait_for_down_nodes(group: RegistryGroup, on: dict[str, RegistryClient]) -> None:
     for name in ("b", "c"):
         await group.set_state(name, "down")
     async with asyncio.timeout(30):
@@ -72,25 +70,29 @@ async def test_a_push_waits_for_no_node_that_is_away(group: RegistryGroup, on: d
     await eventually(lambda: group.holders(DIGEST) == ["a", "b"])
 
 
-async def test_what_is_collected_leaves_the_nodes(group: RegistryGroup, on: dict[str, RegistryClient]) -> None:
+async def test_garbage_collection_deletes_blobs_from_all_nodes(
+    group: RegistryGroup, on: dict[str, RegistryClient]
+) -> None:
     keeper = group.nodes["a"].registry
     for node in group.nodes.values():
-        node.registry._keeper.fresh = 0.0
+        node.registry._replicator.grace_period = 0.0
     manifest = await on["a"].put_image("1", LAYER)
     assert (await on["b"].ask("DELETE", f"manifests/{digest_of(manifest)}")).status == 202
-    told = await keeper.directory.collect(registry.Collect(grace=0))
+    told = await keeper.metadata.collect_garbage(registry.CollectGarbage(grace=0))
     assert told.blobs == 2
-    await eventually(lambda: not any(has(group, name) for name in group.nodes))
+    await eventually(lambda: not any(node_has_blob(group, name) for name in group.nodes))
     assert (await on["c"].ask("GET", f"blobs/{DIGEST}")).status == 404
 
 
-async def test_more_copies_on_request(group: RegistryGroup, on: dict[str, RegistryClient]) -> None:
+async def test_raising_replica_count_replicates_existing_blobs(
+    group: RegistryGroup, on: dict[str, RegistryClient]
+) -> None:
     await on["a"].put_image("1", LAYER)
-    await group.nodes["b"].registry.directory.configure(registry.Configure(copies=3))
+    await group.nodes["b"].registry.metadata.configure(registry.ConfigureRequest(copies=3))
     await eventually(lambda: group.holders(DIGEST) == ["a", "b", "c"])
 
 
-async def test_without_managers_there_is_a_sentence(group: RegistryGroup, on: dict[str, RegistryClient]) -> None:
+async def test_pull_returns_503_without_managers(group: RegistryGroup, on: dict[str, RegistryClient]) -> None:
     await on["a"].put_image("1", LAYER)
     group.nodes["b"].managers.away = True
     answer = await on["b"].ask("GET", "manifests/1")
@@ -98,7 +100,7 @@ async def test_without_managers_there_is_a_sentence(group: RegistryGroup, on: di
     assert "no manager answers" in answer.json["errors"][0]["message"]
 
 
-async def test_what_nobody_can_give_is_unavailable_not_unknown(
+async def test_blob_with_unreachable_holders_returns_503_not_404(
     group: RegistryGroup, on: dict[str, RegistryClient]
 ) -> None:
     await on["a"].put_image("1", LAYER)

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from tests.harness.registry_client import CONFIG, IMAGE, INDEX, RegistryClient, descriptor, digest_of, document
+from tests.harness.registry_client import CONFIG, IMAGE, INDEX, RegistryClient, descriptor, digest_of, encode_manifest
 
 TAGS = ["a", "B", "b", "c1", "c10", "c2"]  # in the specification's order
 
@@ -17,7 +17,7 @@ async def tagged(app: RegistryClient) -> RegistryClient:
     return app
 
 
-def following(link: str) -> str:
+def next_page_path(link: str) -> str:
     match = re.fullmatch(r'<(/[^>]+)>; rel="next"', link)
     assert match, link
     return match[1]
@@ -30,7 +30,7 @@ async def test_all_tags_in_lexical_order(tagged: RegistryClient) -> None:
 
 
 @pytest.mark.parametrize("count", [1, 2, 4, 5])
-async def test_pages_lead_through_all_tags(tagged: RegistryClient, count: int) -> None:
+async def test_tag_pagination_returns_all_tags(tagged: RegistryClient, count: int) -> None:
     found, path = list[str](), f"tags/list?n={count}"
     while True:
         answer = await tagged.ask("GET", path)
@@ -39,11 +39,11 @@ async def test_pages_lead_through_all_tags(tagged: RegistryClient, count: int) -
         if "Link" not in answer.headers:
             break
         assert len(answer.json["tags"]) == count
-        path = following(answer.headers["Link"])
+        path = next_page_path(answer.headers["Link"])
     assert found == TAGS
 
 
-async def test_edges_of_pages(tagged: RegistryClient) -> None:
+async def test_tag_pagination_edge_cases(tagged: RegistryClient) -> None:
     for query, tags in (
         ("n=0", []),
         ("n=6", TAGS),
@@ -68,22 +68,22 @@ async def test_a_repository_without_tags_has_an_empty_list(app: RegistryClient) 
     assert (answer.status, answer.json["tags"]) == (200, [])
 
 
-async def test_repositories(app: RegistryClient) -> None:
+async def test_catalog_is_sorted_and_paginated(app: RegistryClient) -> None:
     assert (await app.ask("GET", "/v2/_catalog")).json == {"repositories": []}
     for name in ("b", "a/c", "a"):
         await app.of(name).put_blob(b"x")
     answer = await app.ask("GET", "/v2/_catalog?n=2")
     assert answer.json == {"repositories": ["a", "a/c"]}
-    assert (await app.ask("GET", following(answer.headers["Link"]))).json == {"repositories": ["b"]}
+    assert (await app.ask("GET", next_page_path(answer.headers["Link"]))).json == {"repositories": ["b"]}
 
 
-async def test_referrers_with_their_types_and_annotations(app: RegistryClient) -> None:
+async def test_referrers_include_artifact_types_and_annotations(app: RegistryClient) -> None:
     subject = await app.put_image("v1", b"layer")
     about = descriptor(IMAGE, subject)
     sbom = await app.put_image("", subject=about, artifactType="application/sbom", annotations={"org.example": "1"})
     plain = await app.put_image("", b"other", subject=about)
-    index = document(mediaType=INDEX, manifests=[], subject=about, annotations={"of": "an index"})
-    typed = document(mediaType=INDEX, manifests=[], subject=about, artifactType="application/sbom")
+    index = encode_manifest(mediaType=INDEX, manifests=[], subject=about, annotations={"of": "an index"})
+    typed = encode_manifest(mediaType=INDEX, manifests=[], subject=about, artifactType="application/sbom")
     for data in (index, typed):
         assert (await app.put_manifest(data, "", INDEX)).status == 201
     answer = await app.ask("GET", f"referrers/{digest_of(subject)}")
@@ -106,7 +106,7 @@ async def test_referrers_with_their_types_and_annotations(app: RegistryClient) -
     assert (none.json["manifests"], none.headers["OCI-Filters-Applied"]) == ([], "artifactType")
 
 
-async def test_referrers_before_their_subject_and_after_their_end(app: RegistryClient) -> None:
+async def test_referrer_is_listed_without_subject_until_deleted(app: RegistryClient) -> None:
     about = descriptor(IMAGE, b"some day")
     data = await app.put_image("", subject=about)
     path = f"referrers/{about['digest']}"
@@ -117,22 +117,22 @@ async def test_referrers_before_their_subject_and_after_their_end(app: RegistryC
     assert (answer.status, answer.json["manifests"]) == (200, [])
 
 
-async def test_referrers_are_never_404_but_their_subject_is_a_digest(app: RegistryClient) -> None:
+async def test_referrers_accept_unknown_repository_but_require_valid_digest(app: RegistryClient) -> None:
     answer = await app.of("nobody/knows").ask("GET", f"referrers/{digest_of(b'x')}")
     assert (answer.status, answer.json["manifests"]) == (200, [])
     answer = await app.ask("GET", "referrers/nonsense")
     assert (answer.status, answer.codes) == (400, ["DIGEST_INVALID"])
 
 
-async def test_many_referrers_come_in_pages(app: RegistryClient) -> None:
+async def test_referrers_are_paginated(app: RegistryClient) -> None:
     about = descriptor(IMAGE, b"subject")
     wanted = set()
     for number in range(205):
-        data = document(mediaType=INDEX, manifests=[], subject=about, annotations={"n": str(number)})
+        data = encode_manifest(mediaType=INDEX, manifests=[], subject=about, annotations={"n": str(number)})
         assert (await app.put_manifest(data, "", INDEX)).status == 201
         wanted.add(digest_of(data))
     first = await app.ask("GET", f"referrers/{about['digest']}")
-    second = await app.ask("GET", following(first.headers["Link"]))
+    second = await app.ask("GET", next_page_path(first.headers["Link"]))
     assert "Link" not in second.headers
     found = [entry["digest"] for answer in (first, second) for entry in answer.json["manifests"]]
     assert (len(found), set(found)) == (205, wanted)

@@ -8,13 +8,13 @@ LAYER = bytes(range(256)) * 16
 ABSENT = digest_of(b"absent")
 
 
-async def test_the_api_is_there(app: RegistryClient) -> None:
+async def test_version_check_returns_200(app: RegistryClient) -> None:
     answer = await app.ask("GET", "/v2/")
     assert answer.status == 200
     assert answer.headers["Docker-Distribution-API-Version"] == "registry/2.0"
 
 
-async def test_a_manifest_is_what_was_pushed_by_tag_and_by_digest(app: RegistryClient) -> None:
+async def test_manifest_is_served_by_tag_and_by_digest(app: RegistryClient) -> None:
     manifest = await app.put_image("v1", LAYER)
     digest = digest_of(manifest)
     for reference in ("v1", digest):
@@ -29,7 +29,7 @@ async def test_a_manifest_is_what_was_pushed_by_tag_and_by_digest(app: RegistryC
         assert head.headers["Content-Type"] == IMAGE
 
 
-async def test_a_client_that_has_the_manifest_is_told_so(app: RegistryClient) -> None:
+async def test_matching_manifest_etag_returns_304(app: RegistryClient) -> None:
     digest = digest_of(await app.put_image("v1", LAYER))
     tag = (await app.ask("GET", "manifests/v1")).headers["ETag"]
     assert tag == f'"{digest}"'
@@ -39,7 +39,7 @@ async def test_a_client_that_has_the_manifest_is_told_so(app: RegistryClient) ->
 
 
 @pytest.mark.parametrize("method", ["GET", "HEAD"])
-async def test_what_is_not_there_is_404(app: RegistryClient, method: str) -> None:
+async def test_missing_content_returns_404(app: RegistryClient, method: str) -> None:
     await app.put_image("v1", LAYER)
     for path, code in (
         ("manifests/none", "MANIFEST_UNKNOWN"),
@@ -63,7 +63,7 @@ async def test_a_blob_is_served_only_by_repositories_that_have_it(app: RegistryC
 
 
 @pytest.mark.parametrize("algorithm", ["sha256", "sha512"])
-async def test_a_blob_is_what_was_pushed(app: RegistryClient, algorithm: str) -> None:
+async def test_blob_is_served_as_pushed(app: RegistryClient, algorithm: str) -> None:
     digest = await app.put_blob(LAYER, algorithm)
     answer = await app.ask("GET", f"blobs/{digest}")
     assert (answer.status, answer.body) == (200, LAYER)
@@ -75,7 +75,7 @@ async def test_a_blob_is_what_was_pushed(app: RegistryClient, algorithm: str) ->
     assert (await app.ask("GET", f"blobs/{digest}", headers={"If-None-Match": f'"{digest}"'})).status == 304
 
 
-async def test_an_empty_blob_is_a_blob(app: RegistryClient) -> None:
+async def test_empty_blob_is_served(app: RegistryClient) -> None:
     digest = await app.put_blob(b"")
     answer = await app.ask("GET", f"blobs/{digest}")
     assert (answer.status, answer.body, answer.headers["Content-Length"]) == (200, b"", "0")
@@ -93,7 +93,7 @@ async def test_an_empty_blob_is_a_blob(app: RegistryClient) -> None:
         (f"bytes=0-{len(LAYER) - 1}", 0, len(LAYER)),
     ],
 )
-async def test_a_range_of_a_blob(app: RegistryClient, asked: str, begin: int, end: int) -> None:
+async def test_range_request_returns_partial_blob(app: RegistryClient, asked: str, begin: int, end: int) -> None:
     digest = await app.put_blob(LAYER)
     answer = await app.ask("GET", f"blobs/{digest}", headers={"Range": asked})
     assert (answer.status, answer.body) == (206, LAYER[begin:end])
@@ -102,13 +102,13 @@ async def test_a_range_of_a_blob(app: RegistryClient, asked: str, begin: int, en
 
 
 @pytest.mark.parametrize("asked", [f"bytes={len(LAYER)}-", "bytes=5-2", "bytes=x-y"])
-async def test_a_range_that_is_not_there(app: RegistryClient, asked: str) -> None:
+async def test_invalid_range_returns_416(app: RegistryClient, asked: str) -> None:
     digest = await app.put_blob(LAYER)
     answer = await app.ask("GET", f"blobs/{digest}", headers={"Range": asked})
     assert (answer.status, answer.headers["Content-Range"]) == (416, f"bytes */{len(LAYER)}")
 
 
-async def test_a_range_of_something_else_is_all_of_this(app: RegistryClient) -> None:
+async def test_if_range_mismatch_or_multiple_ranges_return_full_blob(app: RegistryClient) -> None:
     digest = await app.put_blob(LAYER)
     asked = {"Range": "bytes=0-9", "If-Range": f'"{digest}"'}
     assert (await app.ask("GET", f"blobs/{digest}", headers=asked)).body == LAYER[:10]
@@ -118,19 +118,19 @@ async def test_a_range_of_something_else_is_all_of_this(app: RegistryClient) -> 
 
 
 @pytest.mark.parametrize("text", ["sha256:abc", "sha256:" + "G" * 64, "md5:" + "0" * 32, "nonsense"])
-async def test_a_digest_that_is_none(app: RegistryClient, text: str) -> None:
+async def test_invalid_digest_returns_400(app: RegistryClient, text: str) -> None:
     await app.put_blob(LAYER)
     answer = await app.ask("GET", f"blobs/{text}")
     assert (answer.status, answer.codes) == (400, ["DIGEST_INVALID"])
 
 
 @pytest.mark.parametrize("name", ["Team/app", "team//app", "-app", "app-", "a" * 256, "team/app%20x", "..", "a/../b"])
-async def test_a_name_that_is_none(app: RegistryClient, name: str) -> None:
+async def test_invalid_repository_name_returns_400(app: RegistryClient, name: str) -> None:
     answer = await app.ask("GET", f"/v2/{name.replace('..', '%2E%2E')}/tags/list")
     assert (answer.status, answer.codes) == (400, ["NAME_INVALID"])
 
 
-async def test_paths_and_methods_that_mean_nothing(app: RegistryClient) -> None:
+async def test_unknown_paths_and_methods_are_rejected(app: RegistryClient) -> None:
     for method, path, status in (
         ("GET", "nothing", 404),
         ("POST", "manifests/v1", 405),

@@ -7,69 +7,77 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from tests.harness.registry_client import Answer, RegistryClient, digest_of
+from tests.harness.registry_client import RegistryClient, RegistryResponse, digest_of
 from tests.harness.registry_node import RegistryGroup
 
 UUID = re.compile(r"[0-9a-f]{8}-([0-9a-f]{4}-){3}[0-9a-f]{12}")
-ONE, TWO = b"the first chunk, ", b"and the second one"
-WHOLE = ONE + TWO
-DIGEST = digest_of(WHOLE)
+FIRST_CHUNK, SECOND_CHUNK = b"the first chunk, ", b"and the second one"
+FULL_BLOB = FIRST_CHUNK + SECOND_CHUNK
+DIGEST = digest_of(FULL_BLOB)
 
 
-async def served(app: RegistryClient, data: bytes, answer: Answer, algorithm: str = "sha256") -> None:
+async def assert_blob_created(
+    app: RegistryClient, data: bytes, answer: RegistryResponse, algorithm: str = "sha256"
+) -> None:
     """The upload's last answer leads to what was pushed."""
     assert answer.status == 201, answer
     assert answer.headers["Docker-Content-Digest"] == digest_of(data, algorithm)
     assert (await app.ask("GET", answer.headers["Location"])).body == data
 
 
-def uploads(group: RegistryGroup) -> list[str]:
+def pending_uploads(group: RegistryGroup) -> list[str]:
     folder = group.nodes["a"].settings.root / "registry" / "uploads"
     return [path.name for path in folder.iterdir()] if folder.exists() else []
 
 
 @pytest.mark.parametrize("algorithm", ["sha256", "sha512"])
-async def test_post_then_put(app: RegistryClient, group: RegistryGroup, algorithm: str) -> None:
+async def test_monolithic_upload_with_post_then_put(app: RegistryClient, group: RegistryGroup, algorithm: str) -> None:
     place = await app.begin()
     assert UUID.search(place)
-    headers = {"Content-Type": "application/octet-stream", "Content-Length": str(len(WHOLE))}
-    await served(app, WHOLE, await app.finish(place, digest_of(WHOLE, algorithm), WHOLE, headers), algorithm)
-    assert uploads(group) == []
+    headers = {"Content-Type": "application/octet-stream", "Content-Length": str(len(FULL_BLOB))}
+    await assert_blob_created(
+        app, FULL_BLOB, await app.finish(place, digest_of(FULL_BLOB, algorithm), FULL_BLOB, headers), algorithm
+    )
+    assert pending_uploads(group) == []
 
 
 @pytest.mark.parametrize("algorithm", ["sha256", "sha512"])
-async def test_a_single_post(app: RegistryClient, group: RegistryGroup, algorithm: str) -> None:
-    answer = await app.ask("POST", f"blobs/uploads/?digest={digest_of(WHOLE, algorithm)}", WHOLE)
-    await served(app, WHOLE, answer, algorithm)
-    assert uploads(group) == []
+async def test_monolithic_upload_with_single_post(app: RegistryClient, group: RegistryGroup, algorithm: str) -> None:
+    answer = await app.ask("POST", f"blobs/uploads/?digest={digest_of(FULL_BLOB, algorithm)}", FULL_BLOB)
+    await assert_blob_created(app, FULL_BLOB, answer, algorithm)
+    assert pending_uploads(group) == []
 
 
 @pytest.mark.parametrize("algorithm", ["sha256", "sha512"])
 @pytest.mark.parametrize("closing", ["alone", "with a chunk", "with a chunk and its range"])
-async def test_chunks(app: RegistryClient, algorithm: str, closing: str) -> None:
+async def test_chunked_upload(app: RegistryClient, algorithm: str, closing: str) -> None:
     place = await app.begin()
-    answer = await app.ask("PATCH", place, ONE, {"Content-Range": f"0-{len(ONE) - 1}"})
-    assert (answer.status, answer.headers["Range"]) == (202, f"0-{len(ONE) - 1}")
-    place, data, headers = answer.headers["Location"], TWO, {}
+    answer = await app.ask("PATCH", place, FIRST_CHUNK, {"Content-Range": f"0-{len(FIRST_CHUNK) - 1}"})
+    assert (answer.status, answer.headers["Range"]) == (202, f"0-{len(FIRST_CHUNK) - 1}")
+    place, data, headers = answer.headers["Location"], SECOND_CHUNK, {}
     if closing == "alone":
-        answer = await app.ask("PATCH", place, TWO, {"Content-Range": f"{len(ONE)}-{len(WHOLE) - 1}"})
-        assert (answer.status, answer.headers["Range"]) == (202, f"0-{len(WHOLE) - 1}")
+        answer = await app.ask(
+            "PATCH", place, SECOND_CHUNK, {"Content-Range": f"{len(FIRST_CHUNK)}-{len(FULL_BLOB) - 1}"}
+        )
+        assert (answer.status, answer.headers["Range"]) == (202, f"0-{len(FULL_BLOB) - 1}")
         place, data = answer.headers["Location"], b""
     elif closing == "with a chunk and its range":
-        headers["Content-Range"] = f"{len(ONE)}-{len(WHOLE) - 1}"
-    await served(app, WHOLE, await app.finish(place, digest_of(WHOLE, algorithm), data, headers), algorithm)
+        headers["Content-Range"] = f"{len(FIRST_CHUNK)}-{len(FULL_BLOB) - 1}"
+    await assert_blob_created(
+        app, FULL_BLOB, await app.finish(place, digest_of(FULL_BLOB, algorithm), data, headers), algorithm
+    )
 
 
-async def test_a_stream_without_lengths(app: RegistryClient) -> None:
+async def test_streamed_upload_without_content_length(app: RegistryClient) -> None:
     """As Docker's client sends it."""
 
     async def stream() -> AsyncIterator[bytes]:
-        yield ONE
-        yield TWO
+        yield FIRST_CHUNK
+        yield SECOND_CHUNK
 
     answer = await app.ask("PATCH", await app.begin(), stream())
-    assert (answer.status, answer.headers["Range"]) == (202, f"0-{len(WHOLE) - 1}")
-    await served(app, WHOLE, await app.finish(answer.headers["Location"], DIGEST))
+    assert (answer.status, answer.headers["Range"]) == (202, f"0-{len(FULL_BLOB) - 1}")
+    await assert_blob_created(app, FULL_BLOB, await app.finish(answer.headers["Location"], DIGEST))
 
 
 @pytest.mark.parametrize(
@@ -83,42 +91,44 @@ async def test_a_stream_without_lengths(app: RegistryClient) -> None:
         ("0-x", 400, "BLOB_UPLOAD_INVALID"),
     ],
 )
-async def test_first_chunks_that_are_refused(app: RegistryClient, text: str, status: int, code: str) -> None:
+async def test_first_chunk_with_invalid_range_is_rejected(
+    app: RegistryClient, text: str, status: int, code: str
+) -> None:
     place = await app.begin()
-    answer = await app.ask("PATCH", place, ONE, {"Content-Range": text})
+    answer = await app.ask("PATCH", place, FIRST_CHUNK, {"Content-Range": text})
     assert (answer.status, answer.codes) == (status, [code])
     assert (await app.ask("GET", place)).headers["Range"] == "0-0"
-    await served(app, WHOLE, await app.finish(place, DIGEST, WHOLE))
+    await assert_blob_created(app, FULL_BLOB, await app.finish(place, DIGEST, FULL_BLOB))
 
 
 @pytest.mark.parametrize("method", ["PATCH", "PUT"])
-async def test_a_chunk_out_of_order_is_416_and_the_upload_goes_on(app: RegistryClient, method: str) -> None:
+async def test_out_of_order_chunk_returns_416_and_upload_continues(app: RegistryClient, method: str) -> None:
     place = await app.begin()
-    await app.ask("PATCH", place, ONE, {"Content-Range": f"0-{len(ONE) - 1}"})
-    for first in (0, len(ONE) + 1):
-        headers = {"Content-Range": f"{first}-{first + len(TWO) - 1}"}
-        refused = await app.ask(method, f"{place}?digest={DIGEST}", TWO, headers)
-        assert (refused.status, refused.headers["Range"]) == (416, f"0-{len(ONE) - 1}")
+    await app.ask("PATCH", place, FIRST_CHUNK, {"Content-Range": f"0-{len(FIRST_CHUNK) - 1}"})
+    for first in (0, len(FIRST_CHUNK) + 1):
+        headers = {"Content-Range": f"{first}-{first + len(SECOND_CHUNK) - 1}"}
+        refused = await app.ask(method, f"{place}?digest={DIGEST}", SECOND_CHUNK, headers)
+        assert (refused.status, refused.headers["Range"]) == (416, f"0-{len(FIRST_CHUNK) - 1}")
     answer = await app.ask("GET", refused.headers["Location"])
-    assert (answer.status, answer.headers["Range"]) == (204, f"0-{len(ONE) - 1}")
-    await served(app, WHOLE, await app.finish(answer.headers["Location"], DIGEST, TWO))
+    assert (answer.status, answer.headers["Range"]) == (204, f"0-{len(FIRST_CHUNK) - 1}")
+    await assert_blob_created(app, FULL_BLOB, await app.finish(answer.headers["Location"], DIGEST, SECOND_CHUNK))
 
 
-async def test_more_than_was_announced_does_not_count(app: RegistryClient) -> None:
+async def test_chunk_longer_than_its_range_is_discarded(app: RegistryClient) -> None:
     async def stream() -> AsyncIterator[bytes]:
-        yield WHOLE
+        yield FULL_BLOB
 
     place = await app.begin()
-    answer = await app.ask("PATCH", place, stream(), {"Content-Range": f"0-{len(ONE) - 1}"})
+    answer = await app.ask("PATCH", place, stream(), {"Content-Range": f"0-{len(FIRST_CHUNK) - 1}"})
     assert (answer.status, answer.codes) == (400, ["SIZE_INVALID"])
-    await served(app, WHOLE, await app.finish(place, DIGEST, WHOLE))
+    await assert_blob_created(app, FULL_BLOB, await app.finish(place, DIGEST, FULL_BLOB))
 
 
-async def test_an_upload_whose_client_went_away_is_resumed(app: RegistryClient) -> None:
+async def test_upload_resumes_after_client_disconnect(app: RegistryClient) -> None:
     sent = asyncio.Event()
 
     async def stream() -> AsyncIterator[bytes]:
-        yield ONE
+        yield FIRST_CHUNK
         sent.set()
         await asyncio.Event().wait()
 
@@ -128,91 +138,93 @@ async def test_an_upload_whose_client_went_away_is_resumed(app: RegistryClient) 
     request.cancel()
     await asyncio.wait([request])
     answer = await app.ask("GET", place)
-    assert (answer.status, answer.headers["Range"]) == (204, f"0-{len(ONE) - 1}")
-    await served(app, WHOLE, await app.finish(answer.headers["Location"], DIGEST, TWO))
+    assert (answer.status, answer.headers["Range"]) == (204, f"0-{len(FIRST_CHUNK) - 1}")
+    await assert_blob_created(app, FULL_BLOB, await app.finish(answer.headers["Location"], DIGEST, SECOND_CHUNK))
 
 
-async def test_an_upload_survives_the_daemon(app: RegistryClient, group: RegistryGroup) -> None:
+async def test_upload_resumes_after_daemon_restart(app: RegistryClient, group: RegistryGroup) -> None:
     place = await app.begin()
-    await app.ask("PATCH", place, ONE)
-    group.nodes["a"].registry._uploads._open.clear()  # what a new daemon knows of it
-    assert (await app.ask("GET", place)).headers["Range"] == f"0-{len(ONE) - 1}"
-    await served(app, WHOLE, await app.finish(place, DIGEST, TWO))
+    await app.ask("PATCH", place, FIRST_CHUNK)
+    group.nodes["a"].registry._uploads._active.clear()  # what a new daemon knows of it
+    assert (await app.ask("GET", place)).headers["Range"] == f"0-{len(FIRST_CHUNK) - 1}"
+    await assert_blob_created(app, FULL_BLOB, await app.finish(place, DIGEST, SECOND_CHUNK))
 
 
 @pytest.mark.parametrize("way", ["put", "chunk", "post"])
-async def test_another_digest_is_refused_and_leaves_nothing(
+async def test_digest_mismatch_is_rejected_and_leaves_no_files(
     app: RegistryClient, group: RegistryGroup, way: str
 ) -> None:
     wrong = digest_of(b"other")
     if way == "post":
-        answer = await app.ask("POST", f"blobs/uploads/?digest={wrong}", WHOLE)
+        answer = await app.ask("POST", f"blobs/uploads/?digest={wrong}", FULL_BLOB)
     else:
         place = await app.begin()
         if way == "chunk":
-            await app.ask("PATCH", place, ONE)
-        answer = await app.finish(place, wrong, TWO)
+            await app.ask("PATCH", place, FIRST_CHUNK)
+        answer = await app.finish(place, wrong, SECOND_CHUNK)
     assert (answer.status, answer.codes) == (400, ["DIGEST_INVALID"])
-    assert uploads(group) == []
+    assert pending_uploads(group) == []
     assert (await app.ask("GET", f"blobs/{wrong}")).status == 404
     assert [*group.nodes["a"].parts.layout.all_blobs()] == []
 
 
 @pytest.mark.parametrize("text", ["", "sha256:1", "md5:" + "0" * 32])
-async def test_an_upload_needs_a_digest_to_end(app: RegistryClient, text: str) -> None:
-    answer = await app.finish(await app.begin(), text, WHOLE)
+async def test_completing_upload_requires_valid_digest(app: RegistryClient, text: str) -> None:
+    answer = await app.finish(await app.begin(), text, FULL_BLOB)
     assert (answer.status, answer.codes) == (400, ["DIGEST_INVALID"])
 
 
-async def test_a_cancelled_upload_is_over(app: RegistryClient, group: RegistryGroup) -> None:
+async def test_canceled_upload_is_removed(app: RegistryClient, group: RegistryGroup) -> None:
     place = await app.begin()
-    await app.ask("PATCH", place, ONE)
+    await app.ask("PATCH", place, FIRST_CHUNK)
     assert (await app.ask("DELETE", place)).status == 204
     for method in ("GET", "PATCH", "DELETE"):
         answer = await app.ask(method, place)
         assert (answer.status, answer.codes) == (404, ["BLOB_UPLOAD_UNKNOWN"])
-    assert (await app.finish(place, DIGEST, WHOLE)).codes == ["BLOB_UPLOAD_UNKNOWN"]
-    assert uploads(group) == []
+    assert (await app.finish(place, DIGEST, FULL_BLOB)).codes == ["BLOB_UPLOAD_UNKNOWN"]
+    assert pending_uploads(group) == []
 
 
 @pytest.mark.parametrize("id", ["00000000-0000-0000-0000-000000000000", "..%2F..", "nonsense"])
-async def test_an_upload_that_never_was(app: RegistryClient, id: str) -> None:
-    answer = await app.ask("PATCH", f"blobs/uploads/{id}", ONE)
+async def test_unknown_upload_id_returns_404(app: RegistryClient, id: str) -> None:
+    answer = await app.ask("PATCH", f"blobs/uploads/{id}", FIRST_CHUNK)
     assert (answer.status, answer.codes) == (404, ["BLOB_UPLOAD_UNKNOWN"])
 
 
-async def test_an_upload_is_its_repositorys(app: RegistryClient) -> None:
+async def test_upload_is_scoped_to_its_repository(app: RegistryClient) -> None:
     place = (await app.begin()).replace("team/app", "team/other")
-    assert (await app.ask("PATCH", place, ONE)).codes == ["BLOB_UPLOAD_UNKNOWN"]
+    assert (await app.ask("PATCH", place, FIRST_CHUNK)).codes == ["BLOB_UPLOAD_UNKNOWN"]
 
 
 @pytest.mark.parametrize("source", ["&from=team/app", ""])
-async def test_a_mount(app: RegistryClient, source: str) -> None:
-    digest, other = await app.put_blob(WHOLE), app.of("team/other")
+async def test_cross_repository_blob_mount(app: RegistryClient, source: str) -> None:
+    digest, other = await app.put_blob(FULL_BLOB), app.of("team/other")
     answer = await other.ask("POST", f"blobs/uploads/?mount={digest}{source}")
-    await served(other, WHOLE, answer)
+    await assert_blob_created(other, FULL_BLOB, answer)
 
 
 @pytest.mark.parametrize("source", ["&from=nobody/knows", "&from=team/empty"])
-async def test_a_mount_that_cannot_be_becomes_an_upload(app: RegistryClient, source: str) -> None:
-    digest = await app.put_blob(WHOLE)
+async def test_failed_mount_falls_back_to_upload(app: RegistryClient, source: str) -> None:
+    digest = await app.put_blob(FULL_BLOB)
     await app.of("team/empty").put_blob(b"else")
     answer = await app.of("team/other").ask("POST", f"blobs/uploads/?mount={digest}{source}")
     assert answer.status == 202
-    await served(app.of("team/other"), WHOLE, await app.finish(answer.headers["Location"], digest, WHOLE))
+    await assert_blob_created(
+        app.of("team/other"), FULL_BLOB, await app.finish(answer.headers["Location"], digest, FULL_BLOB)
+    )
 
 
-async def test_the_same_blob_twice(app: RegistryClient) -> None:
-    await asyncio.gather(*(app.put_blob(WHOLE) for _ in range(5)))
-    assert (await app.ask("GET", f"blobs/{DIGEST}")).body == WHOLE
+async def test_concurrent_uploads_of_same_blob_succeed(app: RegistryClient) -> None:
+    await asyncio.gather(*(app.put_blob(FULL_BLOB) for _ in range(5)))
+    assert (await app.ask("GET", f"blobs/{DIGEST}")).body == FULL_BLOB
 
 
-async def test_a_large_blob_in_many_pieces(app: RegistryClient) -> None:
-    data = bytes(1 << 20) + WHOLE
+async def test_large_blob_uploads_in_several_chunks(app: RegistryClient) -> None:
+    data = bytes(1 << 20) + FULL_BLOB
     place, at = await app.begin(), 0
     for at in range(0, len(data), 300_000):
         piece = data[at : at + 300_000]
         answer = await app.ask("PATCH", place, piece, {"Content-Range": f"{at}-{at + len(piece) - 1}"})
         assert answer.status == 202
         place = answer.headers["Location"]
-    await served(app, data, await app.finish(place, digest_of(data)))
+    await assert_blob_created(app, data, await app.finish(place, digest_of(data)))

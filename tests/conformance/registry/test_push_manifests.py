@@ -13,17 +13,17 @@ from tests.harness.registry_client import (
     RegistryClient,
     descriptor,
     digest_of,
-    document,
+    encode_manifest,
 )
 
-DOCKER = "application/vnd.docker.distribution.manifest.v2+json"
+DOCKER_MANIFEST = "application/vnd.docker.distribution.manifest.v2+json"
 DOCKER_LIST = "application/vnd.docker.distribution.manifest.list.v2+json"
 BLOB = b"a layer"
 
 
-def image(**fields: Any) -> bytes:
+def image_manifest(**fields: Any) -> bytes:
     wanted = {"mediaType": IMAGE, "config": descriptor(CONFIG, BLOB), "layers": [descriptor(LAYER, BLOB)], **fields}
-    return document(**{name: value for name, value in wanted.items() if value is not None})
+    return encode_manifest(**{name: value for name, value in wanted.items() if value is not None})
 
 
 @pytest.fixture
@@ -32,9 +32,9 @@ async def app(app: RegistryClient) -> RegistryClient:
     return app
 
 
-@pytest.mark.parametrize("kind", [IMAGE, DOCKER])
-async def test_the_bytes_are_kept(app: RegistryClient, kind: str) -> None:
-    data = b"  " + image(mediaType=kind, annotations={"b": "\u00fc", "a": "1"}) + b"\n\n"
+@pytest.mark.parametrize("kind", [IMAGE, DOCKER_MANIFEST])
+async def test_manifest_is_stored_byte_for_byte(app: RegistryClient, kind: str) -> None:
+    data = b"  " + image_manifest(mediaType=kind, annotations={"b": "\u00fc", "a": "1"}) + b"\n\n"
     answer = await app.put_manifest(data, "v1", kind)
     assert answer.status == 201
     assert answer.headers["Docker-Content-Digest"] == digest_of(data)
@@ -43,8 +43,8 @@ async def test_the_bytes_are_kept(app: RegistryClient, kind: str) -> None:
 
 
 @pytest.mark.parametrize("algorithm", ["sha256", "sha512"])
-async def test_by_digest(app: RegistryClient, algorithm: str) -> None:
-    data = image()
+async def test_push_by_digest_verifies_digest(app: RegistryClient, algorithm: str) -> None:
+    data = image_manifest()
     digest = digest_of(data, algorithm)
     answer = await app.put_manifest(data, digest)
     assert (answer.status, answer.headers["Docker-Content-Digest"]) == (201, digest)
@@ -55,34 +55,34 @@ async def test_by_digest(app: RegistryClient, algorithm: str) -> None:
 
 @pytest.mark.parametrize("algorithm", ["sha256", "sha512"])
 async def test_several_tags_with_one_push(app: RegistryClient, algorithm: str) -> None:
-    digest, tags = digest_of(image(), algorithm), [f"v{number}" for number in range(12)]
-    answer = await app.put_manifest(image(), f"{digest}?tag=" + "&tag=".join(tags))
+    digest, tags = digest_of(image_manifest(), algorithm), [f"v{number}" for number in range(12)]
+    answer = await app.put_manifest(image_manifest(), f"{digest}?tag=" + "&tag=".join(tags))
     assert (answer.status, answer.headers["OCI-Tag"].split(", ")) == (201, tags)
     for tag in tags:
         assert (await app.ask("HEAD", f"manifests/{tag}")).headers["Docker-Content-Digest"] == digest
-    assert (await app.put_manifest(image(), f"{digest}?tag=.x")).codes == ["MANIFEST_INVALID"]
+    assert (await app.put_manifest(image_manifest(), f"{digest}?tag=.x")).codes == ["MANIFEST_INVALID"]
 
 
-async def test_layers_may_be_none(app: RegistryClient) -> None:
-    assert (await app.put_manifest(image(layers=[]), "v1")).status == 201
+async def test_empty_layer_list_is_accepted(app: RegistryClient) -> None:
+    assert (await app.put_manifest(image_manifest(layers=[]), "v1")).status == 201
 
 
-async def test_a_content_type_with_parameters_or_without_meaning(app: RegistryClient) -> None:
-    data = image()
+async def test_media_type_is_resolved_from_header_or_manifest(app: RegistryClient) -> None:
+    data = image_manifest()
     for kind in (f"{IMAGE}; charset=utf-8", "application/json"):
         assert (await app.put_manifest(data, "v1", kind)).status == 201
         assert (await app.ask("GET", "manifests/v1")).headers["Content-Type"] == IMAGE
-    without = image(mediaType=None)
+    without = image_manifest(mediaType=None)
     assert (await app.put_manifest(without, "v1", IMAGE)).status == 201
     assert (await app.put_manifest(without, "v1", "application/json")).codes == ["MANIFEST_INVALID"]
 
 
 @pytest.mark.parametrize("kind", [INDEX, DOCKER_LIST])
-async def test_an_index_of_what_is_there(app: RegistryClient, kind: str) -> None:
-    one, two = image(), image(annotations={"a": "b"})
+async def test_index_requires_existing_child_manifests(app: RegistryClient, kind: str) -> None:
+    one, two = image_manifest(), image_manifest(annotations={"a": "b"})
     await app.put_manifest(one)
     children = [descriptor(IMAGE, one), descriptor(IMAGE, two)]
-    data = document(mediaType=kind, manifests=children)
+    data = encode_manifest(mediaType=kind, manifests=children)
     refused = await app.put_manifest(data, "all", kind)
     assert (refused.status, refused.codes) == (404, ["MANIFEST_BLOB_UNKNOWN"])
     assert refused.json["errors"][0]["detail"] == digest_of(two)
@@ -90,31 +90,31 @@ async def test_an_index_of_what_is_there(app: RegistryClient, kind: str) -> None
     await app.put_manifest(two)
     assert (await app.put_manifest(data, "all", kind)).status == 201
     assert (await app.ask("GET", "manifests/all")).headers["Content-Type"] == kind
-    nested = document(mediaType=INDEX, manifests=[descriptor(kind, data)])
+    nested = encode_manifest(mediaType=INDEX, manifests=[descriptor(kind, data)])
     assert (await app.put_manifest(nested, "nested", INDEX)).status == 201
-    assert (await app.put_manifest(document(mediaType=INDEX, manifests=[]), "empty", INDEX)).status == 201
+    assert (await app.put_manifest(encode_manifest(mediaType=INDEX, manifests=[]), "empty", INDEX)).status == 201
 
 
-async def test_blobs_that_are_missing_are_named(app: RegistryClient) -> None:
-    data = image(layers=[descriptor(LAYER, BLOB), descriptor(LAYER, b"no"), descriptor(LAYER, b"neither")])
+async def test_error_lists_missing_blobs(app: RegistryClient) -> None:
+    data = image_manifest(layers=[descriptor(LAYER, BLOB), descriptor(LAYER, b"no"), descriptor(LAYER, b"neither")])
     answer = await app.put_manifest(data, "v1")
     assert (answer.status, answer.codes) == (404, ["MANIFEST_BLOB_UNKNOWN"] * 2)
     assert {error["detail"] for error in answer.json["errors"]} == {digest_of(b"no"), digest_of(b"neither")}
     assert (await app.ask("GET", "manifests/v1")).status == 404
-    config = await app.put_manifest(image(config=descriptor(CONFIG, b"no config")), "v1")
+    config = await app.put_manifest(image_manifest(config=descriptor(CONFIG, b"no config")), "v1")
     assert config.codes == ["MANIFEST_BLOB_UNKNOWN"]
 
 
-async def test_blobs_of_another_repository_do_not_count(app: RegistryClient) -> None:
-    answer = await app.of("another/app").put_manifest(image(), "v1")
+async def test_manifest_cannot_reference_blobs_of_another_repository(app: RegistryClient) -> None:
+    answer = await app.of("another/app").put_manifest(image_manifest(), "v1")
     assert answer.codes == ["MANIFEST_BLOB_UNKNOWN"] * len(answer.codes)
     assert answer.status == 404
 
 
-async def test_layers_that_are_elsewhere_need_not_be_here(app: RegistryClient) -> None:
+async def test_foreign_layers_need_not_be_uploaded(app: RegistryClient) -> None:
     foreign = "application/vnd.docker.image.rootfs.foreign.diff.tar.gzip"
     layer = {**descriptor(foreign, b"elsewhere"), "urls": ["https://example.com/layer"]}
-    assert (await app.put_manifest(image(layers=[layer]), "v1")).status == 201
+    assert (await app.put_manifest(image_manifest(layers=[layer]), "v1")).status == 201
 
 
 @pytest.mark.parametrize(
@@ -124,52 +124,52 @@ async def test_layers_that_are_elsewhere_need_not_be_here(app: RegistryClient) -
         (b"{", IMAGE),
         (b"[]", IMAGE),
         (b'{"schemaVersion": 2}', IMAGE),
-        (image(schemaVersion=1), IMAGE),
-        (image(config=None), IMAGE),
-        (image(layers=None), IMAGE),
-        (image(manifests=[]), IMAGE),
-        (image(), INDEX),
-        (image(mediaType="text/html"), "text/html"),
-        (image(mediaType=DOCKER), IMAGE),
-        (image(config={"mediaType": CONFIG, "digest": "sha256:1", "size": 1}), IMAGE),
-        (image(layers=[{"mediaType": LAYER, "digest": digest_of(BLOB), "size": -1}]), IMAGE),
-        (image(layers=[{"mediaType": LAYER, "digest": digest_of(BLOB)}]), IMAGE),
-        (image(subject={"mediaType": IMAGE, "digest": "nonsense", "size": 1}), IMAGE),
-        (document(mediaType=INDEX, manifests=None), INDEX),
-        (image(layers=[descriptor(LAYER, str(n).encode()) for n in range(5000)]), IMAGE),
+        (image_manifest(schemaVersion=1), IMAGE),
+        (image_manifest(config=None), IMAGE),
+        (image_manifest(layers=None), IMAGE),
+        (image_manifest(manifests=[]), IMAGE),
+        (image_manifest(), INDEX),
+        (image_manifest(mediaType="text/html"), "text/html"),
+        (image_manifest(mediaType=DOCKER_MANIFEST), IMAGE),
+        (image_manifest(config={"mediaType": CONFIG, "digest": "sha256:1", "size": 1}), IMAGE),
+        (image_manifest(layers=[{"mediaType": LAYER, "digest": digest_of(BLOB), "size": -1}]), IMAGE),
+        (image_manifest(layers=[{"mediaType": LAYER, "digest": digest_of(BLOB)}]), IMAGE),
+        (image_manifest(subject={"mediaType": IMAGE, "digest": "nonsense", "size": 1}), IMAGE),
+        (encode_manifest(mediaType=INDEX, manifests=None), INDEX),
+        (image_manifest(layers=[descriptor(LAYER, str(n).encode()) for n in range(5000)]), IMAGE),
     ],
 )
-async def test_what_is_no_manifest(app: RegistryClient, data: bytes, kind: str) -> None:
+async def test_invalid_manifest_is_rejected(app: RegistryClient, data: bytes, kind: str) -> None:
     answer = await app.put_manifest(data, "v1", kind)
     assert answer.status == 400
     assert set(answer.codes) == {"MANIFEST_INVALID"}
     assert (await app.ask("GET", "manifests/v1")).status == 404
 
 
-async def test_four_megabytes_are_taken_and_no_more(app: RegistryClient) -> None:
-    room = (4 << 20) - len(image(annotations={"fill": ""}))
-    data = image(annotations={"fill": "x" * room})
+async def test_manifest_size_limit_is_4_mib(app: RegistryClient) -> None:
+    room = (4 << 20) - len(image_manifest(annotations={"fill": ""}))
+    data = image_manifest(annotations={"fill": "x" * room})
     assert len(data) == 4 << 20
     assert (await app.put_manifest(data, "large")).status == 201
     assert (await app.ask("GET", "manifests/large")).body == data
-    answer = await app.put_manifest(image(annotations={"fill": "x" * (room + 1)}), "larger")
+    answer = await app.put_manifest(image_manifest(annotations={"fill": "x" * (room + 1)}), "larger")
     assert (answer.status, answer.codes) == (413, ["SIZE_INVALID"])
 
 
 @pytest.mark.parametrize("tag", ["a" * 128, "1", "_x", "v1.2.3-rc_4", "UPPER"])
-async def test_tags(app: RegistryClient, tag: str) -> None:
-    assert (await app.put_manifest(image(), tag)).status == 201
+async def test_valid_tags_are_accepted(app: RegistryClient, tag: str) -> None:
+    assert (await app.put_manifest(image_manifest(), tag)).status == 201
     assert (await app.ask("GET", f"manifests/{tag}")).status == 200
 
 
 @pytest.mark.parametrize("tag", ["a" * 129, ".x", "-x", "a%20b", "a%2Fb"])
-async def test_tags_that_are_none(app: RegistryClient, tag: str) -> None:
-    assert (await app.put_manifest(image(), tag)).status in (400, 404, 405)
+async def test_invalid_tags_are_rejected(app: RegistryClient, tag: str) -> None:
+    assert (await app.put_manifest(image_manifest(), tag)).status in (400, 404, 405)
     assert json.loads((await app.ask("GET", "tags/list")).body)["tags"] == []
 
 
-async def test_a_tag_moves(app: RegistryClient) -> None:
-    one, two = image(), image(annotations={"a": "b"})
+async def test_pushing_existing_tag_repoints_it(app: RegistryClient) -> None:
+    one, two = image_manifest(), image_manifest(annotations={"a": "b"})
     for data in (one, two):
         assert (await app.put_manifest(data, "latest")).status == 201
     assert (await app.ask("GET", "manifests/latest")).body == two
@@ -177,9 +177,13 @@ async def test_a_tag_moves(app: RegistryClient) -> None:
 
 
 @pytest.mark.parametrize("kind", [IMAGE, INDEX])
-async def test_a_subject_need_not_be_there(app: RegistryClient, kind: str) -> None:
+async def test_manifest_with_missing_subject_is_accepted(app: RegistryClient, kind: str) -> None:
     subject = descriptor(IMAGE, b"not pushed yet")
-    data = image(subject=subject) if kind == IMAGE else document(mediaType=INDEX, manifests=[], subject=subject)
+    data = (
+        image_manifest(subject=subject)
+        if kind == IMAGE
+        else encode_manifest(mediaType=INDEX, manifests=[], subject=subject)
+    )
     answer = await app.put_manifest(data, "", kind)
     assert (answer.status, answer.headers["OCI-Subject"]) == (201, subject["digest"])
-    assert "OCI-Subject" not in (await app.put_manifest(image(), "v1")).headers
+    assert "OCI-Subject" not in (await app.put_manifest(image_manifest(), "v1")).headers

@@ -5,26 +5,26 @@ from pathlib import Path
 import pytest
 
 from common.reference import parse_reference
-from common.registry import Collect, PutManifest
+from common.registry import CollectGarbage, PutManifest
 from common.settings import Settings
 from tests.harness.image_store import image_store, load
 from tests.harness.images import archive, layer
 from tests.harness.registry_client import RegistryClient
 from tests.harness.registry_node import RegistryGroup
-from worker.distribution.credentials import NOBODY
+from worker.distribution.credentials import ANONYMOUS
 from worker.distribution.distribution import Distribution
 
 
-async def test_a_push_gets_over_a_collection(
+async def test_push_retries_after_concurrent_garbage_collection(
     group: RegistryGroup, app: RegistryClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    directory = group.nodes["a"].registry.directory
+    directory = group.nodes["a"].registry.metadata
     put, asked = directory.put_manifest, list[int]()
 
     async def collect_first(given: PutManifest) -> object:
         asked.append(1)
         if len(asked) == 1:
-            await directory.collect(Collect(grace=0))
+            await directory.collect_garbage(CollectGarbage(grace=0))
         return await put(given)
 
     monkeypatch.setattr(directory, "put_manifest", collect_first)
@@ -34,7 +34,7 @@ async def test_a_push_gets_over_a_collection(
         said = [
             message
             async for message in Distribution(Settings(root=Path("/nowhere")), store).push(
-                parse_reference(name), NOBODY
+                parse_reference(name), ANONYMOUS
             )
         ]
     assert said

@@ -18,7 +18,7 @@ import time
 from tests.databases.inside.engines import ENGINES
 
 ACCOUNTS = int(os.environ.get("ACCOUNTS", "2000"))  # a kilobyte each, but for Redis
-MONEY = 100  # of each account at the beginning
+INITIAL_BALANCE = 100  # of each account at the beginning
 CLIENTS = 2
 PACE = float(os.environ.get("PACE", "0.02"))  # seconds between a client's transfers
 
@@ -35,7 +35,7 @@ class Ledger:
 def serve(engine, ledger: Ledger, over: threading.Event) -> None:
     """Each client moves money and counts its transfers, in one transaction."""
 
-    def work(client: int) -> None:
+    def run_client(client: int) -> None:
         try:
             with engine.client() as transfer:
                 count = counts[client]
@@ -53,7 +53,7 @@ def serve(engine, ledger: Ledger, over: threading.Event) -> None:
     found = engine.found(CLIENTS)
     ledger.write(**found)
     counts = found["counts"]
-    clients = [threading.Thread(target=work, args=(client,)) for client in range(CLIENTS)]
+    clients = [threading.Thread(target=run_client, args=(client,)) for client in range(CLIENTS)]
     for client in clients:
         client.start()
     for client in clients:
@@ -67,11 +67,11 @@ def main() -> None:
         signal.signal(number, lambda *_: over.set())
     engine = ENGINES[kind](os.environ.get("DATA", "/data"))
     if name == "check":
-        with engine.running(ACCOUNTS, MONEY, CLIENTS):
+        with engine.running(ACCOUNTS, INITIAL_BALANCE, CLIENTS):
             print(json.dumps(engine.found(CLIENTS)))
         return
     ledger = Ledger(f"/ledger/{name}")
-    with engine.running(ACCOUNTS, MONEY, CLIENTS):
+    with engine.running(ACCOUNTS, INITIAL_BALANCE, CLIENTS):
         serve(engine, ledger, over)
     ledger.write(ended=True)
 

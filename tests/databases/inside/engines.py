@@ -226,7 +226,7 @@ class Redis:
 
                 def ask(*commands):
                     connection.sendall("".join(f"{command}\r\n" for command in commands).encode())
-                    return [value for _ in commands for value in _answer(answers)]
+                    return [value for _ in commands for value in _read_reply(answers)]
 
                 yield ask
 
@@ -246,14 +246,14 @@ class Redis:
             yield transfer
 
 
-def _answer(answers):
+def _read_reply(answers):
     """The values of one answer, as text. Raises OSError for an error."""
     line = answers.readline()
     if not line.endswith(b"\r\n") or line[:1] == b"-":
         raise OSError(line.decode() or "redis ended")
     kind, text = line[:1], line[1:-2].decode()
     if kind == b"*":
-        return [value for _ in range(int(text)) for value in _answer(answers)]
+        return [value for _ in range(int(text)) for value in _read_reply(answers)]
     if kind == b"$":
         return [answers.read(int(text) + 2)[:-2].decode()]
     return [text]

@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
-from worker.api.attachment import Attachment, Ending, Wishes
+from worker.api.attachment import Attachment, AttachOptions, AttachOutcome
 
 
-class Process:
+class FakeProcess:
     """Streams of a process: gives `pieces`, then ends; one that `stays` does so when its stdin is closed."""
 
     def __init__(self, *pieces: tuple[int, bytes], stays: bool = False) -> None:
@@ -36,7 +36,7 @@ class Process:
         self.closed = True
 
 
-class Client:
+class FakeClient:
     """Types `keys` and half-closes; takes everything, unless it is broken or slow."""
 
     def __init__(self, *keys: bytes, broken: bool = False, slow: bool = False) -> None:
@@ -55,47 +55,50 @@ class Client:
             raise ConnectionResetError
         self.got.append(data)
 
-    async def frame(self, stream: int, data: bytes) -> None:
+    async def send_frame(self, stream: int, data: bytes) -> None:
         await self.send(bytes((stream,)) + data)
 
 
-async def attach(client: Client, process: Process, folder: Path, **wishes: Any) -> Ending:
-    wanted = Wishes(**{"multiplexed": True, **wishes})
+async def attach(client: FakeClient, process: FakeProcess, folder: Path, **wishes: Any) -> AttachOutcome:
+    wanted = AttachOptions(**{"multiplexed": True, **wishes})
     async with asyncio.timeout(5):
         ending = await Attachment(client, process, wanted, folder).run()
     assert process.closed
     return ending
 
 
-async def test_all_output_is_sent_before_the_end(tmp_path: Path) -> None:
-    client = Client()
-    assert await attach(client, Process((1, b"out"), (2, b"err")), tmp_path) is Ending.ENDED
+async def test_all_output_is_sent_before_session_ends(tmp_path: Path) -> None:
+    client = FakeClient()
+    assert await attach(client, FakeProcess((1, b"out"), (2, b"err")), tmp_path) is AttachOutcome.ENDED
     assert client.got == [b"\x01out", b"\x02err"]
 
 
-async def test_only_the_wanted_streams_are_sent(tmp_path: Path) -> None:
-    client = Client()
-    await attach(client, Process((1, b"out"), (2, b"err")), tmp_path, outputs={2}, multiplexed=False)
+async def test_only_requested_streams_are_sent(tmp_path: Path) -> None:
+    client = FakeClient()
+    await attach(client, FakeProcess((1, b"out"), (2, b"err")), tmp_path, outputs={2}, multiplexed=False)
     assert client.got == [b"err"]
 
 
-async def test_the_end_of_input_is_passed_on(tmp_path: Path) -> None:
-    process = Process(stays=True)
-    ending = await attach(Client(b"a", b"b"), process, tmp_path, stdin=True, half_close=True)
-    assert (ending, process.stdin) == (Ending.ENDED, b"ab")
+async def test_client_eof_closes_process_stdin(tmp_path: Path) -> None:
+    process = FakeProcess(stays=True)
+    ending = await attach(FakeClient(b"a", b"b"), process, tmp_path, stdin=True, half_close=True)
+    assert (ending, process.stdin) == (AttachOutcome.ENDED, b"ab")
 
 
-async def test_detach_keys_end_it(tmp_path: Path) -> None:
-    process = Process(stays=True)
-    assert await attach(Client(b"ls\x10", b"\x11"), process, tmp_path, stdin=True, keys=b"\x10\x11") is Ending.DETACHED
+async def test_detach_keys_end_session_without_closing_stdin(tmp_path: Path) -> None:
+    process = FakeProcess(stays=True)
+    assert (
+        await attach(FakeClient(b"ls\x10", b"\x11"), process, tmp_path, stdin=True, keys=b"\x10\x11")
+        is AttachOutcome.DETACHED
+    )
     assert (process.stdin, process.stdin_closed.is_set()) == (b"ls", False)
 
 
-async def test_a_client_that_is_gone_ends_it(tmp_path: Path) -> None:
-    assert await attach(Client(broken=True), Process((1, b"x"), stays=True), tmp_path) is Ending.GONE
+async def test_client_disconnect_ends_session(tmp_path: Path) -> None:
+    assert await attach(FakeClient(broken=True), FakeProcess((1, b"x"), stays=True), tmp_path) is AttachOutcome.GONE
 
 
-async def test_a_client_that_takes_nothing_is_dropped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_client_that_does_not_read_is_dropped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("worker.runtime.spool.Spool.__init__.__kwdefaults__", {"memory": 10, "limit": 100})
     pieces = [(1, b"x" * 10) for _ in range(20)]
-    assert await attach(Client(slow=True), Process(*pieces, stays=True), tmp_path) is Ending.SLOW
+    assert await attach(FakeClient(slow=True), FakeProcess(*pieces, stays=True), tmp_path) is AttachOutcome.SLOW

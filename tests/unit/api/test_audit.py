@@ -13,7 +13,7 @@ from common import caller, http
 from common.caller import Caller
 from common.errors import Forbidden, InvalidArgument
 from common.http import Handler
-from worker.api.audit import TEXT, AuditLog, changes, queue_of
+from worker.api.audit import MAX_FIELD_LENGTH, AuditLog, create_audit_queue, should_audit
 
 
 @pytest.mark.parametrize(
@@ -43,11 +43,11 @@ from worker.api.audit import TEXT, AuditLog, changes, queue_of
         ("GET", "/images/get/json", False),
     ],
 )
-def test_what_changes_something(method: str, path: str, wanted: bool) -> None:
-    assert changes(method, path) is wanted
+def test_only_mutating_and_sensitive_requests_are_audited(method: str, path: str, wanted: bool) -> None:
+    assert should_audit(method, path) is wanted
 
 
-class Lines:
+class FakeLogQueue:
     def __init__(self) -> None:
         self.found: list[dict[str, Any]] = []
 
@@ -57,30 +57,32 @@ class Lines:
 
 
 @web.middleware
-async def _identified(request: web.Request, handler: Handler) -> web.StreamResponse:
-    caller.enter(Caller("anna", "viewer", address="10.0.0.7"))
+async def _identify_caller(request: web.Request, handler: Handler) -> web.StreamResponse:
+    caller.set_caller(Caller("anna", "viewer", address="10.0.0.7"))
     return await handler(request)
 
 
 async def _serve(request: web.Request) -> web.Response:
     if "forbidden" in request.path:
         raise Forbidden("you may not")
-    return http.empty()
+    return http.empty_response()
 
 
-async def asked(method: str, path: str) -> list[dict[str, Any]]:
-    lines: Any = Lines()
+async def audit_entries(method: str, path: str) -> list[dict[str, Any]]:
+    lines: Any = FakeLogQueue()
     member: Any = SimpleNamespace(node_id="n1")
-    app = http.application()
-    app.middlewares.append(_identified)
-    app.middlewares.insert(0, AuditLog(lines, member).note)
+    app = http.create_application()
+    app.middlewares.append(_identify_caller)
+    app.middlewares.insert(0, AuditLog(lines, member).record_request)
     app.router.add_route("*", "/{path:.*}", _serve)
     async with TestClient(TestServer(app)) as client, client.request(method, path, data="password"):
         return list(lines.found)
 
 
-async def test_a_line_says_who_what_and_how_it_ended() -> None:
-    (line,) = await asked("POST", "/v1.44/images/create?fromImage=https://anna:word@host/app&buildargs=secret&tag=1")
+async def test_entry_records_caller_request_and_status() -> None:
+    (line,) = await audit_entries(
+        "POST", "/v1.44/images/create?fromImage=https://anna:word@host/app&buildargs=secret&tag=1"
+    )
     assert line.pop("time").endswith("Z")
     assert line.pop("seconds") >= 0
     assert line == {
@@ -96,20 +98,20 @@ async def test_a_line_says_who_what_and_how_it_ended() -> None:
     }
 
 
-async def test_what_was_forbidden_is_told_even_of_reads() -> None:
-    assert [line["status"] for line in await asked("GET", "/forbidden")] == [403]
-    assert [line["status"] for line in await asked("POST", "/forbidden")] == [403]
-    assert await asked("GET", "/info") == []
+async def test_forbidden_requests_are_logged_including_reads() -> None:
+    assert [line["status"] for line in await audit_entries("GET", "/forbidden")] == [403]
+    assert [line["status"] for line in await audit_entries("POST", "/forbidden")] == [403]
+    assert await audit_entries("GET", "/info") == []
 
 
-async def test_strange_names_are_text() -> None:
-    (line,) = await asked("POST", "/a%0A%ff%22b?name=%ff%00" + "x" * 999)
+async def test_binary_and_overlong_values_are_logged_as_bounded_text() -> None:
+    (line,) = await audit_entries("POST", "/a%0A%ff%22b?name=%ff%00" + "x" * 999)
     assert line["path"].startswith("/a\n")
-    assert len(line["name"]) == TEXT
+    assert len(line["name"]) == MAX_FIELD_LENGTH
 
 
-def test_places_that_cannot_be(tmp_path: Path) -> None:
-    assert queue_of("") is None
+def test_invalid_log_destinations_are_rejected(tmp_path: Path) -> None:
+    assert create_audit_queue("") is None
     for wrong in ("audit.log", str(tmp_path), "syslog:http://host", "syslog:udp://"):
         with pytest.raises(InvalidArgument, match="invalid"):
-            queue_of(wrong)
+            create_audit_queue(wrong)

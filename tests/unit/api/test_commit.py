@@ -5,10 +5,10 @@ from types import SimpleNamespace
 from typing import Any
 
 from common.errors import Conflict
-from worker.api.archive import _paused
+from worker.api.archive import _frozen
 
 
-async def test_a_container_may_end_while_it_is_paused() -> None:
+async def test_commit_succeeds_if_container_exits_while_paused() -> None:
     steps: list[str] = []
 
     async def pause(id: str) -> None:
@@ -20,6 +20,6 @@ async def test_a_container_may_end_while_it_is_paused() -> None:
 
     engine: Any = SimpleNamespace(runtime=SimpleNamespace(pause=pause, resume=resume))
     container: Any = SimpleNamespace(id="a", running=True, paused=False, lock=asyncio.Lock())
-    async with _paused(engine, container, wanted=True):
+    async with _frozen(engine, container, wanted=True):
         steps.append("commit")
     assert steps == ["pause", "commit", "resume"]

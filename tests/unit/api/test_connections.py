@@ -10,29 +10,29 @@ import pytest
 from aiohttp import web
 
 from common import http, limits
-from worker.api.connections import BoundedRunner
-from worker.api.http import RAW, hijack
+from worker.api.connections import ConnectionLimitRunner
+from worker.api.http import RAW_STREAM_TYPE, hijack
 
 
 @pytest.fixture(autouse=True)
 def two_at_once() -> Iterator[None]:
-    limits.adopt({"connections": 2})
+    limits.configure_limits({"connections": 2})
     yield
-    limits.adopt({})
+    limits.configure_limits({})
 
 
 @asynccontextmanager
-async def served(path: Path, handler: http.Handler) -> AsyncIterator[web.Application]:
-    app = http.application()
+async def serve_api(path: Path, handler: http.Handler) -> AsyncIterator[web.Application]:
+    app = http.create_application()
     app.router.add_get("/_ping", handler)
-    runner = BoundedRunner(app)
+    runner = ConnectionLimitRunner(app)
     await runner.setup()
     await web.UnixSite(runner, str(path)).start()
     yield app
     await runner.cleanup()
 
 
-async def test_one_too_many_is_told_so(tmp_path: Path) -> None:
+async def test_connection_over_the_limit_gets_503(tmp_path: Path) -> None:
     async def ping(_: web.Request) -> web.Response:
         return web.Response(text="OK")
 
@@ -45,22 +45,22 @@ async def test_one_too_many_is_told_so(tmp_path: Path) -> None:
                 assert "2 connections are open" in (await answer.json())["message"]
             return answer.status
 
-    async with served(tmp_path / "api", ping) as app, client() as first, client() as third:
+    async with serve_api(tmp_path / "api", ping) as app, client() as first, client() as third:
         async with client() as second:
             assert [await status(one) for one in (first, second, third, first)] == [200, 200, 503, 200]
-            assert app[http.REFUSED] == {503: 1}
+            assert app[http.ERROR_COUNTS] == {503: 1}
 
         while await status(third) == 503:
             pass  # until the server has seen that the second is gone
 
 
-async def test_connections_that_were_taken_over_count_until_they_end(tmp_path: Path) -> None:
+async def test_hijacked_connections_free_their_slot_when_closed(tmp_path: Path) -> None:
     """As each `docker exec` makes one."""
 
-    async def taken(request: web.Request) -> web.StreamResponse:
-        return await hijack(request, RAW)
+    async def hijack_connection(request: web.Request) -> web.StreamResponse:
+        return await hijack(request, RAW_STREAM_TYPE)
 
-    async with served(tmp_path / "api", taken):
+    async with serve_api(tmp_path / "api", hijack_connection):
         for _ in range(5):
             reader, writer = await asyncio.open_unix_connection(str(tmp_path / "api"))
             writer.write(b"GET /_ping HTTP/1.1\r\nHost: d\r\nUpgrade: tcp\r\n\r\n")

@@ -5,30 +5,30 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from common.errors import InvalidArgument
-from worker.api.attachment import DEFAULT, DetachFilter, parse_keys
+from worker.api.attachment import DEFAULT_DETACH_KEYS, DetachFilter, parse_detach_keys
 
 
 @pytest.mark.parametrize(
     ("text", "keys"),
-    [(DEFAULT, b"\x10\x11"), ("a", b"a"), ("ctrl-@,b", b"\0b"), ("DEL,x", b"\x7fx"), ("ctrl-\\", b"\x1c")],
+    [(DEFAULT_DETACH_KEYS, b"\x10\x11"), ("a", b"a"), ("ctrl-@,b", b"\0b"), ("DEL,x", b"\x7fx"), ("ctrl-\\", b"\x1c")],
 )
-def test_keys(text: str, keys: bytes) -> None:
-    assert parse_keys(text) == keys
+def test_detach_keys_are_parsed(text: str, keys: bytes) -> None:
+    assert parse_detach_keys(text) == keys
 
 
 @pytest.mark.parametrize("text", ["", "ctrl-", "ctrl-1", "ab", "a,,b", "ä", "ctrl-A,a"])
 def test_invalid_keys_are_refused(text: str) -> None:
     with pytest.raises(InvalidArgument, match="Invalid detach keys"):
-        parse_keys(text)
+        parse_detach_keys(text)
 
 
-def test_the_sequence_detaches_wherever_it_is_cut() -> None:
+def test_sequence_split_across_reads_detaches() -> None:
     keys = DetachFilter(b"\x10\x11")
     assert keys.feed(b"ls\n\x10") == (b"ls\n", False)
     assert keys.feed(b"\x11rest") == (b"", True)
 
 
-def test_half_a_sequence_goes_to_the_process_after_all() -> None:
+def test_incomplete_sequence_is_forwarded_to_process() -> None:
     keys = DetachFilter(b"\x10\x11")
     assert keys.feed(b"\x10") == (b"", False)
     assert keys.feed(b"x") == (b"\x10x", False)
@@ -36,7 +36,7 @@ def test_half_a_sequence_goes_to_the_process_after_all() -> None:
 
 
 @given(st.lists(st.binary(max_size=8)))
-def test_nothing_is_lost_without_the_sequence(parts: list[bytes]) -> None:
+def test_input_without_detach_sequence_passes_unchanged(parts: list[bytes]) -> None:
     keys = DetachFilter(b"\x10\x11")
     data = b"".join(parts).replace(b"\x11", b"")
     assert keys.feed(data + b".")[0] == data + b"."

@@ -12,16 +12,16 @@ from aiohttp import web
 
 from tests.harness.wait import eventually
 from tests.unit.cli.test_tls import make_certificate
-from worker.api.http import RAW, hijack
+from worker.api.http import RAW_STREAM_TYPE, hijack
 
 Connect = Callable[[], Awaitable[tuple[asyncio.StreamReader, asyncio.StreamWriter]]]
-HEAD = b"POST / HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n"
+UPGRADE_REQUEST = b"POST / HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n"
 INPUT, OUTPUT = b"y" * (8 << 20), b"x" * (3 << 20)  # each is more than a connection holds
 
 
 async def serve(request: web.Request) -> web.StreamResponse:
     """Answers without having read what comes."""
-    client = await hijack(request, RAW)
+    client = await hijack(request, RAW_STREAM_TYPE)
     if "quiet" in request.query:
         await client.send(b"x")
         return client
@@ -34,14 +34,14 @@ async def serve(request: web.Request) -> web.StreamResponse:
 
 
 @pytest.mark.parametrize("kind", ["unix", "tcp", "tls"])
-async def test_the_end_comes_whether_a_client_still_sends_or_not(kind: str, tmp_path: Path) -> None:
+async def test_client_gets_all_output_and_eof_even_while_still_sending(kind: str, tmp_path: Path) -> None:
     app = web.Application()
     app.router.add_post("/", serve)
     runner = web.AppRunner(app)
     await runner.setup()
     try:
         connect = await _listen(runner, kind, tmp_path)
-        for head, output in ((HEAD + INPUT, OUTPUT), (HEAD.replace(b"/", b"/?quiet", 1), b"x")):
+        for head, output in ((UPGRADE_REQUEST + INPUT, OUTPUT), (UPGRADE_REQUEST.replace(b"/", b"/?quiet", 1), b"x")):
             reader, writer = await connect()
             writer.write(head)
             async with asyncio.timeout(30):

@@ -7,18 +7,18 @@ from collections.abc import AsyncIterator
 import pytest
 
 from common.errors import NotFound
-from worker.api.registries import failing_late
+from worker.api.registries import with_error_line
 
 
 @pytest.mark.parametrize(
     ("error", "words"),
     [(NotFound("no such layer"), "no such layer"), (OSError(errno.ENOSPC, "full", "/x"), "no space left on the disk")],
 )
-async def test_an_error_is_one_more_line(error: Exception, words: str) -> None:
+async def test_late_error_is_appended_to_stream_as_json(error: Exception, words: str) -> None:
     async def steps() -> AsyncIterator[bytes]:
         yield b"one\n"
         raise error
 
-    first, last = [text async for text in failing_late(b"", steps())]
+    first, last = [text async for text in with_error_line(b"", steps())]
     assert first == b"one\n"
     assert words in json.loads(last)["error"]

@@ -3,7 +3,7 @@
 import pytest
 from aiohttp.test_utils import make_mocked_request
 
-from worker.api.http import MULTIPLEXED, _upgrade_head
+from worker.api.http import MULTIPLEXED_STREAM_TYPE, _upgrade_response
 
 
 @pytest.mark.parametrize(
@@ -11,7 +11,12 @@ from worker.api.http import MULTIPLEXED, _upgrade_head
     [
         (
             {"Connection": "Upgrade", "Upgrade": "tcp"},
-            ["HTTP/1.1 101 UPGRADED", f"Content-Type: {MULTIPLEXED}", "Connection: Upgrade", "Upgrade: tcp"],
+            [
+                "HTTP/1.1 101 UPGRADED",
+                f"Content-Type: {MULTIPLEXED_STREAM_TYPE}",
+                "Connection: Upgrade",
+                "Upgrade: tcp",
+            ],
         ),
         (
             {"Connection": "Upgrade"},
@@ -20,7 +25,11 @@ from worker.api.http import MULTIPLEXED, _upgrade_head
         ({}, ["HTTP/1.1 200 OK", "Content-Type: application/vnd.docker.raw-stream"]),
     ],
 )
-def test_only_who_asks_for_another_protocol_gets_one(headers: dict[str, str], begin: list[str]) -> None:
-    lines = _upgrade_head(make_mocked_request("POST", "/exec/x/start", headers), MULTIPLEXED).decode().split("\r\n")
+def test_status_is_101_only_if_client_sends_upgrade_header(headers: dict[str, str], begin: list[str]) -> None:
+    lines = (
+        _upgrade_response(make_mocked_request("POST", "/exec/x/start", headers), MULTIPLEXED_STREAM_TYPE)
+        .decode()
+        .split("\r\n")
+    )
     assert lines[: len(begin)] == begin
     assert len(lines) == len(begin) + 3

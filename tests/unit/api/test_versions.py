@@ -12,9 +12,9 @@ from common.errors import InvalidArgument
 from common.model.container import HostConfig, NetworkingConfig, PortBinding
 from common.model.shared import Mount, TmpfsOptions, VolumeOptions
 from common.parse import parse_object
-from worker.api.server import application
-from worker.api.versions.asked import ASKED
-from worker.api.versions.creation import check_known, modern_host, with_runtime
+from worker.api.server import create_api_app
+from worker.api.versions.asked import API_VERSION_KEY
+from worker.api.versions.creation import apply_top_level_runtime, check_version_support, upgrade_host_config
 
 CONTAINER = {
     "Id": "0123456789abcdef",
@@ -38,23 +38,23 @@ IMAGE = {
 }
 
 
-async def ask(path: str, answer: Any, version: str, route: str = "", **query: str) -> Any:
+async def versioned_response(path: str, answer: Any, version: str, route: str = "", **query: str) -> Any:
     """What a client of that version gets where the endpoint answers this, or its query where `answer` is None."""
 
     async def endpoint(request: web.Request) -> web.Response:
-        return http.answer(dict(request.query) if answer is None else answer)
+        return http.json_response(dict(request.query) if answer is None else answer)
 
     method, _, place = route.partition(" ") if route else ("GET", "", path)
-    app = application([web.RouteDef(method, place, endpoint, {})])
+    app = create_api_app([web.RouteDef(method, place, endpoint, {})])
     async with TestClient(TestServer(app)) as client:
         prefix = f"/v{version}" if version else ""
         async with client.request(method, prefix + path, params=query) as response:
             return await response.json()
 
 
-async def test_an_inspected_container_through_the_versions() -> None:
+async def test_container_inspect_is_adapted_to_api_version() -> None:
     async def inspect(version: str) -> Any:
-        return await ask("/containers/x/json", CONTAINER, version, "GET /containers/{id}/json")
+        return await versioned_response("/containers/x/json", CONTAINER, version, "GET /containers/{id}/json")
 
     old, middle, new, unnamed = [await inspect(version) for version in ("1.24", "1.45", "1.51", "")]
     networks = old["NetworkSettings"]["Networks"]
@@ -73,15 +73,15 @@ async def test_an_inspected_container_through_the_versions() -> None:
     ("started", "aliases"),
     [("0001-01-01T00:00:00Z", ["db"]), ("2026-01-02T03:04:05Z", ["db", "0123456789ab", "web"])],
 )
-async def test_aliases_got_the_container_s_own_names_when_it_started(started: str, aliases: list[str]) -> None:
+async def test_old_api_adds_id_and_hostname_to_aliases_of_started_container(started: str, aliases: list[str]) -> None:
     container = CONTAINER | {"State": {"StartedAt": started}}
-    shown = await ask("/containers/x/json", container, "1.43", "GET /containers/{id}/json")
+    shown = await versioned_response("/containers/x/json", container, "1.43", "GET /containers/{id}/json")
     assert shown["NetworkSettings"]["Networks"]["own"]["Aliases"] == aliases
 
 
-async def test_a_list_of_images_through_the_versions() -> None:
+async def test_image_list_is_adapted_to_api_version() -> None:
     async def row(version: str) -> Any:
-        return (await ask("/images/json", [IMAGE], version))[0]
+        return (await versioned_response("/images/json", [IMAGE], version))[0]
 
     old = await row("1.24")
     assert (old["RepoTags"], old["RepoDigests"]) == (["<none>:<none>"], ["<none>@<none>"])
@@ -95,9 +95,9 @@ async def test_a_list_of_images_through_the_versions() -> None:
     ("version", "fields"),
     [("1.24", ["seccomp", "cgroupns"]), ("1.25", ["name=seccomp,profile=builtin", "name=cgroupns"])],
 )
-async def test_security_options_had_names_alone(version: str, fields: list[str]) -> None:
+async def test_security_options_are_bare_names_before_api_1_25(version: str, fields: list[str]) -> None:
     info = {"SecurityOptions": ["name=seccomp,profile=builtin", "name=cgroupns"]}
-    assert (await ask("/info", info, version))["SecurityOptions"] == fields
+    assert (await versioned_response("/info", info, version))["SecurityOptions"] == fields
 
 
 @pytest.mark.parametrize(
@@ -111,10 +111,10 @@ async def test_security_options_had_names_alone(version: str, fields: list[str])
         ("GET /images/json", "1.41", {"filter": "a*"}, {"filter": "a*"}),
     ],
 )
-async def test_older_queries_are_understood(
+async def test_query_parameters_of_old_versions_are_translated(
     route: str, version: str, query: dict[str, str], meant: dict[str, str]
 ) -> None:
-    assert await ask(route.split()[1].replace("{id}", "x"), None, version, route, **query) == meant
+    assert await versioned_response(route.split()[1].replace("{id}", "x"), None, version, route, **query) == meant
 
 
 @pytest.mark.parametrize(
@@ -125,8 +125,8 @@ async def test_older_queries_are_understood(
         ("1", "invalid API version '1'"),
     ],
 )
-async def test_other_versions_are_refused(version: str, sentence: str) -> None:
-    assert (await ask("/images/json", [], version))["message"].startswith(sentence)
+async def test_unsupported_api_versions_are_rejected(version: str, sentence: str) -> None:
+    assert (await versioned_response("/images/json", [], version))["message"].startswith(sentence)
 
 
 @pytest.mark.parametrize(
@@ -139,13 +139,11 @@ async def test_other_versions_are_refused(version: str, sentence: str) -> None:
         ("GET", "/nothing", 404, None),
     ],
 )
-async def test_what_comes_after_the_version_is_found_as_if_alone(
-    method: str, path: str, status: int, said: str | None
-) -> None:
+async def test_version_prefix_does_not_affect_routing(method: str, path: str, status: int, said: str | None) -> None:
     async def endpoint(request: web.Request) -> web.Response:
-        return http.answer(request.match_info["name"])
+        return http.json_response(request.match_info["name"])
 
-    app = application([web.RouteDef("GET", "/images/{name:.+}/json", endpoint, {})])
+    app = create_api_app([web.RouteDef("GET", "/images/{name:.+}/json", endpoint, {})])
     async with TestClient(TestServer(app)) as client:
         for prefix in ("/v1.44", "/v1.24"):
             async with client.request(method, URL(prefix + path, encoded=True)) as response:
@@ -153,31 +151,35 @@ async def test_what_comes_after_the_version_is_found_as_if_alone(
                 assert said is None or await response.json() == said
 
 
-def test_options_of_a_new_container_mean_what_they_meant() -> None:
+def test_host_config_keeps_semantics_of_old_api_versions() -> None:
     host = HostConfig(
         auto_remove=True,
         console_size=[3, 4],
         mounts=[Mount(type="volume", target="/a", tmpfs_options=TmpfsOptions(), volume_options=VolumeOptions())],
     )
-    first, second = (modern_host({ASKED: asked}, host) for asked in ((1, 24), (1, 41)))  # type: ignore[arg-type]
+    first, second = (upgrade_host_config({API_VERSION_KEY: asked}, host) for asked in ((1, 24), (1, 41)))  # type: ignore[arg-type]
     assert (first.auto_remove, first.ipc_mode, first.console_size) == (False, "shareable", [0, 0])
     assert (second.auto_remove, second.ipc_mode, second.console_size) == (True, "", [0, 0])
     assert first.mounts == second.mounts == [Mount(type="volume", target="/a", volume_options=VolumeOptions())]
-    assert modern_host({ASKED: (1, 44)}, host) == host  # type: ignore[arg-type]
+    assert upgrade_host_config({API_VERSION_KEY: (1, 44)}, host) == host  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize(("asked", "published"), [((1, 52), [PortBinding()]), ((1, 53), None)])
-def test_a_port_without_bindings_was_published(asked: tuple[int, int], published: list[PortBinding] | None) -> None:
+def test_port_without_bindings_is_published_before_api_1_53(
+    asked: tuple[int, int], published: list[PortBinding] | None
+) -> None:
     host = HostConfig(port_bindings={"80/tcp": None})
-    assert modern_host({ASKED: asked}, host).port_bindings == {"80/tcp": published}  # type: ignore[arg-type]
+    assert upgrade_host_config({API_VERSION_KEY: asked}, host).port_bindings == {"80/tcp": published}  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize(
     ("inside", "beside", "used", "warned"),
     [("", "runc", "runc", False), ("crun", "runc", "crun", False), ("", None, "", False), ("", "kata", "", True)],
 )
-def test_a_runtime_beside_the_options(inside: str, beside: str | None, used: str, warned: bool) -> None:
-    host, warnings = with_runtime(HostConfig(runtime=inside), beside, ["crun", "runc"])
+def test_runtime_outside_host_config_is_used_as_fallback(
+    inside: str, beside: str | None, used: str, warned: bool
+) -> None:
+    host, warnings = apply_top_level_runtime(HostConfig(runtime=inside), beside, ["crun", "runc"])
     assert (host.runtime, bool(warnings)) == (used, warned)
 
 
@@ -190,11 +192,11 @@ def test_a_runtime_beside_the_options(inside: str, beside: str | None, used: str
         ((1, 48), {"Type": "image"}, ()),
     ],
 )
-def test_what_a_version_does_not_know_is_refused(
+def test_options_newer_than_the_api_version_are_rejected(
     since: tuple[int, int], host: dict[str, Any], networks: tuple[str, ...]
 ) -> None:
     parsed = parse_object({"Mounts": [host] if host else []}, HostConfig)
     networking = NetworkingConfig(endpoints_config=dict.fromkeys(networks))
-    check_known({ASKED: since}, parsed, networking)  # type: ignore[arg-type]
+    check_version_support({API_VERSION_KEY: since}, parsed, networking)  # type: ignore[arg-type]
     with pytest.raises(InvalidArgument, match=r"needs API v1\.4"):
-        check_known({ASKED: (1, since[1] - 1)}, parsed, networking)  # type: ignore[arg-type]
+        check_version_support({API_VERSION_KEY: (1, since[1] - 1)}, parsed, networking)  # type: ignore[arg-type]

@@ -7,11 +7,11 @@ from typing import cast
 import pytest
 from aiohttp.test_utils import make_mocked_request
 
-from common.compose.names import NAMESPACE
+from common.compose.names import STACK_LABEL
 from common.errors import Forbidden, NotFound, ShoalError
 from common.settings import Settings
 from worker.api.volumes import routes
-from worker.membership.manager import Manager
+from worker.membership.manager import ManagerApi
 from worker.node.events import EventBus
 from worker.node.node import Engine
 from worker.volumes.local import LocalVolumes
@@ -26,11 +26,11 @@ async def test_prune_keeps_volumes_that_were_created_for_services(tmp_path: Path
     volumes = LocalVolumes(Settings(root=tmp_path, state=tmp_path), events)
     await volumes.start_up()
     await volumes.create("unused")
-    await volumes.create("shop_data", labels={NAMESPACE: "shop"})
+    await volumes.create("shop_data", labels={STACK_LABEL: "shop"})
     await volumes.create("primary")
-    volumes.note("primary", 1)
+    volumes.record_epoch("primary", 1)
     engine = cast(Engine, SimpleNamespace(volumes=volumes, events=events))
-    manager = cast(Manager, SimpleNamespace(ask_any=reject))
+    manager = cast(ManagerApi, SimpleNamespace(ask_any=reject))
 
     prune = next(route.handler for route in routes(engine, manager) if route.path == "/volumes/prune")
     await prune(make_mocked_request("POST", '/volumes/prune?filters={"all":["true"]}'))

@@ -9,24 +9,24 @@ from typing import Any, cast
 
 from common.errors import Conflict, Unavailable
 from common.model import BackupPlan, Target, VolumeHome, VolumeHomeSpec
-from tests.harness.clockwork import Clockwork, run
-from worker.backups.backups import Backups, Snapshot
-from worker.backups.plans import Plans
-from worker.backups.retention import IN_USE
-from worker.backups.targets import Targets
+from tests.harness.clockwork import VirtualTimeLoop, run
+from worker.backups.backups import BackupOperations, BackupSnapshot
+from worker.backups.plans import BackupScheduler
+from worker.backups.retention import MAX_LOCK_RETRIES
+from worker.backups.targets import TargetStore
 
 HOUR = 3600.0
 START = 1_800_000_000.0
 OFFSITE = {"offsite": Target(name="offsite", repository="s3:there", key="k")}
 
 
-class Repository:
+class FakeRepository:
     """`saved` has the volume and the hour of each backup."""
 
     tag = "cluster-1"
 
     def __init__(self, folder: Path, clock: Callable[[], float]) -> None:
-        self.targets = Targets(folder)
+        self.targets = TargetStore(folder)
         self.saved: list[tuple[str, float]] = []
         self.thinned: list[tuple[str, Mapping[str, int]]] = []
         self.tidied = 0
@@ -38,9 +38,9 @@ class Repository:
     async def begin(self, target: Target) -> None:
         assert target.key
 
-    async def snapshots(self, place: str, name: str) -> Sequence[Snapshot]:
+    async def snapshots(self, place: str, name: str) -> Sequence[BackupSnapshot]:
         return [
-            Snapshot(
+            BackupSnapshot(
                 id="", volume=name, node="old", time=datetime.fromtimestamp(START + hour * HOUR, UTC), tags=[self.tag]
             )
             for volume, hour in self.saved
@@ -67,138 +67,141 @@ class Repository:
         self.tidied += 1
 
 
-def home(name: str, node: str = "n1", *, hours: int = 6, **fields: Any) -> VolumeHome:
+def make_placement(name: str, node: str = "n1", *, hours: int = 6, **fields: Any) -> VolumeHome:
     plan = BackupPlan(to="offsite", every=hours * 3600 * 10**9, keep={"daily": 7})
     return VolumeHome(id=name, spec=VolumeHomeSpec(name=name, backup=plan), node_id=node, **fields)
 
 
-def following(
-    folder: Path, work: Callable[[Repository, Callable[[], Plans], Callable[[float], Awaitable[None]]], Awaitable[None]]
+def run_scenario(
+    folder: Path,
+    work: Callable[
+        [FakeRepository, Callable[[], BackupScheduler], Callable[[float], Awaitable[None]]], Awaitable[None]
+    ],
 ) -> None:
     """`work` gets a repository, what starts a daemon's plans (and ends those before), and what lets hours pass."""
 
-    async def begin(loop: Clockwork) -> None:
+    async def main(loop: VirtualTimeLoop) -> None:
         def clock() -> float:
             return START + loop.time()
 
-        repository = Repository(folder, clock)
+        repository = FakeRepository(folder, clock)
         running: list[asyncio.Task[None]] = []
 
-        def start() -> Plans:
+        def start() -> BackupScheduler:
             for task in running:
                 task.cancel()
             here = {"data": 1, "other": 1, "cache": 1, "old": 1}
-            plans = Plans(cast(Backups, repository), folder, lambda: "n1", lambda: here, clock)
+            plans = BackupScheduler(cast(BackupOperations, repository), folder, lambda: "n1", lambda: here, clock)
             running.append(asyncio.create_task(plans.run()))
             return plans
 
         await work(repository, start, lambda hours: asyncio.sleep(hours * HOUR))
         running[-1].cancel()
 
-    run(begin)
+    run(main)
 
 
-def test_each_volume_at_its_times_whatever_restarts(tmp_path: Path) -> None:
-    async def work(
-        repository: Repository, start: Callable[[], Plans], hours: Callable[[float], Awaitable[None]]
+def test_backups_stay_on_schedule_across_daemon_restarts(tmp_path: Path) -> None:
+    async def scenario(
+        repository: FakeRepository, start: Callable[[], BackupScheduler], hours: Callable[[float], Awaitable[None]]
     ) -> None:
         homes = {
             one.id: one
             for one in (
-                home("data"),
-                home("other", "n2"),
-                home("gone"),
-                home("cache", closed=True),
-                home("old", number=2),
+                make_placement("data"),
+                make_placement("other", "n2"),
+                make_placement("gone"),
+                make_placement("cache", closed=True),
+                make_placement("old", number=2),
             )
         }
-        start().want(homes, OFFSITE)
+        start().set_desired(homes, OFFSITE)
         await hours(1)
         assert repository.saved == [("data", 0.0)]
         for _ in range(40):
-            start().want(homes, OFFSITE)
+            start().set_desired(homes, OFFSITE)
             await hours(1)
         times = [at for _, at in repository.saved]
         assert 6 <= len(times) <= 8
         assert {round(later - before) for before, later in pairwise(times[1:])} == {6}
         assert repository.thinned[0] == ("data", {"daily": 7})
 
-    following(tmp_path, work)
+    run_scenario(tmp_path, scenario)
 
 
-def test_pauses_grow_while_it_fails_and_the_reason_is_known(tmp_path: Path) -> None:
-    async def work(
-        repository: Repository, start: Callable[[], Plans], hours: Callable[[float], Awaitable[None]]
+def test_failing_backup_backs_off_and_reports_the_error(tmp_path: Path) -> None:
+    async def scenario(
+        repository: FakeRepository, start: Callable[[], BackupScheduler], hours: Callable[[float], Awaitable[None]]
     ) -> None:
         repository.broken = True
         plans = start()
-        plans.want({"data": home("data")}, OFFSITE)
+        plans.set_desired({"data": make_placement("data")}, OFFSITE)
         await hours(5)
-        saved = plans.followed()["data"].saved
+        saved = plans.active_plans()["data"].saved
         assert (saved.failures in range(8, 12), saved.trouble, saved.began) == (True, "the line is cut", 0.0)
         repository.broken = False
         await hours(1.1)
-        saved = plans.followed()["data"].saved
+        saved = plans.active_plans()["data"].saved
         assert (saved.failures, saved.trouble, saved.size, len(repository.saved)) == (0, "", 7, 1)
 
-    following(tmp_path, work)
+    run_scenario(tmp_path, scenario)
 
 
-def test_a_volume_that_comes_from_another_node_waits_for_its_time(tmp_path: Path) -> None:
-    async def work(
-        repository: Repository, start: Callable[[], Plans], hours: Callable[[float], Awaitable[None]]
+def test_volume_moved_from_another_node_keeps_its_backup_schedule(tmp_path: Path) -> None:
+    async def scenario(
+        repository: FakeRepository, start: Callable[[], BackupScheduler], hours: Callable[[float], Awaitable[None]]
     ) -> None:
         repository.saved = [("data", -1.0)]
-        start().want({"data": home("data", hours=24)}, OFFSITE)
+        start().set_desired({"data": make_placement("data", hours=24)}, OFFSITE)
         await hours(10)
         assert len(repository.saved) == 1
         await hours(30)
         assert len(repository.saved) == 2
 
-    following(tmp_path, work)
+    run_scenario(tmp_path, scenario)
 
 
-def test_old_backups_go_once_nobody_else_uses_the_repository(tmp_path: Path) -> None:
-    async def work(
-        repository: Repository, start: Callable[[], Plans], hours: Callable[[float], Awaitable[None]]
+def test_retention_is_retried_until_repository_is_unlocked(tmp_path: Path) -> None:
+    async def scenario(
+        repository: FakeRepository, start: Callable[[], BackupScheduler], hours: Callable[[float], Awaitable[None]]
     ) -> None:
-        repository.busy = IN_USE
+        repository.busy = MAX_LOCK_RETRIES
         plans = start()
-        plans.want({"data": home("data")}, OFFSITE)
+        plans.set_desired({"data": make_placement("data")}, OFFSITE)
         await hours(1)
         assert (len(repository.saved), len(repository.thinned), repository.tidied) == (1, 1, 1)
         await hours(30)
         assert repository.tidied == 2
 
-    following(tmp_path, work)
+    run_scenario(tmp_path, scenario)
 
 
-def test_a_target_that_is_missing_or_whose_key_nobody_saw_is_said(tmp_path: Path) -> None:
-    async def work(
-        repository: Repository, start: Callable[[], Plans], hours: Callable[[float], Awaitable[None]]
+def test_missing_target_or_missing_key_is_reported(tmp_path: Path) -> None:
+    async def scenario(
+        repository: FakeRepository, start: Callable[[], BackupScheduler], hours: Callable[[float], Awaitable[None]]
     ) -> None:
         plans = start()
-        plans.want({"data": home("data")}, {})
+        plans.set_desired({"data": make_placement("data")}, {})
         await hours(0.1)
-        assert "no target is named 'offsite'" in plans.followed()["data"].saved.trouble
-        plans.want({"data": home("data")}, {"offsite": Target(name="offsite", repository="/mnt/b")})
+        assert "no target is named 'offsite'" in plans.active_plans()["data"].saved.trouble
+        plans.set_desired({"data": make_placement("data")}, {"offsite": Target(name="offsite", repository="/mnt/b")})
         await hours(1)
-        assert "shoal volume target add" in plans.followed()["data"].saved.trouble
+        assert "shoal volume target add" in plans.active_plans()["data"].saved.trouble
 
-    following(tmp_path, work)
+    run_scenario(tmp_path, scenario)
 
 
-def test_a_plan_may_change_while_its_volume_is_saved(tmp_path: Path) -> None:
-    async def work(
-        repository: Repository, start: Callable[[], Plans], hours: Callable[[float], Awaitable[None]]
+def test_plan_can_change_during_a_backup(tmp_path: Path) -> None:
+    async def scenario(
+        repository: FakeRepository, start: Callable[[], BackupScheduler], hours: Callable[[float], Awaitable[None]]
     ) -> None:
         plans = start()
-        repository.meanwhile = lambda: plans.want({}, {})
-        plans.want({"data": home("data")}, OFFSITE)
+        repository.meanwhile = lambda: plans.set_desired({}, {})
+        plans.set_desired({"data": make_placement("data")}, OFFSITE)
         await hours(1)
         repository.meanwhile = lambda: None
-        plans.want({"data": home("data")}, OFFSITE)
+        plans.set_desired({"data": make_placement("data")}, OFFSITE)
         await hours(12)
         assert len(repository.saved) > 1
 
-    following(tmp_path, work)
+    run_scenario(tmp_path, scenario)

@@ -7,26 +7,28 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from common.errors import Conflict
-from common.moments import date
-from worker.backups.backups import Snapshot, chosen
+from common.moments import parse_datetime
+from worker.backups.backups import BackupSnapshot, select_snapshot
 from worker.backups.series import format_series_tag
 
 START = datetime(2026, 5, 1, tzinfo=UTC)
 
 
-def snapshot(node: str, hour: int, cluster: str = "", created: int | None = None) -> Snapshot:
+def snapshot(node: str, hour: int, cluster: str = "", created: int | None = None) -> BackupSnapshot:
     """Return a snapshot. Manual backups have no `cluster`, and those of the previous release have no `created` hour."""
     tags = [f"cluster-{cluster}"] if cluster else []
     if created is not None:
         tags.append(format_series_tag(START + timedelta(hours=created)))
-    return Snapshot(
+    return BackupSnapshot(
         id=f"{node}{hour}", volume="data", node=node, time=START + timedelta(hours=hour, seconds=0.5), tags=tags
     )
 
 
-def select(snapshots: Sequence[Snapshot], node: str = "", at: str = "") -> str:
+def select(snapshots: Sequence[BackupSnapshot], node: str = "", at: str = "") -> str:
     """Select as node `b` of the cluster `new` does."""
-    return chosen(snapshots, "data", own=["b", "cluster-new"], node=node, latest=date(at) if at else None).id
+    return select_snapshot(
+        snapshots, "data", own=["b", "cluster-new"], node=node, latest=parse_datetime(at) if at else None
+    ).id
 
 
 @pytest.mark.parametrize(
@@ -39,7 +41,7 @@ def select(snapshots: Sequence[Snapshot], node: str = "", at: str = "") -> str:
         pytest.param(snapshot("b", 1, "new", 0), snapshot("b", 3, "new", 2), id="recreated in the same cluster"),
     ],
 )
-def test_ambiguous_restore_lists_flags_that_select_each_backup(good: Snapshot, empty: Snapshot) -> None:
+def test_ambiguous_restore_lists_flags_that_select_each_backup(good: BackupSnapshot, empty: BackupSnapshot) -> None:
     with pytest.raises(Conflict) as raised:
         select([good, empty])
     choices = re.findall(r"--node (\S+) --at (\S+)", raised.value.message)

@@ -2,30 +2,30 @@
 
 import json
 
-from bench.figure import Figure, line, medians, table
+from bench.figure import BenchResult, format_json_line, format_table, interleaved_medians
 
-PLAIN = Figure(name="idle_pss_mb", value=80.0, unit="MB")
-BESIDE = Figure(name="create_start_bridge", value=30.0, unit="ms", peer="docker", peer_value=120.0)
-
-
-def test_the_ratio_is_ours_by_the_peers() -> None:
-    assert BESIDE.ratio == 0.25
-    assert PLAIN.ratio is None
+WITHOUT_PEER = BenchResult(name="idle_pss_mb", value=80.0, unit="MB")
+WITH_PEER = BenchResult(name="create_start_bridge", value=30.0, unit="ms", peer="docker", peer_value=120.0)
 
 
-def test_json_leaves_out_a_peer_that_is_not_there() -> None:
-    assert json.loads(line(PLAIN)) == {"name": "idle_pss_mb", "value": 80.0, "unit": "MB"}
-    assert json.loads(line(BESIDE))["ratio"] == 0.25
+def test_ratio_is_value_divided_by_peer_value() -> None:
+    assert WITH_PEER.ratio == 0.25
+    assert WITHOUT_PEER.ratio is None
+
+
+def test_json_omits_peer_fields_if_there_is_no_peer() -> None:
+    assert json.loads(format_json_line(WITHOUT_PEER)) == {"name": "idle_pss_mb", "value": 80.0, "unit": "MB"}
+    assert json.loads(format_json_line(WITH_PEER))["ratio"] == 0.25
 
 
 def test_the_table_has_a_row_per_figure() -> None:
-    head, plain, beside = table([PLAIN, BESIDE]).splitlines()
+    head, plain, beside = format_table([WITHOUT_PEER, WITH_PEER]).splitlines()
     assert head.split()[:2] == ["figure", "value"]
     assert plain.split() == ["idle_pss_mb", "80.0", "MB"]
     assert beside.split() == ["create_start_bridge", "30.0", "ms", "docker", "120.0", "0.25"]
 
 
-def test_medians_takes_turns() -> None:
+def test_medians_interleaves_measurements() -> None:
     order: list[str] = []
 
     def measure(name: str, values: list[float]) -> float:
@@ -33,5 +33,5 @@ def test_medians_takes_turns() -> None:
         return values.pop()
 
     ours, theirs = [3.0, 1.0, 2.0], [9.0, 7.0, 8.0]
-    assert medians(3, lambda: measure("a", ours), lambda: measure("b", theirs)) == [2.0, 8.0]
+    assert interleaved_medians(3, lambda: measure("a", ours), lambda: measure("b", theirs)) == [2.0, 8.0]
     assert order == ["a", "b"] * 3

@@ -5,10 +5,10 @@ from pathlib import Path
 import pytest
 
 from bench.main import main
-from bench.needs import missing
+from bench.needs import missing_programs
 
 
-def test_a_missing_program_is_one_sentence(
+def test_missing_executable_is_reported_in_one_line(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
@@ -16,8 +16,8 @@ def test_a_missing_program_is_one_sentence(
     assert capsys.readouterr() == ("", "bench/run needs etcd: run `packaging/setup bench` first.\n")
 
 
-def test_only_what_the_names_run_is_asked_for(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_executables_of_selected_benchmarks_are_required(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "etcd").touch(0o755)
     monkeypatch.setenv("PATH", str(tmp_path))
-    assert missing(["managers", "scheduler"]) == []
-    assert "docker-registry" in missing(["pull"])
+    assert missing_programs(["managers", "scheduler"]) == []
+    assert "docker-registry" in missing_programs(["pull"])

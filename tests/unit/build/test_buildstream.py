@@ -3,30 +3,30 @@ from typing import Any
 
 import msgspec
 
-from worker.api.buildstream import ClassicStream
-from worker.build.base import Cached, Done, Failed, Kept, Log, Planned, Started, Step, Transfer, Warned
-from worker.build.leftovers import Leftovers
+from worker.api.buildstream import ClassicFormatter
+from worker.build.base import BuildStep, Cached, Done, Failed, Kept, Log, Planned, Started, Transfer, Warned
+from worker.build.leftovers import IntermediateContainers
 
 NOW = datetime(2024, 1, 1, tzinfo=UTC)
 
 
-def step(number: int, text: str = "RUN x", *, runs: bool = False, after: Step | None = None) -> Step:
+def step(number: int, text: str = "RUN x", *, runs: bool = False, after: BuildStep | None = None) -> BuildStep:
     inputs = (after.id,) if after else ()
     place = {"number": number, "total": 3, "stage_number": number, "stage_total": 3}
-    return Step(id=f"sha256:{text}{number}", text=text, runs=runs, inputs=inputs, **place)
+    return BuildStep(id=f"sha256:{text}{number}", text=text, runs=runs, inputs=inputs, **place)
 
 
-class Named(Leftovers):
+class FakeContainers(IntermediateContainers):
     """Containers are named as their steps are."""
 
-    def id(self, step: Step) -> str:
+    def container_id(self, step: BuildStep) -> str:
         return step.id.removeprefix("sha256:")
 
 
-class Stream:
-    def __init__(self, *steps: Step, succeeded: bool = False) -> None:
+class RecordedStream:
+    def __init__(self, *steps: BuildStep, succeeded: bool = False) -> None:
         self.messages: list[dict[str, Any]] = []
-        self.tell = ClassicStream(self.messages.append, Named(None, succeeded=succeeded, failed=True))
+        self.tell = ClassicFormatter(self.messages.append, FakeContainers(None, succeeded=succeeded, failed=True))
         self.tell(Planned(steps))
 
     @property
@@ -34,17 +34,17 @@ class Stream:
         return "".join(message.get("stream", "") for message in self.messages)
 
 
-def test_a_container_that_stays_is_not_said_to_be_removed() -> None:
+def test_retained_container_is_not_reported_as_removed() -> None:
     one = step(1, runs=True)
-    stream = Stream(one, succeeded=True)
+    stream = RecordedStream(one, succeeded=True)
     stream.tell(Started(one, NOW))
     stream.tell(Done(one, NOW, "abc"))
     assert stream.text == "Step 1/3 : RUN x\n ---> Running in RUN x1\n ---> abc\n"
 
 
-def test_a_step_that_runs() -> None:
+def test_run_step_reports_container_and_output() -> None:
     one = step(1, runs=True)
-    stream = Stream(one)
+    stream = RecordedStream(one)
     stream.tell(Started(one, NOW))
     assert stream.text == "Step 1/3 : RUN x\n"
     stream.tell(Log(one, 1, "ö".encode()[:1]))
@@ -59,15 +59,15 @@ def test_a_step_that_runs() -> None:
 
 def test_a_cached_step_does_not_run() -> None:
     one = step(1, runs=True)
-    stream = Stream(one)
+    stream = RecordedStream(one)
     for event in (Started(one, NOW), Cached(one), Done(one, NOW, "abc")):
         stream.tell(event)
     assert stream.text == "Step 1/3 : RUN x\n ---> Using cache\n ---> abc\n"
 
 
-def test_steps_that_ran_side_by_side_are_told_in_order() -> None:
+def test_parallel_steps_are_reported_in_order() -> None:
     one, two, three = (step(number, f"RUN {number}") for number in (1, 2, 3))
-    stream = Stream(one, two, three)
+    stream = RecordedStream(one, two, three)
     for started in (three, one, two):
         stream.tell(Started(started, NOW))
     stream.tell(Done(three, NOW, "c"))
@@ -78,10 +78,10 @@ def test_steps_that_ran_side_by_side_are_told_in_order() -> None:
     assert stream.text == "".join(lines)
 
 
-def test_a_stage_that_became_an_image_is_told_before_the_next_one() -> None:
+def test_image_id_of_a_stage_is_reported_before_the_next_stage() -> None:
     one, two = step(1, "FROM a"), step(2, "FROM b")
     one = msgspec.structs.replace(one, stage_total=1)
-    stream = Stream(one, two)
+    stream = RecordedStream(one, two)
     for event in (Started(one, NOW), Started(two, NOW), Done(one, NOW, "a"), Done(two, NOW, "b")):
         stream.tell(event)
     assert stream.text == "Step 1/3 : FROM a\n ---> a\n"
@@ -90,9 +90,9 @@ def test_a_stage_that_became_an_image_is_told_before_the_next_one() -> None:
     assert stream.text.endswith("Step 2/3 : FROM b\n ---> b\n")
 
 
-def test_what_a_failed_step_said_is_told_at_once() -> None:
+def test_output_of_failed_step_is_flushed_immediately() -> None:
     one, two = step(1, "RUN 1"), step(2, "RUN 2")
-    stream = Stream(one, two)
+    stream = RecordedStream(one, two)
     stream.tell(Started(one, NOW))
     stream.tell(Started(two, NOW))
     stream.tell(Log(two, 1, b"why\n"))
@@ -101,10 +101,10 @@ def test_what_a_failed_step_said_is_told_at_once() -> None:
     assert stream.text == "Step 1/3 : RUN 1\nStep 2/3 : RUN 2\nwhy\n"
 
 
-def test_triggers_follow_their_from_and_the_export_is_not_told() -> None:
+def test_onbuild_triggers_are_reported_and_export_step_is_hidden() -> None:
     one = step(1, "FROM a")
     trigger, export = step(0, "RUN trigger", after=one), step(0, "exporting to image", after=one)
-    stream = Stream(one)
+    stream = RecordedStream(one)
     for event in (Started(one, NOW), Done(one, NOW, "a"), Started(trigger, NOW), Done(trigger, NOW, "t")):
         stream.tell(event)
     stream.tell(Started(export, NOW))
@@ -112,9 +112,9 @@ def test_triggers_follow_their_from_and_the_export_is_not_told() -> None:
     assert stream.text == "Step 1/3 : FROM a\n ---> a\n# Executing a build trigger : RUN trigger\n ---> t\n"
 
 
-def test_transfers_and_warnings_go_through() -> None:
+def test_transfers_and_warnings_are_forwarded() -> None:
     one = step(1)
-    stream = Stream(one)
+    stream = RecordedStream(one)
     message: dict[str, object] = {"status": "Downloading", "id": "x"}
     stream.tell(Transfer(one, name="x", status="Downloading", message=message))
     stream.tell(Warned("odd"))

@@ -37,7 +37,7 @@ BASE = ContainerConfig(env=["PATH=/bin", "A=1"], working_dir="/srv", labels={"ol
         ),
     ],
 )
-def test_change(change: str, expected: dict[str, Any]) -> None:
+def test_change_is_applied_to_config(change: str, expected: dict[str, Any]) -> None:
     changed = apply_changes(BASE, [change])
     assert {name: getattr(changed, name) for name in expected} == expected
 
@@ -58,11 +58,11 @@ def test_change(change: str, expected: dict[str, Any]) -> None:
         ("HEALTHCHECK true", "try CMD"),
     ],
 )
-def test_refused(change: str, reason: str) -> None:
+def test_invalid_change_is_rejected(change: str, reason: str) -> None:
     with pytest.raises(InvalidArgument, match=reason):
         apply_changes(BASE, [change])
 
 
-def test_commit_overrides_then_changes() -> None:
+def test_commit_merges_config_overrides_and_changes() -> None:
     merged = merge_config(BASE, ["ENV A=3"], ContainerConfig(user="me", cmd=["x"]))
     assert (merged.user, merged.cmd, merged.env, merged.working_dir) == ("me", ["x"], ["PATH=/bin", "A=3"], "/srv")

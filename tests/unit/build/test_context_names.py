@@ -9,7 +9,7 @@ import tarfile
 from pathlib import Path
 
 
-def test_names_with_dots_stay_in_the_context(tmp_path: Path) -> None:
+def test_archive_paths_cannot_escape_the_context(tmp_path: Path) -> None:
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w") as tar:
         for name in ("../a", "/b", "sub/../../../c"):

@@ -8,7 +8,7 @@ from common.errors import InvalidArgument
 from worker.build.contexts import read_dockerfile
 
 
-def test_dockerfiles_are_read_as_all_files_of_users(tmp_path: Path) -> None:
+def test_utf16_dockerfile_is_decoded_and_binary_file_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "Dockerfile").write_text("FROM busybox\r\nENV A=\u00fc", encoding="utf-16", newline="")
     assert read_dockerfile(tmp_path, "Dockerfile") == "FROM busybox\nENV A=\u00fc"
     (tmp_path / "program").write_bytes(b"\x7fELF\x01\x00")

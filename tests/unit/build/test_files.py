@@ -32,14 +32,14 @@ def _job(source: Path, *patterns: str, **options: Any) -> dict[str, Any]:
 def _copy(source: Path, root: Path, target: str, *patterns: str, **options: Any) -> None:
     root.mkdir(exist_ok=True)
     defaults = {"owner": "", "mode": "", "unpack": False}
-    copying.copy({**_job(source, *patterns), "root": str(root), "target": target, **defaults, **options})
+    copying.copy_sources({**_job(source, *patterns), "root": str(root), "target": target, **defaults, **options})
 
 
 def _digest(source: Path, *patterns: str, **options: Any) -> str:
-    return str(selection.digest(_job(source, *patterns, **options))["digest"])
+    return str(selection.digest_sources(_job(source, *patterns, **options))["digest"])
 
 
-def test_digests_see_content_names_and_modes_but_no_times(source: Path) -> None:
+def test_digest_covers_names_and_modes_but_not_timestamps(source: Path) -> None:
     first = _digest(source, "d")
     os.utime(source / "d" / "a", (1, 1))
     assert _digest(source, "d") == first
@@ -51,14 +51,14 @@ def test_digests_see_content_names_and_modes_but_no_times(source: Path) -> None:
     assert _digest(source, "d") not in (first, changed)
 
 
-def test_owners_count_where_they_are_kept(source: Path) -> None:
+def test_digest_covers_owners_only_if_they_are_preserved(source: Path) -> None:
     before = [_digest(source, "d", owners=owners) for owners in (False, True)]
     os.chown(source / "d" / "a", 5, 5)
     after = [_digest(source, "d", owners=owners) for owners in (False, True)]
     assert [one == other for one, other in zip(before, after, strict=True)] == [True, False]
 
 
-def test_links_stay_links_and_hard_links_stay_together(source: Path, tmp_path: Path) -> None:
+def test_copy_preserves_symlinks_and_hard_links(source: Path, tmp_path: Path) -> None:
     root = tmp_path / "root"
     _copy(source, root, "/x", "d")
     assert os.readlink(root / "x" / "link") == "a"
@@ -77,7 +77,9 @@ def test_links_stay_links_and_hard_links_stay_together(source: Path, tmp_path: P
         ("/x/", ("./../d/../../d/a",), "x/a"),
     ],
 )
-def test_where_files_go(source: Path, tmp_path: Path, target: str, patterns: tuple[str, ...], expected: str) -> None:
+def test_copy_resolves_destination_path(
+    source: Path, tmp_path: Path, target: str, patterns: tuple[str, ...], expected: str
+) -> None:
     root = tmp_path / "root"
     (root / "there").mkdir(parents=True)
     _copy(source, root, target, *patterns)
@@ -95,7 +97,9 @@ def test_where_files_go(source: Path, tmp_path: Path, target: str, patterns: tup
         ("d/./**/[ab]", ["a", "sub/b"]),
     ],
 )
-def test_kept_folders(source: Path, tmp_path: Path, pattern: str, expected: list[str]) -> None:
+def test_copy_with_parents_preserves_directory_structure(
+    source: Path, tmp_path: Path, pattern: str, expected: list[str]
+) -> None:
     (source / "b").write_text("b")
     (source / "d" / "around").symlink_to(".")
     _copy(source, tmp_path / "root", "/", pattern, parents=True)
@@ -103,14 +107,14 @@ def test_kept_folders(source: Path, tmp_path: Path, pattern: str, expected: list
     assert sorted(str(path.relative_to(tmp_path / "root")) for path in copied) == expected
 
 
-def test_what_is_not_there_is_told(source: Path, tmp_path: Path) -> None:
+def test_missing_source_fails_unless_it_is_a_wildcard(source: Path, tmp_path: Path) -> None:
     with pytest.raises(NotFound, match="'none': not found"):
         _copy(source, tmp_path / "root", "/", "none")
     _copy(source, tmp_path / "root", "/", "none*")
     assert list((tmp_path / "root").iterdir()) == []
 
 
-def test_no_link_leads_out(source: Path, tmp_path: Path) -> None:
+def test_symlinks_cannot_escape_source_or_destination_root(source: Path, tmp_path: Path) -> None:
     (tmp_path / "secret").write_text("secret")
     (source / "up").symlink_to("../secret")
     with pytest.raises(NotFound):
@@ -121,7 +125,7 @@ def test_no_link_leads_out(source: Path, tmp_path: Path) -> None:
     assert (tmp_path / "root" / str(tmp_path).strip("/") / "copied").read_text() == "a"
 
 
-def test_a_new_folder_is_roots_and_open_and_one_that_exists_stays_as_it_is(source: Path, tmp_path: Path) -> None:
+def test_new_destination_defaults_to_root_755_and_existing_one_is_unchanged(source: Path, tmp_path: Path) -> None:
     """Whatever the source's own folder is like: its content is what is copied."""
     root = tmp_path / "root"
     (root / "x").mkdir(parents=True, mode=0o700)
@@ -152,33 +156,33 @@ def test_a_new_folder_is_roots_and_open_and_one_that_exists_stays_as_it_is(sourc
         ("=", 0o777, False, 0),
     ],
 )
-def test_modes(text: str, mode: int, folder: bool, expected: int) -> None:
+def test_octal_and_symbolic_modes_are_applied(text: str, mode: int, folder: bool, expected: int) -> None:
     assert parse_mode(text)(mode, folder) == expected
 
 
 @pytest.mark.parametrize("text", ["", "999", "u+q", "x=r", "u", "0755,"])
-def test_what_is_no_mode(text: str) -> None:
+def test_invalid_modes_are_rejected(text: str) -> None:
     with pytest.raises(InvalidArgument, match="invalid chmod parameter"):
         parse_mode(text)
 
 
-def test_mount_points_come_and_go(tmp_path: Path) -> None:
+def test_mount_point_stubs_are_created_and_removed_if_empty(tmp_path: Path) -> None:
     (tmp_path / "etc").mkdir()
     job = {"root": str(tmp_path), "targets": [["/a/b/c", True], ["/etc/f", False], ["/etc", True]]}
-    made = stubs.make(job)
+    made = stubs.create_mount_points(job)
     assert made == ["a", "a/b", "a/b/c", "etc/f"]
     (tmp_path / "a" / "kept").write_text("x")
-    stubs.remove({"root": str(tmp_path), "made": made})
+    stubs.remove_mount_points({"root": str(tmp_path), "made": made})
     assert sorted(str(path.relative_to(tmp_path)) for path in tmp_path.rglob("*")) == ["a", "a/kept", "etc"]
 
 
-def test_a_working_directory_is_made_for_its_user(tmp_path: Path) -> None:
+def test_working_directory_is_created_with_given_owner(tmp_path: Path) -> None:
     job = {"root": str(tmp_path), "target": "/w/x", "owner": "7:8"}
-    assert targets.make_folder(job)
-    assert not targets.make_folder(job)
+    assert targets.create_workdir(job)
+    assert not targets.create_workdir(job)
     assert ((tmp_path / "w/x").stat().st_uid, (tmp_path / "w/x").stat().st_gid) == (7, 8)
 
 
-def test_ignoring_removes_what_is_excluded(source: Path) -> None:
-    helper.leave_out({"root": str(source), "patterns": ["d/*", "!d/sub/b"]})
+def test_ignore_patterns_remove_excluded_files(source: Path) -> None:
+    helper.apply_dockerignore({"root": str(source), "patterns": ["d/*", "!d/sub/b"]})
     assert sorted(str(path.relative_to(source)) for path in source.rglob("*")) == ["d", "d/sub", "d/sub/b"]

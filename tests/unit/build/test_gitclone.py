@@ -11,27 +11,27 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from common.errors import InvalidArgument, Unsupported
-from common.gitsource import GitSource, fetch_commands, fetch_environment
+from common.gitsource import GitSource, fetch_commands, user_git_environment
 from tests.harness.machine import run
 from tests.harness.ports import free_port
 from tests.harness.wait import until
-from worker.build.base import GivenClient
-from worker.build.gitclone import clone
+from worker.build.base import StaticBuildClient
+from worker.build.gitclone import clone_source
 
 # Lets in who has the key, or an agent that has it, as a server does.
-SSH = """#!/bin/sh
+FAKE_SSH = """#!/bin/sh
 [ -e "$HOME/.ssh/id" ] || [ -S "$SSH_AUTH_SOCK" ] || { echo denied >&2; exit 255; }
 for last; do :; done
 exec sh -c "$last"
 """
 
 
-def _listens(port: int) -> bool:
+def _is_listening(port: int) -> bool:
     with socket.socket() as client:
         return client.connect_ex(("127.0.0.1", port)) == 0
 
 
-def _repository(folder: Path, *submodule: str, names: str = "sha1") -> None:
+def _create_repository(folder: Path, *submodule: str, names: str = "sha1") -> None:
     git = ("git", "-C", str(folder), "-c", "user.name=n", "-c", "user.email=e@x", "-c", "protocol.file.allow=always")
     folder.mkdir()
     run(*git, "init", "-q", f"--object-format={names}")
@@ -46,59 +46,59 @@ def _repository(folder: Path, *submodule: str, names: str = "sha1") -> None:
 @pytest.fixture
 def url(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
     """A repository with a submodule that only root's key opens."""
-    for program, text in (("bin/ssh", SSH), ("home/.ssh/id", "the key")):
+    for program, text in (("bin/ssh", FAKE_SSH), ("home/.ssh/id", "the key")):
         (tmp_path / program).parent.mkdir(parents=True)
         (tmp_path / program).write_text(text)
         (tmp_path / program).chmod(0o700)
     monkeypatch.setenv("HOME", str(tmp_path / "home"))
     monkeypatch.setenv("PATH", f"{tmp_path}/bin:/usr/bin:/bin")
-    _repository(tmp_path / "private")
-    _repository(tmp_path / "public", str(tmp_path / "private"), f"ssh://127.0.0.1{tmp_path}/private")
-    _repository(tmp_path / "modern", names="sha256")
+    _create_repository(tmp_path / "private")
+    _create_repository(tmp_path / "public", str(tmp_path / "private"), f"ssh://127.0.0.1{tmp_path}/private")
+    _create_repository(tmp_path / "modern", names="sha256")
     port = free_port()
     served = ("--export-all", "--reuseaddr", "--listen=127.0.0.1", f"--port={port}", f"--base-path={tmp_path}")
     with subprocess.Popen(["git", "daemon", *served], start_new_session=True, stderr=subprocess.DEVNULL) as server:
-        until(lambda: _listens(port), "git's server listens")
+        until(lambda: _is_listening(port), "git's server listens")
         yield f"git://127.0.0.1:{port}/public"
         server.terminate()
 
 
-async def test_a_submodule_does_not_get_the_machines_key(url: str, tmp_path: Path) -> None:
+async def test_submodule_fetch_cannot_use_host_ssh_key(url: str, tmp_path: Path) -> None:
     own = tmp_path / "own"
     own.mkdir()
     for command in fetch_commands(GitSource(url), own, "", whole=True):
-        run("env", *(f"{name}={value}" for name, value in fetch_environment().items()), *command)
+        run("env", *(f"{name}={value}" for name, value in user_git_environment().items()), *command)
     assert (own / "sub" / "file").read_text() == "x", "a user has that key"
     others = tmp_path / "others"
     others.mkdir()
     with pytest.raises(InvalidArgument, match="transport 'ssh' not allowed"):
-        await clone(GitSource(url), others)
+        await clone_source(GitSource(url), others)
 
 
-class Offering(GivenClient):
+class ClientWithAgent(StaticBuildClient):
     """A client with an agent."""
 
-    async def has_agent(self, id: str) -> bool:
+    async def has_ssh_agent(self, id: str) -> bool:
         return id == "default"
 
 
-async def test_a_submodule_gets_the_agent_that_the_build_was_given(url: str, tmp_path: Path) -> None:
+async def test_submodule_fetch_uses_forwarded_ssh_agent(url: str, tmp_path: Path) -> None:
     (tmp_path / "given").mkdir()
-    found = await clone(GitSource(url), tmp_path / "given", Offering())
+    found = await clone_source(GitSource(url), tmp_path / "given", ClientWithAgent())
     assert (found / "sub" / "file").read_text() == "x"
 
 
-async def test_commits_named_by_sha256(url: str, tmp_path: Path) -> None:
+async def test_clone_supports_sha256_repositories(url: str, tmp_path: Path) -> None:
     """The whole history is fetched in one case, as a part of a name is nothing that a server can be asked for."""
     commit = run("git", "-C", str(tmp_path / "modern"), "rev-parse", "HEAD").strip()
     for reference in ("", commit, commit[:12]):
         into = tmp_path / f"into{len(reference)}"
         into.mkdir()
-        found = await clone(GitSource(url.replace("public", "modern"), reference, checksum=commit), into)
+        found = await clone_source(GitSource(url.replace("public", "modern"), reference, checksum=commit), into)
         assert (found / "file").read_text() == "x"
 
 
-def _seen(folder: Path) -> str:
+def _exposed_text(folder: Path) -> str:
     """What other users see of the processes that work below the folder, and what lies there."""
     processes = [line for line in run("ps", "-eo", "args").splitlines() if "r.git" in line]
     assert processes
@@ -117,28 +117,28 @@ def _seen(folder: Path) -> str:
         ("me:other@", {"GIT_AUTH_HEADER": b"Bearer hush"}, "Bearer hush"),
     ],
 )
-async def test_a_private_repository_opens_by_a_builds_secret_or_its_account(
+async def test_clone_authenticates_with_build_secret_or_url_credentials(
     tmp_path: Path, account: str, secrets: dict[str, bytes], header: str
 ) -> None:
     """Neither is among the arguments of git, nor on the disk."""
     shown, seen = set(), list[str]()
 
-    async def ask(request: web.Request) -> web.Response:
+    async def record_request(request: web.Request) -> web.Response:
         shown.add(request.headers.get("Authorization", ""))
-        seen.append(await asyncio.to_thread(_seen, tmp_path))
+        seen.append(await asyncio.to_thread(_exposed_text, tmp_path))
         return web.Response(status=404)
 
     app = web.Application()
-    app.router.add_get("/{path:.*}", ask)
+    app.router.add_get("/{path:.*}", record_request)
     async with TestServer(app) as server:
         url = str(server.make_url("/r.git")).replace("://", f"://{account}")
         with pytest.raises(InvalidArgument, match="fetching http"):
-            await clone(GitSource(url), tmp_path, GivenClient(secrets))
+            await clone_source(GitSource(url), tmp_path, StaticBuildClient(secrets))
     assert shown == {header}
     assert not [word for word in ("hush", "hu%40sh", "Bearer") for text in seen if word in text]
 
 
 @pytest.mark.parametrize("address", ["ssh://git@x.example/r", "git@x.example:r.git"])
-async def test_a_repository_that_needs_a_key_is_refused(address: str, tmp_path: Path) -> None:
+async def test_ssh_url_is_rejected_without_an_agent(address: str, tmp_path: Path) -> None:
     with pytest.raises(Unsupported, match="the daemon has no key for"):
-        await clone(GitSource(address), tmp_path)
+        await clone_source(GitSource(address), tmp_path)

@@ -2,14 +2,14 @@
 
 import asyncio
 
-from worker.build.helpers import Spare
+from worker.build.helpers import WarmHelper
 
 
-async def test_the_one_that_was_kept_has_ended_when_the_daemon_does() -> None:
+async def test_idle_helper_is_terminated_on_shutdown() -> None:
     process = await asyncio.create_subprocess_exec("sleep", "1000")
-    spare = Spare()
-    assert spare.give(process)
-    await spare.end()
+    spare = WarmHelper()
+    assert spare.offer(process)
+    await spare.aclose()
     assert process.returncode is not None
-    assert spare.take() is None
-    await spare.end()
+    assert spare.acquire() is None
+    await spare.aclose()

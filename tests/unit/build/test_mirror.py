@@ -14,18 +14,18 @@ from typing import Any
 import pytest
 
 from cli.api.errors import ApiError
-from cli.build.folder import END, Folder
-from cli.build.listed import Listed
+from cli.build.folder import TAR_END, ContextDirectory
+from cli.build.listed import IncrementalContext
 from common.errors import InvalidArgument
-from common.listing import is_settled, opening, record
+from common.listing import encode_record, encode_transfer_header, is_timestamp_reliable
 from tests.harness.wait import until
 from worker.build.contexts import _drop_excluded
 from worker.build.files import mirror
-from worker.images.layerwork import apply_stream
-from worker.images.tar.applier import Options
+from worker.images.layerwork import extract_tar
+from worker.images.tar.applier import ExtractOptions
 
 
-class Daemon:
+class FakeDaemon:
     """Answers as the endpoint does. `sent`: bytes of each request; `meanwhile` happens after each refusal."""
 
     def __init__(self, folder: Path) -> None:
@@ -47,7 +47,7 @@ class Daemon:
 
     def take(self, source: Path) -> Any:
         self.sent = []
-        return Listed(Folder(str(source))).post(self, {}, {})  # type: ignore[arg-type]
+        return IncrementalContext(ContextDirectory(str(source))).start_build(self, {}, {})  # type: ignore[arg-type]
 
 
 @pytest.fixture
@@ -59,11 +59,11 @@ def source(tmp_path: Path) -> Path:
 
 
 @pytest.fixture
-def daemon(tmp_path: Path) -> Daemon:
-    return Daemon(tmp_path / "mirror")
+def daemon(tmp_path: Path) -> FakeDaemon:
+    return FakeDaemon(tmp_path / "mirror")
 
 
-def _tree(top: Path) -> dict[str, tuple[object, ...]]:
+def _describe_tree(top: Path) -> dict[str, tuple[object, ...]]:
     found, names = {}, dict[int, str]()
     for path in sorted(top.rglob("*")):
         status, name = path.lstat(), str(path.relative_to(top))
@@ -72,15 +72,18 @@ def _tree(top: Path) -> dict[str, tuple[object, ...]]:
     return found
 
 
-def _unpacked(source: Path, into: Path) -> Path:
+def _unpack_archive(source: Path, into: Path) -> Path:
     shutil.rmtree(into, ignore_errors=True)
     into.mkdir()
     mask = os.umask(0o022)
     try:
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr("worker.images.layerwork.syncfs", lambda _: None)
-            apply_stream(
-                iter([b"".join([*Folder(str(source)).members(), END])]), into, Options(whiteouts=False), new=False
+            extract_tar(
+                iter([b"".join([*ContextDirectory(str(source)).tar_members(), TAR_END])]),
+                into,
+                ExtractOptions(whiteouts=False),
+                new=False,
             )
     finally:
         os.umask(mask)
@@ -88,8 +91,11 @@ def _unpacked(source: Path, into: Path) -> Path:
     return into
 
 
-def _rest(source: Path) -> None:
-    until(lambda: all(is_settled(path.lstat().st_ctime_ns, time.time_ns()) for path in source.rglob("*")), "a tick")
+def _wait_for_ctime_tick(source: Path) -> None:
+    until(
+        lambda: all(is_timestamp_reliable(path.lstat().st_ctime_ns, time.time_ns()) for path in source.rglob("*")),
+        "a tick",
+    )
 
 
 def _overwrite(path: Path, content: bytes) -> None:
@@ -97,7 +103,7 @@ def _overwrite(path: Path, content: bytes) -> None:
     os.utime(path, (1_700_000_000, 1_700_000_000))
 
 
-def _changes(chance: random.Random, top: Path) -> Iterator[Callable[[], object]]:
+def _random_changes(chance: random.Random, top: Path) -> Iterator[Callable[[], object]]:
     def path() -> Path:
         return top.joinpath(*chance.choices("abd", k=chance.randint(1, 3)))
 
@@ -108,34 +114,34 @@ def _changes(chance: random.Random, top: Path) -> Iterator[Callable[[], object]]
     yield lambda: shutil.rmtree(path())
     yield lambda: path().chmod(chance.choice([0o700, 0o4755, 0o1777]))
     yield lambda: path().symlink_to(chance.choice("abd"))
-    yield lambda: os.link(next(one for one in (path(), path(), top / "Dockerfile") if _is_plain(one)), path())
+    yield lambda: os.link(next(one for one in (path(), path(), top / "Dockerfile") if _is_regular_file(one)), path())
     yield lambda: (top / ".dockerignore").write_text("\n".join(chance.sample(rules, 3)))
 
 
-def _is_plain(path: Path) -> bool:
+def _is_regular_file(path: Path) -> bool:
     return stat.S_ISREG(path.lstat().st_mode)
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_after_any_changes_it_is_what_an_archive_would_be(
-    source: Path, daemon: Daemon, tmp_path: Path, seed: int
+def test_mirror_matches_unpacked_archive_after_random_changes(
+    source: Path, daemon: FakeDaemon, tmp_path: Path, seed: int
 ) -> None:
     chance = random.Random(seed)
-    changes, trees = [*_changes(chance, source)], {}
+    changes, trees = [*_random_changes(chance, source)], {}
     for _ in range(60):
         for change in chance.choices(changes, k=5):
             with suppress(OSError):
                 change()
         if chance.random() < 0.3:
-            _rest(source)
-        identity, tree = daemon.take(source), _tree(daemon.files)
-        assert tree == _tree(_unpacked(source, tmp_path / "unpacked"))
+            _wait_for_ctime_tick(source)
+        identity, tree = daemon.take(source), _describe_tree(daemon.files)
+        assert tree == _describe_tree(_unpack_archive(source, tmp_path / "unpacked"))
         assert trees.setdefault(identity, tree) == tree
 
 
-def test_only_what_has_changed_is_sent(source: Path, daemon: Daemon) -> None:
+def test_only_changed_files_are_sent(source: Path, daemon: FakeDaemon) -> None:
     _overwrite(source / "d/one", b"1" * 5000)
-    _rest(source)
+    _wait_for_ctime_tick(source)
     first = daemon.take(source)
     assert daemon.sent[1] > 10_000
     assert daemon.take(source) == first
@@ -146,56 +152,59 @@ def test_only_what_has_changed_is_sent(source: Path, daemon: Daemon) -> None:
     assert (daemon.files / "d/one").read_bytes() == b"3" * 5000
 
 
-def test_a_prune_between_the_two_requests(source: Path, daemon: Daemon) -> None:
-    _rest(source)
+def test_sync_survives_prune_between_listing_and_upload(source: Path, daemon: FakeDaemon) -> None:
+    _wait_for_ctime_tick(source)
     daemon.take(source)
     (source / "new").write_text("new")
     daemon.meanwhile = lambda: (shutil.rmtree(daemon.folder), daemon.folder.mkdir())
     daemon.take(source)
-    assert _tree(daemon.files) == _tree(source)
+    assert _describe_tree(daemon.files) == _describe_tree(source)
 
 
 @pytest.mark.parametrize("fault", ["cut", "full"])
-def test_one_that_was_broken_off_is_not_believed(source: Path, daemon: Daemon, fault: str) -> None:
+def test_mirror_is_discarded_after_interrupted_transfer(source: Path, daemon: FakeDaemon, fault: str) -> None:
     """Not even for the listing that it had before, as from a second client."""
 
-    def full(*_: object) -> int:
+    def raise_enospc(*_: object) -> int:
         raise OSError(errno.ENOSPC, "full")
 
-    _rest(source)
-    before = Listed(Folder(str(source)))
-    before.post(daemon, {}, {})  # type: ignore[arg-type]
+    _wait_for_ctime_tick(source)
+    before = IncrementalContext(ContextDirectory(str(source)))
+    before.start_build(daemon, {}, {})  # type: ignore[arg-type]
     other = shutil.copytree(source, source.with_name("other"))
     (other / "d/two").write_text("x" * 5000)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(*((daemon, "cut", 100) if fault == "cut" else (os, "pwrite", full)))
+        patch.setattr(*((daemon, "cut", 100) if fault == "cut" else (os, "pwrite", raise_enospc)))
         with pytest.raises((InvalidArgument, OSError), match=r"before they were complete|full"):
             daemon.take(other)
     assert not [*daemon.folder.iterdir()]
-    before.post(daemon, {}, {})  # type: ignore[arg-type]
-    assert _tree(daemon.files) == _tree(source)
+    before.start_build(daemon, {}, {})  # type: ignore[arg-type]
+    assert _describe_tree(daemon.files) == _describe_tree(source)
 
 
 @pytest.mark.parametrize("client", ["shoal", "buildkit"])
 @pytest.mark.parametrize(
-    "listing", [b"\0\0\0\x09cut", record(b"short"), record(b"\x10\x01"), record(b"\x12\x02\x08\x01")]
+    "listing",
+    [b"\0\0\0\x09cut", encode_record(b"short"), encode_record(b"\x10\x01"), encode_record(b"\x12\x02\x08\x01")],
 )
-def test_a_listing_that_is_none(daemon: Daemon, client: str, listing: bytes) -> None:
+def test_malformed_listing_is_rejected(daemon: FakeDaemon, client: str, listing: bytes) -> None:
     with pytest.raises(InvalidArgument, match="cannot be read"):
-        mirror.update({"folder": str(daemon.folder), "client": client, "now": 0}, iter([opening(listing, ())]))
+        mirror.update(
+            {"folder": str(daemon.folder), "client": client, "now": 0}, iter([encode_transfer_header(listing, ())])
+        )
 
 
-def test_a_time_tells_of_changes_once_its_tick_has_passed() -> None:
+def test_timestamp_is_trusted_only_after_its_clock_tick_has_passed() -> None:
     second = 10**9
-    assert not is_settled(5 * second + 1, 5 * second + 4_000_000)
-    assert is_settled(5 * second + 1, 6 * second)
-    assert not is_settled(5 * second, 6 * second)
-    assert is_settled(5 * second, 8 * second)
+    assert not is_timestamp_reliable(5 * second + 1, 5 * second + 4_000_000)
+    assert is_timestamp_reliable(5 * second + 1, 6 * second)
+    assert not is_timestamp_reliable(5 * second, 6 * second)
+    assert is_timestamp_reliable(5 * second, 8 * second)
 
 
-def test_a_daemon_that_keeps_no_folders(source: Path) -> None:
+def test_sync_returns_none_if_daemon_lacks_the_endpoint(source: Path) -> None:
     class Older:
         def stream(self, *_: str, **__: Any) -> None:
             raise ApiError(404, "page not found")
 
-    assert Listed(Folder(str(source))).post(Older(), {}, {}) is None  # type: ignore[arg-type]
+    assert IncrementalContext(ContextDirectory(str(source))).start_build(Older(), {}, {}) is None  # type: ignore[arg-type]

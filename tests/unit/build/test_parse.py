@@ -3,34 +3,34 @@ import pytest
 from common.errors import InvalidArgument, Unsupported
 from worker.build.dockerfile import instructions as ins
 from worker.build.dockerfile.instructions import Command, Instruction
-from worker.build.dockerfile.parse import parse
+from worker.build.dockerfile.parse import parse_dockerfile
 
 
-def one(text: str) -> Instruction:
-    return parse(f"FROM a\n{text}\n").instructions[1]
+def parse_instruction(text: str) -> Instruction:
+    return parse_dockerfile(f"FROM a\n{text}\n").instructions[1]
 
 
 def test_from() -> None:
-    found = parse("FROM --platform=$BUILDPLATFORM alpine:3 AS Build\n").instructions[0]
+    found = parse_dockerfile("FROM --platform=$BUILDPLATFORM alpine:3 AS Build\n").instructions[0]
     assert found == ins.From(
         text="FROM --platform=$BUILDPLATFORM alpine:3 AS Build", line=1, image="alpine:3", name="build",
         platform="$BUILDPLATFORM",
     )  # fmt: skip
 
 
-def test_run_in_both_forms() -> None:
-    shell, exact = one("RUN echo [a]"), one('RUN ["echo", "a"]')
+def test_run_in_shell_and_exec_form() -> None:
+    shell, exact = parse_instruction("RUN echo [a]"), parse_instruction('RUN ["echo", "a"]')
     assert isinstance(shell, ins.Run)
     assert shell.command == Command(("echo [a]",), shell=True)
     assert isinstance(exact, ins.Run)
     assert exact.command == Command(("echo", "a"))
-    broken = one("RUN ['echo']")
+    broken = parse_instruction("RUN ['echo']")
     assert isinstance(broken, ins.Run)
     assert broken.command.shell
 
 
 def test_run_mounts_and_network() -> None:
-    found = one(
+    found = parse_instruction(
         "RUN --mount=type=cache,target=/c,sharing=locked,mode=0700 --mount=source=a,dst=/b,rw --network=none make"
     )
     assert isinstance(found, ins.Run)
@@ -39,17 +39,17 @@ def test_run_mounts_and_network() -> None:
         ins.RunMount(kind="cache", target="/c", sharing="locked", mode="0700"),
         ins.RunMount(kind="bind", source="a", target="/b", read_only=False),
     )
-    secret = one("RUN --mount=type=secret,id=key,env=KEY,required make")
+    secret = parse_instruction("RUN --mount=type=secret,id=key,env=KEY,required make")
     assert isinstance(secret, ins.Run)
     assert secret.mounts == (ins.RunMount(kind="secret", id="key", env="KEY", required=True),)
 
 
 def test_copy_and_add() -> None:
-    copy = one("COPY --from=build --chown=1:2 --chmod=u=rwX --exclude=*.o --exclude=x a b* /d/")
+    copy = parse_instruction("COPY --from=build --chown=1:2 --chmod=u=rwX --exclude=*.o --exclude=x a b* /d/")
     assert isinstance(copy, ins.Copy)
     assert (copy.sources, copy.destination, copy.origin, copy.owner) == (("a", "b*"), "/d/", "build", "1:2")
     assert (copy.mode, copy.exclude, copy.adds) == ("u=rwX", ("*.o", "x"), False)
-    exact = one('ADD ["a b", "/c d"]')
+    exact = parse_instruction('ADD ["a b", "/c d"]')
     assert isinstance(exact, ins.Copy)
     assert (exact.sources, exact.destination, exact.adds) == (("a b",), "/c d", True)
 
@@ -63,7 +63,7 @@ def test_copy_and_add() -> None:
     ],
 )
 def test_env(text: str, pairs: tuple[tuple[str, str], ...]) -> None:
-    found = one(text)
+    found = parse_instruction(text)
     assert isinstance(found, ins.Env)
     assert found.pairs == pairs
 
@@ -79,22 +79,22 @@ def test_env(text: str, pairs: tuple[tuple[str, str], ...]) -> None:
     ],
 )
 def test_mounts(text: str, mount: ins.RunMount) -> None:
-    found = one(f"RUN --mount={text} true")
+    found = parse_instruction(f"RUN --mount={text} true")
     assert isinstance(found, ins.Run)
     assert found.mounts == (mount,)
 
 
 def test_healthcheck() -> None:
-    found = one("HEALTHCHECK --interval=30s --retries=3 CMD curl x")
+    found = parse_instruction("HEALTHCHECK --interval=30s --retries=3 CMD curl x")
     assert isinstance(found, ins.Healthcheck)
     assert (found.interval, found.retries, found.command) == (30_000_000_000, 3, Command(("curl x",), shell=True))
-    none = one("HEALTHCHECK NONE")
+    none = parse_instruction("HEALTHCHECK NONE")
     assert isinstance(none, ins.Healthcheck)
     assert none.command is None
 
 
 def test_onbuild_keeps_its_trigger_with_its_heredoc() -> None:
-    found = parse("FROM a\nONBUILD run <<E\nhi\nE\n").instructions[1]
+    found = parse_dockerfile("FROM a\nONBUILD run <<E\nhi\nE\n").instructions[1]
     assert isinstance(found, ins.OnBuild)
     assert found.trigger == "RUN <<E\nhi\nE"
 
@@ -122,9 +122,9 @@ def test_onbuild_keeps_its_trigger_with_its_heredoc() -> None:
         ("FROM a\nUSER a b", "exactly one argument"),
     ],
 )
-def test_mistakes_name_what_is_wrong(text: str, words: str) -> None:
+def test_parse_errors_describe_the_problem(text: str, words: str) -> None:
     with pytest.raises(InvalidArgument, match=words):
-        parse(text)
+        parse_dockerfile(text)
 
 
 @pytest.mark.parametrize(
@@ -134,6 +134,6 @@ def test_mistakes_name_what_is_wrong(text: str, words: str) -> None:
         "# syntax=example.com/mine\nFROM a",
     ],
 )
-def test_what_docker_has_and_this_builder_has_not(text: str) -> None:
+def test_unsupported_docker_features_are_rejected(text: str) -> None:
     with pytest.raises(Unsupported):
-        parse(text)
+        parse_dockerfile(text)

@@ -1,10 +1,10 @@
 import pytest
 
 from common.errors import InvalidArgument, NotFound
-from worker.build.dockerfile.parse import parse
-from worker.build.plan import Plan, make_plan
+from worker.build.dockerfile.parse import parse_dockerfile
+from worker.build.plan import BuildPlan, make_plan
 
-TEXT = """ARG BASE=alpine
+DOCKERFILE = """ARG BASE=alpine
 ARG TAG=3
 FROM ${BASE}:${TAG} AS deps
 FROM deps AS build
@@ -17,8 +17,8 @@ COPY --from=nginx /b /b
 """
 
 
-def plan(text: str = TEXT, target: str = "", **args: str) -> Plan:
-    return make_plan(parse(text), target, args, {"TARGETARCH": "amd64"})
+def plan(text: str = DOCKERFILE, target: str = "", **args: str) -> BuildPlan:
+    return make_plan(parse_dockerfile(text), target, args, {"TARGETARCH": "amd64"})
 
 
 def test_only_needed_stages_are_planned() -> None:
@@ -27,13 +27,13 @@ def test_only_needed_stages_are_planned() -> None:
     assert plan(target="3").target.name == "tools"
 
 
-def test_bases_and_needs() -> None:
+def test_stage_bases_and_dependencies_are_resolved() -> None:
     found = plan(TAG="4")
     assert [stage.base for stage in found.stages] == ["alpine:4", 0, "scratch"]
     assert [stage.needs for stage in found.stages] == [(), (0,), (1,)]
 
 
-def test_a_stage_reads_from_earlier_ones_only() -> None:
+def test_stage_can_copy_only_from_earlier_stages() -> None:
     with pytest.raises(InvalidArgument, match=r"line 2.*names no stage before"):
         plan("FROM scratch AS a\nCOPY --from=b /x /x\nFROM scratch AS b\n", "a")
     with pytest.raises(InvalidArgument, match=r"line 2.*names no stage before"):
@@ -42,17 +42,17 @@ def test_a_stage_reads_from_earlier_ones_only() -> None:
         plan("FROM scratch AS me\nCOPY --from=me /x /x\n")
 
 
-def test_the_latest_stage_of_a_name_counts() -> None:
+def test_duplicate_stage_name_resolves_to_latest_stage() -> None:
     found = plan("FROM a AS x\nFROM b AS x\nFROM x\n")
     assert found.target.base == 1
     assert plan("FROM alpine AS alpine\nFROM alpine\n").target.base == 0
 
 
-def test_automatic_args_are_known_before_from() -> None:
+def test_platform_args_are_available_in_from() -> None:
     assert plan("FROM base-$TARGETARCH\n").target.base == "base-amd64"
 
 
-def test_mistakes() -> None:
+def test_invalid_targets_and_from_lines_are_rejected() -> None:
     with pytest.raises(NotFound, match=r"target stage 'nope' could not be found.*deps"):
         plan(target="nope")
     with pytest.raises(InvalidArgument, match="should not be blank"):
@@ -65,5 +65,5 @@ def test_mistakes() -> None:
         plan("ARG a\n")
 
 
-def test_unused_build_args_are_known() -> None:
+def test_unused_build_args_are_detected() -> None:
     assert plan("FROM a\nARG used\n", used="1", other="2").unused_args == ("other",)

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from worker.build.reach import has_links, reach
+from worker.build.reach import referenced_paths, traverses_symlink
 
 
 @pytest.mark.parametrize(
@@ -27,15 +27,15 @@ from worker.build.reach import has_links, reach
         ("COPY", None),
     ],
 )
-def test_what_is_read(lines: str, paths: tuple[str, ...] | None) -> None:
-    assert reach(f"FROM scratch\n{lines}\n") == paths
+def test_context_paths_are_derived_from_dockerfile(lines: str, paths: tuple[str, ...] | None) -> None:
+    assert referenced_paths(f"FROM scratch\n{lines}\n") == paths
 
 
 @pytest.mark.parametrize(
     ("path", "found"), [("d", False), ("no/*", False), ("d/link", True), ("d/link/a", True), ("d/*k", True)]
 )
-def test_links_on_the_way(tmp_path: Path, path: str, found: bool) -> None:
+def test_symlinks_along_a_path_are_detected(tmp_path: Path, path: str, found: bool) -> None:
     (tmp_path / "d").mkdir()
     (tmp_path / "d/.hidden").touch()
     (tmp_path / "d/link").symlink_to("nowhere")
-    assert has_links(tmp_path, [path]) is found
+    assert traverses_symlink(tmp_path, [path]) is found

@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from common.errors import InvalidArgument
-from worker.build.dockerfile.words import expand, expand_body, expand_words
+from worker.build.dockerfile.words import expand, expand_heredoc, expand_words
 
 VARIABLES = {"x": "value", "empty": "", "path": "/a/b/c.tar.gz", "n1": "one", "many": "p q", "long": "a" * 200}
 
@@ -55,30 +55,30 @@ def test_expansion(text: str, expected: str) -> None:
 @pytest.mark.parametrize(
     "text", ["${x", "'open", '"open', "${}", "${x!y}", "${x:-open", "${none:?must be set}", "${none?}"]
 )
-def test_what_is_no_word_is_refused(text: str) -> None:
+def test_invalid_expansions_are_rejected(text: str) -> None:
     with pytest.raises(InvalidArgument):
         expand(text, VARIABLES)
 
 
-def test_the_message_of_a_variable_that_must_be_set() -> None:
+def test_required_variable_error_includes_custom_message() -> None:
     with pytest.raises(InvalidArgument, match="none: must be set"):
         expand("${none:?must be set}", VARIABLES)
 
 
-def test_another_escape() -> None:
+def test_custom_escape_character() -> None:
     assert expand("c:\\dir`$x", {"x": "v"}, "`") == "c:\\dir$x"
 
 
-def test_variables_without_quotes_split_into_words() -> None:
+def test_unquoted_variables_are_split_into_words() -> None:
     assert expand_words('$many "$many" $none x', VARIABLES) == ["p", "q", "p q", "x"]
 
 
-def test_quotes_in_a_body_are_plain() -> None:
-    assert expand_body('it\'s "$x" \\$x\n', VARIABLES) == 'it\'s "value" $x\n'
+def test_quotes_in_heredoc_body_are_literal() -> None:
+    assert expand_heredoc('it\'s "$x" \\$x\n', VARIABLES) == 'it\'s "value" $x\n'
 
 
 @given(st.text(alphabet="abc/.*?-", max_size=20), st.text(alphabet="abc/.*?", max_size=6))
-def test_trimming_never_adds(value: str, pattern: str) -> None:
+def test_prefix_and_suffix_removal_only_shorten_the_value(value: str, pattern: str) -> None:
     found = {op: expand(f"${{v{op}{pattern}}}", {"v": value}) for op in ("#", "##", "%", "%%")}
     assert value.endswith(found["#"])
     assert found["#"].endswith(found["##"])
@@ -87,6 +87,6 @@ def test_trimming_never_adds(value: str, pattern: str) -> None:
 
 
 @given(st.text(max_size=40))
-def test_any_text_is_expanded_or_refused(text: str) -> None:
+def test_arbitrary_text_is_expanded_or_rejected(text: str) -> None:
     with suppress(InvalidArgument):
         expand(text, VARIABLES)

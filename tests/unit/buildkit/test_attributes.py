@@ -4,13 +4,13 @@ import pytest
 
 from common.errors import InvalidArgument, Unsupported
 from common.model.shared import Ulimit
-from worker.buildkit.attributes import read
-from worker.buildkit.exports import check_cache_exports, exports
+from worker.buildkit.attributes import parse_frontend_attrs
+from worker.buildkit.exports import check_cache_exports, parse_exporters
 from worker.buildkit.messages import Typed
 
 
-def test_a_plain_build() -> None:
-    wishes = read(
+def test_typical_attributes_yield_default_options() -> None:
+    wishes = parse_frontend_attrs(
         {
             "filename": "Dockerfile",
             "image-resolve-mode": "local",
@@ -24,8 +24,8 @@ def test_a_plain_build() -> None:
     assert (wishes.request.pull, wishes.request.no_cache) == (False, False)
 
 
-def test_all_that_can_be_asked() -> None:
-    request = read(
+def test_all_supported_attributes_are_parsed() -> None:
+    request = parse_frontend_attrs(
         {
             "target": "web",
             "build-arg:A:B": "1=2",
@@ -57,20 +57,23 @@ def test_all_that_can_be_asked() -> None:
     assert request.resources.cgroup_parent == "p"
 
 
-def test_stages_without_cache() -> None:
-    request = read({"no-cache": "a,b"}).request
+def test_no_cache_accepts_a_list_of_stages() -> None:
+    request = parse_frontend_attrs({"no-cache": "a,b"}).request
     assert (request.no_cache, request.no_cache_filter) == (False, ("a", "b"))
 
 
-def test_a_remote_context_has_its_dockerfile_within() -> None:
-    assert read({"context": "https://x/y.git"}).dockerfile_from == ""
-    assert read({"context": "https://x/y.git", "dockerfilekey": "dockerfile"}).dockerfile_from == "dockerfile"
+def test_dockerfile_is_read_from_remote_context_by_default() -> None:
+    assert parse_frontend_attrs({"context": "https://x/y.git"}).dockerfile_from == ""
+    assert (
+        parse_frontend_attrs({"context": "https://x/y.git", "dockerfilekey": "dockerfile"}).dockerfile_from
+        == "dockerfile"
+    )
 
 
-def test_further_contexts() -> None:
-    assert read({"context:a": "local:a", "frontend.caps": "moby.buildkit.frontend.contexts+forward"}).contexts == {
-        "a": "local:a"
-    }
+def test_named_contexts_are_parsed() -> None:
+    assert parse_frontend_attrs(
+        {"context:a": "local:a", "frontend.caps": "moby.buildkit.frontend.contexts+forward"}
+    ).contexts == {"a": "local:a"}
 
 
 @pytest.mark.parametrize(
@@ -90,14 +93,14 @@ def test_further_contexts() -> None:
         ({"cache-imports": '[{"Type":"local","Attrs":{"src":"x"}}]'}, "'local'"),
     ],
 )
-def test_refused(attrs: dict[str, str], said: str) -> None:
+def test_invalid_or_unsupported_attributes_are_rejected(attrs: dict[str, str], said: str) -> None:
     with pytest.raises(InvalidArgument, match=said):
-        read(attrs)
+        parse_frontend_attrs(attrs)
 
 
-def test_exports() -> None:
+def test_moby_and_tar_exporters_are_parsed() -> None:
     """Attributes that are for other engines' exporters change nothing."""
-    found = exports([Typed(type="moby", attrs={"name": "a,b:1", "load": "true"}), Typed(type="tar")])
+    found = parse_exporters([Typed(type="moby", attrs={"name": "a,b:1", "load": "true"}), Typed(type="tar")])
     assert [(one.kind, one.tags) for one in found] == [("moby", ("a", "b:1")), ("tar", ())]
 
 
@@ -108,12 +111,12 @@ def test_exports() -> None:
         Typed(type="docker", attrs={"name": "a"}),
     ],
 )
-def test_exports_refused(wanted: Typed) -> None:
+def test_unsupported_exporters_are_rejected(wanted: Typed) -> None:
     with pytest.raises(Unsupported):
-        exports([wanted])
+        parse_exporters([wanted])
 
 
-def test_caches_to_write() -> None:
+def test_only_inline_cache_export_is_supported() -> None:
     check_cache_exports([Typed(type="inline")])
     with pytest.raises(Unsupported, match="'gha'"):
         check_cache_exports([Typed(type="gha")])

@@ -3,11 +3,11 @@
 import pytest
 
 from common.errors import InvalidArgument
-from worker.buildkit.cache import read_filters
+from worker.buildkit.cache import parse_cache_filters
 
 
-def test_filters() -> None:
-    found = read_filters(["id~=abc,inuse", "type==regular"], unused_for=3600 * 10**9)
+def test_cache_filters_are_parsed() -> None:
+    found = parse_cache_filters(["id~=abc,inuse", "type==regular"], unused_for=3600 * 10**9)
     assert found.values("id") == ("abc",)
     assert found.flag("inuse") is True
     assert found.values("type") == ("regular",)
@@ -15,6 +15,6 @@ def test_filters() -> None:
 
 
 @pytest.mark.parametrize("text", ["odd==1", "id", "inuse==true", "parents!=x"])
-def test_refused(text: str) -> None:
+def test_unsupported_cache_filters_are_rejected(text: str) -> None:
     with pytest.raises(InvalidArgument, match="is not supported"):
-        read_filters([text])
+        parse_cache_filters([text])

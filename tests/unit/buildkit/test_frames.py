@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from worker.buildkit.frames import Frames
+from worker.buildkit.frames import FrameCoalescer
 
 Frame = tuple[int, int, int, bytes]  # type, flags, stream, payload
 _PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
@@ -13,14 +13,14 @@ _frames = st.tuples(
 )
 
 
-def _written(frames: list[Frame]) -> bytes:
+def _encode_frames(frames: list[Frame]) -> bytes:
     return b"".join(
         len(data).to_bytes(3, "big") + bytes((kind, flags)) + stream.to_bytes(4, "big") + data
         for kind, flags, stream, data in frames
     )
 
 
-def _read(data: bytes) -> list[Frame]:
+def _decode_frames(data: bytes) -> list[Frame]:
     frames = []
     while data:
         end = 9 + int.from_bytes(data[:3], "big")
@@ -29,7 +29,7 @@ def _read(data: bytes) -> list[Frame]:
     return frames
 
 
-def _meaning(frames: list[Frame]) -> list[Frame]:
+def _normalize_frames(frames: list[Frame]) -> list[Frame]:
     found: list[Frame] = []
     for frame in frames:
         if found and frame[:2] == (0, 0) and found[-1][:3] == frame[:3]:
@@ -39,17 +39,17 @@ def _meaning(frames: list[Frame]) -> list[Frame]:
 
 
 @given(st.lists(_frames, max_size=12), st.sampled_from([1, 7, 30, 5000, 1 << 20]), st.booleans())
-def test_the_meaning_stays(frames: list[Frame], step: int, at_server: bool) -> None:
+def test_coalescing_preserves_stream_content(frames: list[Frame], step: int, at_server: bool) -> None:
     preface = _PREFACE * at_server
-    data, joiner = preface + _written(frames), Frames(at_server=at_server)
+    data, joiner = preface + _encode_frames(frames), FrameCoalescer(at_server=at_server)
     step = max(step, len(data) // 500)
-    out = b"".join(joiner.joined(data[at : at + step]) for at in range(0, len(data), step))
+    out = b"".join(joiner.coalesce(data[at : at + step]) for at in range(0, len(data), step))
     assert out.startswith(preface)
-    joined = _read(out.removeprefix(preface))
-    assert _meaning(joined) == _meaning(frames)
+    joined = _decode_frames(out.removeprefix(preface))
+    assert _normalize_frames(joined) == _normalize_frames(frames)
     assert all(len(frame[3]) <= 16384 or frame in frames for frame in joined)
 
 
-def test_a_run_becomes_one_frame() -> None:
-    joined = Frames(at_server=False).joined(_written([(0, 0, 1, b"ab")] * 100))
-    assert _read(joined) == [(0, 0, 1, b"ab" * 100)]
+def test_consecutive_data_frames_are_coalesced() -> None:
+    joined = FrameCoalescer(at_server=False).coalesce(_encode_frames([(0, 0, 1, b"ab")] * 100))
+    assert _decode_frames(joined) == [(0, 0, 1, b"ab" * 100)]

@@ -16,24 +16,24 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from tests.unit.buildkit.wires import End, Files, ends
+from tests.unit.buildkit.wires import FakeSession, MemoryConnection, connection_pair
 from worker.build.base import (
     BuildClient,
     BuildContext,
     BuildFailed,
     BuildRequest,
+    BuildStep,
     Done,
     Failed,
     Log,
     Planned,
-    Progress,
+    ProgressCallback,
     Started,
-    Step,
 )
-from worker.build.helpers import Helpers, Spare
-from worker.buildkit.frontend import Frontend
-from worker.buildkit.grpc import A, Caller, CallFailed
-from worker.buildkit.http2 import Link, Stream
+from worker.build.helpers import HelperPool, WarmHelper
+from worker.buildkit.frontend import BuildKitFrontend
+from worker.buildkit.grpc import A, CallFailed, GrpcClient
+from worker.buildkit.http2 import Http2Connection, Http2Stream
 from worker.buildkit.messages import (
     BridgeSolveRequest,
     BridgeSolveResponse,
@@ -60,11 +60,11 @@ from worker.buildkit.messages import (
 from worker.buildkit.protobuf import Message, encode
 
 _IMAGE = "sha256:" + "c" * 64
-_TO_IMAGE = (Typed(type="moby", attrs={"name": "app"}),)
+_IMAGE_EXPORTERS = (Typed(type="moby", attrs={"name": "app"}),)
 _CONTROL, _BRIDGE = "/moby.buildkit.v1.Control/", "/moby.buildkit.v1.frontend.LLBBridge/"
 
 
-class _Builder:
+class _FakeBuilder:
     """Answers with an image's id, or fails at a RUN false."""
 
     def __init__(self, folder: Path) -> None:
@@ -79,19 +79,19 @@ class _Builder:
         yield self._folder
 
     @asynccontextmanager
-    async def helpers(self) -> AsyncIterator[Helpers]:
-        spare = Spare()
+    async def helpers(self) -> AsyncIterator[HelperPool]:
+        spare = WarmHelper()
         try:
-            async with Helpers(spare) as helpers:
+            async with HelperPool(spare) as helpers:
                 yield helpers
         finally:
-            await spare.end()
+            await spare.aclose()
 
     async def build(
         self,
         request: BuildRequest,
         context: BuildContext | None,
-        progress: Progress,
+        progress: ProgressCallback,
         client: BuildClient | None = None,
         helpers: Any = None,
     ) -> str:
@@ -100,9 +100,9 @@ class _Builder:
         self.request = request
         folder = context.folder
         self.files = {str(path.relative_to(folder)): path.read_bytes() for path in folder.rglob("*") if path.is_file()}
-        self.secret = await client.secret("token")
-        self.user = (await client.credentials("docker.io")).username
-        step = Step(id="sha256:1", text="RUN it", number=1, total=1, stage_number=1, stage_total=1, line=2)
+        self.secret = await client.get_secret("token")
+        self.user = (await client.get_credentials("docker.io")).username
+        step = BuildStep(id="sha256:1", text="RUN it", number=1, total=1, stage_number=1, stage_total=1, line=2)
         progress(Planned((step,)))
         progress(Started(step, datetime.now(UTC)))
         progress(Log(step, 1, b"hello\n"))
@@ -113,34 +113,34 @@ class _Builder:
         return _IMAGE
 
 
-async def _no_others(stream: Stream) -> None:
+async def _fail_on_non_grpc_stream(stream: Http2Stream) -> None:
     raise AssertionError(f"{stream.headers} is a call")
 
 
-class _Buildx:
+class _FakeBuildx:
     """As much of buildx as a build needs; `told` is what Status gave."""
 
-    def __init__(self, frontend: Frontend, files: Files) -> None:
+    def __init__(self, frontend: BuildKitFrontend, files: FakeSession) -> None:
         self._frontend = frontend
         self._files = files
         self.told: list[StatusResponse] = []
 
-    async def __aenter__(self) -> _Buildx:
+    async def __aenter__(self) -> _FakeBuildx:
         self._group = await asyncio.TaskGroup().__aenter__()
-        self._wires: list[End] = []
+        self._wires: list[MemoryConnection] = []
         wire = self._open()
-        link = Link(wire)
+        link = Http2Connection(wire)
         self._group.create_task(link.run())
-        self._group.create_task(self._frontend.control(wire.other, _no_others))
+        self._group.create_task(self._frontend.serve_control(wire.other, _fail_on_non_grpc_stream))
         session = self._open()
-        self._group.create_task(Link(session, self._files.serve).run())
-        self._group.create_task(self._frontend.session("s", session.other))
+        self._group.create_task(Http2Connection(session, self._files.serve).run())
+        self._group.create_task(self._frontend.serve_session("s", session.other))
         await asyncio.sleep(0)
-        self.caller = Caller(link)
+        self.caller = GrpcClient(link)
         return self
 
-    def _open(self) -> End:
-        near, _ = ends()
+    def _open(self) -> MemoryConnection:
+        near, _ = connection_pair()
         self._wires.append(near)
         return near
 
@@ -149,7 +149,7 @@ class _Buildx:
             wire.close()
         await self._group.__aexit__(*error)
 
-    async def build(self, attrs: dict[str, str], exporters: tuple[Typed, ...] = _TO_IMAGE) -> dict[str, str]:
+    async def build(self, attrs: dict[str, str], exporters: tuple[Typed, ...] = _IMAGE_EXPORTERS) -> dict[str, str]:
         """The exporter's answer. Raises CallFailed as the build's Solve did."""
         solving = asyncio.ensure_future(
             self.caller.call(f"{_CONTROL}Solve", SolveRequest(ref="b", session="s", exporters=exporters), SolveResponse)
@@ -177,24 +177,24 @@ class _Buildx:
 
 
 @pytest.fixture
-def builder(tmp_path: Path) -> _Builder:
-    return _Builder(tmp_path)
+def builder(tmp_path: Path) -> _FakeBuilder:
+    return _FakeBuilder(tmp_path)
 
 
-def _frontend(builder: _Builder) -> Frontend:
-    return Frontend(builder, None, "n1")  # type: ignore[arg-type]  # no test here asks for the cache
+def _frontend(builder: _FakeBuilder) -> BuildKitFrontend:
+    return BuildKitFrontend(builder, None, "n1")  # type: ignore[arg-type]  # no test here asks for the cache
 
 
 _TREE = {"Dockerfile": b"FROM x\nRUN it\nCOPY . /\n", "a": b"A", "b": b"B", ".dockerignore": b"b\n# no\n"}
 
 
-async def test_a_build(builder: _Builder) -> None:
-    files = Files(
+async def test_build_passes_client_inputs_to_builder_and_streams_progress(builder: _FakeBuilder) -> None:
+    files = FakeSession(
         {"context": _TREE, "dockerfile": _TREE, "other": {"o": b"O"}},
         secrets={"token": b"geheim"},
         accounts={"registry-1.docker.io": ("me", "pw")},
     )
-    async with _Buildx(_frontend(builder), files) as client:
+    async with _FakeBuildx(_frontend(builder), files) as client:
         answer = await client.build(
             {
                 "filename": "Dockerfile",
@@ -221,17 +221,17 @@ async def test_a_build(builder: _Builder) -> None:
     assert b"".join(log.msg for told in client.told for log in told.logs) == b"hello\n"
 
 
-async def test_without_secret_and_account(builder: _Builder) -> None:
-    async with _Buildx(_frontend(builder), Files({"context": _TREE, "dockerfile": _TREE})) as client:
+async def test_build_without_secrets_credentials_or_exporters(builder: _FakeBuilder) -> None:
+    async with _FakeBuildx(_frontend(builder), FakeSession({"context": _TREE, "dockerfile": _TREE})) as client:
         await client.build({}, exporters=())
     assert (builder.secret, builder.user) == (None, "")
     assert builder.request is not None
     assert builder.request.tags == ()
 
 
-async def test_a_build_that_fails_shows_where(builder: _Builder) -> None:
+async def test_failed_build_reports_error_on_its_vertex(builder: _FakeBuilder) -> None:
     tree = {"Dockerfile": b"FROM x\nRUN false\n"}
-    async with _Buildx(_frontend(builder), Files({"context": tree, "dockerfile": tree})) as client:
+    async with _FakeBuildx(_frontend(builder), FakeSession({"context": tree, "dockerfile": tree})) as client:
         with pytest.raises(CallFailed, match="it failed"):
             await client.build({})
     vertex = next(vertex for told in client.told for vertex in told.vertexes if vertex.name == "[1/1] RUN it")
@@ -246,15 +246,15 @@ async def test_a_build_that_fails_shows_where(builder: _Builder) -> None:
         ({"context:x": "oci-layout://y"}, "give a folder, a git repository"),
     ],
 )
-async def test_refused(builder: _Builder, attrs: dict[str, str], said: str) -> None:
-    async with _Buildx(_frontend(builder), Files({"context": _TREE, "dockerfile": _TREE})) as client:
+async def test_invalid_build_attributes_are_rejected(builder: _FakeBuilder, attrs: dict[str, str], said: str) -> None:
+    async with _FakeBuildx(_frontend(builder), FakeSession({"context": _TREE, "dockerfile": _TREE})) as client:
         with pytest.raises(CallFailed, match=said):
             await client.build(attrs)
 
 
-async def test_only_dockerfiles(builder: _Builder) -> None:
+async def test_raw_llb_builds_are_rejected(builder: _FakeBuilder) -> None:
     """An empty definition is no operation, and stands for an empty result."""
-    async with _Buildx(_frontend(builder), Files()) as client:
+    async with _FakeBuildx(_frontend(builder), FakeSession()) as client:
         for ref, definition in (("x", Definition(operations=(b"1",))), ("y", Definition())):
             solved = client.caller.call(f"{_CONTROL}Solve", SolveRequest(ref=ref, definition=definition), SolveResponse)
             if definition.operations:
@@ -264,7 +264,7 @@ async def test_only_dockerfiles(builder: _Builder) -> None:
                 assert (await solved).exporter_response == {}
 
 
-async def test_files_are_read_before_a_build(builder: _Builder) -> None:
+async def test_client_can_stat_and_read_files_before_a_build(builder: _FakeBuilder) -> None:
     """As newer clients look for a policy beside the Dockerfile, and `bake` for its own file."""
 
     async def serve(_: web.Request) -> web.Response:
@@ -273,9 +273,9 @@ async def test_files_are_read_before_a_build(builder: _Builder) -> None:
     app = web.Application()
     app.router.add_get("/bake.hcl", serve)
     named = [("buildkit-controlapi-buildid", "b")]
-    async with TestServer(app) as server, _Buildx(_frontend(builder), Files()) as client:
+    async with TestServer(app) as server, _FakeBuildx(_frontend(builder), FakeSession()) as client:
 
-        async def ask(method: str, request: Message, answer: type[A]) -> A:
+        async def call_bridge(method: str, request: Message, answer: type[A]) -> A:
             return await client.caller.call(f"{_BRIDGE}{method}", request, answer, named)
 
         begun = SolveRequest(ref="b", session="s", internal=True)
@@ -283,37 +283,37 @@ async def test_files_are_read_before_a_build(builder: _Builder) -> None:
         source = encode(Operation(source=Source(identifier=str(server.make_url("/bake.hcl")))))
         whole = Operation(inputs=(Input(digest=f"sha256:{hashlib.sha256(source).hexdigest()}"),))
         definition = Definition(operations=(source, encode(whole)))
-        result = (await ask("Solve", BridgeSolveRequest(definition=definition), BridgeSolveResponse)).result
+        result = (await call_bridge("Solve", BridgeSolveRequest(definition=definition), BridgeSolveResponse)).result
         assert result is not None
         assert result.ref is not None
         ref = result.ref.id
-        stat = (await ask("StatFile", StatFileRequest(ref=ref, path="bake.hcl"), StatFileResponse)).stat
+        stat = (await call_bridge("StatFile", StatFileRequest(ref=ref, path="bake.hcl"), StatFileResponse)).stat
         assert stat is not None
         assert (stat.path, stat.size) == ("bake.hcl", 9)
         part = ReadFileRequest(ref=ref, path="/bake.hcl", range=FileRange(offset=5, length=3))
-        assert (await ask("ReadFile", part, ReadFileResponse)).data == b"tex"
+        assert (await call_bridge("ReadFile", part, ReadFileResponse)).data == b"tex"
         with pytest.raises(CallFailed, match="no such file"):
-            await ask("StatFile", StatFileRequest(ref=ref, path="Dockerfile.rego"), StatFileResponse)
-        await ask("Return", ReturnRequest(), Empty)
+            await call_bridge("StatFile", StatFileRequest(ref=ref, path="Dockerfile.rego"), StatFileResponse)
+        await call_bridge("Return", ReturnRequest(), Empty)
         assert (await solving).exporter_response == {}
 
 
-async def test_the_worker(builder: _Builder) -> None:
-    async with _Buildx(_frontend(builder), Files()) as client:
+async def test_worker_reports_platform_and_capabilities(builder: _FakeBuilder) -> None:
+    async with _FakeBuildx(_frontend(builder), FakeSession()) as client:
         (worker,) = (await client.caller.call(f"{_CONTROL}ListWorkers", Empty(), ListWorkersResponse)).record
         pong = await client.caller.call(f"{_BRIDGE}Ping", Empty(), Pong)
     assert worker.platforms[0].os == "linux"
     assert {"return", "returnmap"} <= {cap.id for cap in pong.frontend if cap.enabled}
 
 
-def test_the_excerpt_of_an_error() -> None:
-    from worker.buildkit.explain import AtLine, line_of
+def test_error_details_include_dockerfile_source_and_line() -> None:
+    from worker.buildkit.explain import DockerfileStatusError, parse_error_line
     from worker.buildkit.messages import SourceInfo
     from worker.buildkit.protobuf import decode
 
     error = BuildFailed("dockerfile parse error on line 7: odd", 1)
-    assert line_of(error) == 7
-    refused = AtLine(error, SourceInfo(filename="Dockerfile", data=b"FROM x"), 7)
+    assert parse_error_line(error) == 7
+    refused = DockerfileStatusError(error, SourceInfo(filename="Dockerfile", data=b"FROM x"), 7)
     (detail,) = decode(refused.details, RpcStatus).details
     shown = json.loads(detail.value)
     assert base64.b64decode(shown["info"]["data"]) == b"FROM x"

@@ -5,40 +5,40 @@ import asyncio
 import pytest
 
 from common.errors import Conflict, NotFound, Unsupported
-from worker.buildkit.jobs import Jobs
+from worker.buildkit.jobs import BuildJobs
 from worker.buildkit.messages import SolveRequest, Typed
 
 
-async def test_the_story_of_a_build_that_has_ended_is_told() -> None:
-    jobs = Jobs()
-    async with jobs.begin(SolveRequest(ref="one")) as job:
-        assert await jobs.get("one") is job
-        assert await jobs.followed("one") is job
+async def test_progress_of_finished_build_remains_available() -> None:
+    jobs = BuildJobs()
+    async with jobs.start_job(SolveRequest(ref="one")) as job:
+        assert await jobs.get_running("one") is job
+        assert await jobs.wait_for_job("one") is job
         with pytest.raises(Conflict, match="runs already"):
-            async with jobs.begin(SolveRequest(ref="one")):
+            async with jobs.start_job(SolveRequest(ref="one")):
                 pass
-    assert await jobs.followed("one") is job
-    assert [response async for response in job.board.follow()] == []
+    assert await jobs.wait_for_job("one") is job
+    assert [response async for response in job.progress.follow()] == []
 
 
-async def test_only_the_last_builds_are_remembered() -> None:
-    jobs = Jobs()
+async def test_only_recent_builds_are_retained() -> None:
+    jobs = BuildJobs()
     for number in range(100):
-        async with jobs.begin(SolveRequest(ref=str(number))):
+        async with jobs.start_job(SolveRequest(ref=str(number))):
             pass
-    assert len(jobs._ended) < 100
-    assert (await jobs.followed("99")).request.ref == "99"
+    assert len(jobs._finished) < 100
+    assert (await jobs.wait_for_job("99")).request.ref == "99"
 
 
-async def test_who_follows_a_refused_build_hears_of_its_end() -> None:
+async def test_progress_stream_of_rejected_build_ends() -> None:
     """Also where the question came first."""
-    jobs = Jobs()
-    before = asyncio.create_task(jobs.followed("no"))
+    jobs = BuildJobs()
+    before = asyncio.create_task(jobs.wait_for_job("no"))
     await asyncio.sleep(0)
     with pytest.raises(Unsupported, match="'oci'"):
-        async with jobs.begin(SolveRequest(ref="no", exporters=(Typed(type="oci"),))):
+        async with jobs.start_job(SolveRequest(ref="no", exporters=(Typed(type="oci"),))):
             pass
-    for job in (await before, await jobs.followed("no")):
-        assert [response async for response in job.board.follow()] == []
+    for job in (await before, await jobs.wait_for_job("no")):
+        assert [response async for response in job.progress.follow()] == []
     with pytest.raises(NotFound, match="has ended"):
-        await jobs.get("no")
+        await jobs.get_running("no")

@@ -6,8 +6,8 @@ from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Any
 
-from worker.buildkit.grpc import Caller, Method, Methods, Pipe, Refused
-from worker.buildkit.http2 import Link, Stream
+from worker.buildkit.grpc import GrpcClient, GrpcMethod, GrpcServer, GrpcStatusError, MessageStream
+from worker.buildkit.http2 import Http2Connection, Http2Stream
 from worker.buildkit.session_messages import (
     DATA,
     FINISH,
@@ -23,12 +23,12 @@ from worker.buildkit.session_messages import (
 )
 
 
-class End:
+class MemoryConnection:
     """One end: what is sent arrives at the other one's `read`."""
 
     def __init__(self) -> None:
         self._arrived: asyncio.Queue[bytes] = asyncio.Queue()
-        self.other: End
+        self.other: MemoryConnection
         self.sent = 0
 
     async def read(self) -> bytes:
@@ -43,27 +43,27 @@ class End:
         self.other._arrived.put_nowait(b"")
 
 
-def ends() -> tuple[End, End]:
-    one, two = End(), End()
+def connection_pair() -> tuple[MemoryConnection, MemoryConnection]:
+    one, two = MemoryConnection(), MemoryConnection()
     one.other, two.other = two, one
     return one, two
 
 
 @asynccontextmanager
-async def calling(serve: Callable[[Stream], Any]) -> AsyncIterator[Caller]:
+async def grpc_client(serve: Callable[[Http2Stream], Any]) -> AsyncIterator[GrpcClient]:
     """A client whose calls `serve` answers."""
-    near, far = ends()
-    client, server = Link(near), Link(far, serve)
+    near, far = connection_pair()
+    client, server = Http2Connection(near), Http2Connection(far, serve)
     async with asyncio.TaskGroup() as group:
         group.create_task(client.run())
         group.create_task(server.run())
         await asyncio.sleep(0)
-        yield Caller(client)
+        yield GrpcClient(client)
         near.close()
 
 
 @dataclass
-class Files:
+class FakeSession:
     """A client's session: directories by name (path → content; None a folder, a text a symbolic link), accounts, secrets."""
 
     folders: Mapping[str, Mapping[str, bytes | str | None]] = field(default_factory=dict)
@@ -74,42 +74,42 @@ class Files:
     asked: list[dict[str, str]] = field(default_factory=list)
     received: bytearray = field(default_factory=bytearray)
 
-    async def serve(self, stream: Stream) -> None:
+    async def serve(self, stream: Http2Stream) -> None:
         path = stream.headers[":path"]
         if path == "/moby.filesync.v1.FileSync/DiffCopy":
             await stream.send_headers([(":status", "200"), ("content-type", "application/grpc")])
-            await self._diff_copy(Pipe(stream, Packet))
+            await self._diff_copy(MessageStream(stream, Packet))
             await stream.send_headers([("grpc-status", "0")], end=True)
         elif path == "/moby.upload.v1.Upload/Pull":
             await stream.send_headers([(":status", "200")])
-            await Pipe[Bytes, Bytes](stream, Bytes).send(Bytes(data=self.uploads[stream.headers["urlpath"]]))
+            await MessageStream[Bytes, Bytes](stream, Bytes).send(Bytes(data=self.uploads[stream.headers["urlpath"]]))
             await stream.send_headers([("grpc-status", "0")], end=True)
         elif path == "/moby.filesync.v1.FileSend/DiffCopy":
             await stream.send_headers([(":status", "200")])
-            pipe: Pipe[Bytes, Bytes] = Pipe(stream, Bytes)
+            pipe: MessageStream[Bytes, Bytes] = MessageStream(stream, Bytes)
             stream.headers["grpc-status"] = "0"  # a server's stream has no status of the client's
             while pieces := await pipe.receive():
                 self.received += b"".join(piece.data for piece in pieces)
             await stream.send_headers([("grpc-status", "0")], end=True)
         else:
-            await Methods(self._table(), lambda error: Refused(2, error.message))(stream)
+            await GrpcServer(self._table(), lambda error: GrpcStatusError(2, error.message))(stream)
 
-    def _table(self) -> dict[str, Method]:
+    def _table(self) -> dict[str, GrpcMethod]:
         return {
-            "/moby.buildkit.secrets.v1.Secrets/GetSecret": Method(SecretRequest, self._secret),
-            "/moby.filesync.v1.Auth/Credentials": Method(CredentialsRequest, self._credentials),
+            "/moby.buildkit.secrets.v1.Secrets/GetSecret": GrpcMethod(SecretRequest, self._secret),
+            "/moby.filesync.v1.Auth/Credentials": GrpcMethod(CredentialsRequest, self._credentials),
         }
 
     async def _secret(self, _: Mapping[str, str], request: SecretRequest) -> SecretResponse:
         if request.id not in self.secrets:
-            raise Refused(5, "secret not found")
+            raise GrpcStatusError(5, "secret not found")
         return SecretResponse(data=self.secrets[request.id])
 
     async def _credentials(self, _: Mapping[str, str], request: CredentialsRequest) -> CredentialsResponse:
         name, secret = self.accounts.get(request.host, ("", ""))
         return CredentialsResponse(username=name, secret=secret)
 
-    async def _diff_copy(self, pipe: Pipe[Packet, Packet]) -> None:
+    async def _diff_copy(self, pipe: MessageStream[Packet, Packet]) -> None:
         headers = pipe.stream.headers
         self.asked.append(dict(headers))
         files = self.folders.get(headers["dir-name"], {})

@@ -9,41 +9,41 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from common.errors import Conflict
-from common.identity.certificate import Certificate, bundle
+from common.identity.certificate import Certificate, parse_pem_bundle
 from common.model import EPOCH, Cluster, ClusterSpec, Node, NodeDescription, NodeStatus
 from common.model.node import CAConfig, RootCA, TLSInfo
-from manager.ca.authority import founded, issuing_root
-from manager.ca.rotation import respecified
-from manager.loops.root_rotation import RootRotation
+from manager.ca.authority import initialize_ca, issuing_root
+from manager.ca.rotation import apply_cluster_spec
+from manager.loops.root_rotation import RootRotationLoop
 from manager.state.vault import Vault
 from manager.store.base import Put
 from manager.store.codec import decode_transaction, encode_transaction
-from manager.store.foreign import Foreign
+from manager.store.foreign import UnknownFields
 from manager.store.store import StateMachine
-from manager.store.transaction import execute
+from manager.store.transaction import apply_transaction
 from manager.store.view import LiveView
 
 VAULT = Vault(bytes(32))
 NODES = ("a", "b", "c")
-OF_NODES = [(action, id) for action in ("trust", "trust", "renew", "down", "up") for id in NODES]
-STEPS = st.lists(st.sampled_from([*OF_NODES, ("rotate", ""), ("back", "")]), min_size=12, max_size=30).map(
+NODE_ACTIONS = [(action, id) for action in ("trust", "trust", "renew", "down", "up") for id in NODES]
+STEPS = st.lists(st.sampled_from([*NODE_ACTIONS, ("rotate", ""), ("back", "")]), min_size=12, max_size=30).map(
     lambda steps: [("rotate", ""), *steps]
 )
 
 
 @cache
-def start() -> Cluster:
-    return founded(Cluster(id="cluster0"), VAULT)
+def initial_cluster() -> Cluster:
+    return initialize_ca(Cluster(id="cluster0"), VAULT)
 
 
-class World:
+class RotationModel:
     """Nodes keep what they were given: the roots that they trust, and the root by which they have their certificate."""
 
     def __init__(self) -> None:
         self._machine = StateMachine()
         self._revision = 0
-        self._loop = RootRotation()
-        self._commit(Put(start()))
+        self._loop = RootRotationLoop()
+        self._commit(Put(initial_cluster()))
         self.holds = dict.fromkeys(NODES, issuing_root(self.cluster))
         self.trusts = dict.fromkeys(NODES, self.cluster.tls_info.trust_root)
         self._down: set[str] = set()
@@ -78,10 +78,10 @@ class World:
     def _respecify(self, **config: object) -> None:
         kept = {"force_rotate": self.cluster.spec.ca_config.force_rotate, **config}
         with suppress(Conflict):  # another change is under way
-            self._commit(Put(respecified(self.cluster, ClusterSpec(ca_config=CAConfig(**kept)), VAULT)))  # type: ignore[arg-type]
+            self._commit(Put(apply_cluster_spec(self.cluster, ClusterSpec(ca_config=CAConfig(**kept)), VAULT)))  # type: ignore[arg-type]
 
     def _tell(self, id: str) -> None:
-        issuer = _read(self.holds[id].certificate)
+        issuer = _parse_certificate(self.holds[id].certificate)
         key = next((c.public_key for c in _roots(self.trusts[id]) if c.subject == issuer.subject), b"")
         text = base64.b64encode(key).decode()
         info = TLSInfo(trust_root=self.trusts[id], cert_issuer_public_key=text)
@@ -94,22 +94,26 @@ class World:
 
     def _commit(self, *changes: Put) -> None:
         self._revision += 1
-        execute(self._machine.tables, self._revision, decode_transaction(encode_transaction(changes, EPOCH, Foreign())))
+        apply_transaction(
+            self._machine.tables,
+            self._revision,
+            decode_transaction(encode_transaction(changes, EPOCH, UnknownFields())),
+        )
 
     def check(self) -> None:
         """Servers trust what the cluster says at once; clients trust what they were told."""
         for id in NODES:
-            assert verifies(self.cluster.tls_info.trust_root, self.holds[id]), f"managers do not let {id} in"
+            assert is_trusted(self.cluster.tls_info.trust_root, self.holds[id]), f"managers do not let {id} in"
             for other in NODES:
-                assert verifies(self.trusts[id], self.holds[other]), f"{id} does not trust {other}"
-            assert verifies(self.trusts[id], issuing_root(self.cluster)), f"{id} does not trust new certificates"
+                assert is_trusted(self.trusts[id], self.holds[other]), f"{id} does not trust {other}"
+            assert is_trusted(self.trusts[id], issuing_root(self.cluster)), f"{id} does not trust new certificates"
         assert self.cluster.root_ca is not None
-        assert verifies(self.cluster.root_ca.certificate, issuing_root(self.cluster)), "join tokens lead nowhere"
+        assert is_trusted(self.cluster.root_ca.certificate, issuing_root(self.cluster)), "join tokens lead nowhere"
 
 
-def verifies(trust: str, issuer: RootCA) -> bool:
+def is_trusted(trust: str, issuer: RootCA) -> bool:
     """Whether one who trusts the roots `trust` takes a certificate by `issuer`, with what comes with it."""
-    offered = [_read(text) for text in (issuer.certificate, issuer.cross_signed) if text]
+    offered = [_parse_certificate(text) for text in (issuer.certificate, issuer.cross_signed) if text]
     return any(
         root.public_key == offer.public_key or root.subject == offer.issuer
         for root in _roots(trust)
@@ -117,18 +121,18 @@ def verifies(trust: str, issuer: RootCA) -> bool:
     )
 
 
-_read = cache(Certificate.of_pem)  # a few, looked at thousands of times
+_parse_certificate = cache(Certificate.from_pem)  # a few, looked at thousands of times
 
 
 @cache
 def _roots(trust: str) -> list[Certificate]:
-    return [Certificate.of_der(der) for der in bundle(trust)]
+    return [Certificate.from_der(der) for der in parse_pem_bundle(trust)]
 
 
 @settings(max_examples=25, deadline=None)
 @given(STEPS)
-def test_nodes_verify_each_other_throughout(steps: list[tuple[str, str]]) -> None:
-    world = World()
+def test_nodes_verify_each_other_throughout_rotation(steps: list[tuple[str, str]]) -> None:
+    world = RotationModel()
     for action, id in steps:
         world.do(action, id)
         world.check()
@@ -136,8 +140,8 @@ def test_nodes_verify_each_other_throughout(steps: list[tuple[str, str]]) -> Non
 
 @settings(max_examples=10, deadline=None)
 @given(STEPS)
-def test_a_change_ends_once_all_nodes_follow(steps: list[tuple[str, str]]) -> None:
-    world = World()
+def test_rotation_completes_once_all_nodes_have_renewed(steps: list[tuple[str, str]]) -> None:
+    world = RotationModel()
     for action, id in steps:
         world.do(action, id)
     for action in ("up", "trust", "renew", "trust"):

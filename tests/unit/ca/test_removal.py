@@ -11,22 +11,22 @@ from common.identity.tls import Peer
 from common.model import SECOND, Cluster, Node, NodeSpec
 from common.model.node import CAConfig
 from manager.ca import removal
-from manager.ca.guard import RAFT, Guard
-from manager.loops.roles import Roles
+from manager.ca.guard import RAFT_STREAM_PATH, PeerAuthorizer
+from manager.loops.roles import RoleChangeLoop
 from manager.remote.managers import NoManagers
-from manager.sharing.sharing import Sharing
+from manager.sharing.sharing import BlobTracker
 from manager.store.base import Put
 from manager.store.memory_log import MemoryLog
 from manager.store.store import StateStore, open_store
 
-BEGIN = datetime(2026, 1, 1, tzinfo=UTC)
+START = datetime(2026, 1, 1, tzinfo=UTC)
 KEY, BLOB = b"k" * 32, b"b" * 32
 
 
-class World:
+class ManagerCluster:
     def __init__(self, store: StateStore) -> None:
         self.store = store
-        self.sharing = Sharing(store, NoManagers(store), lambda: KEY, lambda: None)
+        self.sharing = BlobTracker(store, NoManagers(store), lambda: KEY, lambda: None)
 
     def cluster(self) -> Cluster:
         return next(iter(self.store.view().all(Cluster)))
@@ -34,40 +34,40 @@ class World:
     async def remove(self, id: str) -> None:
         node = self.store.view().get(Node, id)
         assert node is not None
-        await self.store.commit(removal.removed(self.store.view(), node))
+        await self.store.commit(removal.node_removal_changes(self.store.view(), node))
 
     def grant(self) -> str:
         """By the key that managers know now."""
-        return grants.grant(self.sharing.grant_key("holder"), "asker", BLOB, proved=True, now=0)
+        return grants.issue_grant(self.sharing.grant_key("holder"), "asker", BLOB, proved=True, now=0)
 
     def is_good(self, grant: str) -> bool:
-        return grants.check(self.sharing.grant_key("holder"), grant, "asker", BLOB, now=0) is True
+        return grants.verify_grant(self.sharing.grant_key("holder"), grant, "asker", BLOB, now=0) is True
 
 
-class Clock:
-    now = BEGIN
+class FakeClock:
+    now = START
 
     def __call__(self) -> datetime:
         return self.now
 
 
 @pytest.fixture
-def clock() -> Clock:
-    return Clock()
+def clock() -> FakeClock:
+    return FakeClock()
 
 
 @pytest.fixture
-async def world(clock: Clock) -> AsyncIterator[World]:
+async def world(clock: FakeClock) -> AsyncIterator[ManagerCluster]:
     managers = [Node(id=id, spec=NodeSpec(role="manager"), manages=True) for id in ("one", "two", "old")]
-    noted = [replace(node, certified_until=BEGIN + timedelta(days=90)) for node in managers[:2]]
+    noted = [replace(node, certified_until=START + timedelta(days=90)) for node in managers[:2]]
     async with open_store(MemoryLog(), clock=clock) as store:
         await store.commit([Put(node) for node in (Cluster(id="c"), *noted, managers[2])])
-        yield World(store)
+        yield ManagerCluster(store)
 
 
 @pytest.mark.parametrize("first", ["one", "old"])
-async def test_a_removed_manager_is_remembered_until_its_certificate_ends(
-    world: World, clock: Clock, first: str
+async def test_removed_manager_is_blocked_until_its_certificate_expires(
+    world: ManagerCluster, clock: FakeClock, first: str
 ) -> None:
     """Also where certificates have become shorter since it got its own, and where nobody noted when that ends."""
     cluster = world.cluster()
@@ -76,23 +76,27 @@ async def test_a_removed_manager_is_remembered_until_its_certificate_ends(
     await world.remove(first)
     clock.now += timedelta(hours=5)
     await world.remove("two")
-    guard = Guard(world.store, "c")
+    guard = PeerAuthorizer(world.store, "c")
     for former in (first, "two"):
-        assert "it was removed" in (guard._refusal(Peer(former, "manager", "c"), RAFT) or "")
-    assert removal.recent(world.cluster(), clock.now - timedelta(minutes=20)) == ["two"]
+        assert "it was removed" in (guard._denial_reason(Peer(former, "manager", "c"), RAFT_STREAM_PATH) or "")
+    assert removal.recently_removed_ids(world.cluster(), clock.now - timedelta(minutes=20)) == ["two"]
     clock.now += timedelta(days=91)
     await world.remove("old" if first == "one" else "one")
     assert len(world.cluster().removed_nodes) == 1
 
 
-async def test_a_removed_manager_that_was_renewed_by_one_out_of_touch_is_remembered(world: World, clock: Clock) -> None:
+async def test_removed_manager_stays_blocked_in_case_a_stale_manager_renewed_it(
+    world: ManagerCluster, clock: FakeClock
+) -> None:
     await world.remove("one")
     clock.now += timedelta(days=90 + 20)
     await world.remove("two")
-    assert "it was removed" in (Guard(world.store, "c")._refusal(Peer("one", "manager", "c"), RAFT) or "")
+    assert "it was removed" in (
+        PeerAuthorizer(world.store, "c")._denial_reason(Peer("one", "manager", "c"), RAFT_STREAM_PATH) or ""
+    )
 
 
-async def test_grants_by_a_key_that_a_former_manager_knows_are_refused(world: World) -> None:
+async def test_removing_or_demoting_a_manager_invalidates_existing_grants(world: ManagerCluster) -> None:
     known = world.grant()
     assert world.is_good(known)
     await world.remove("one")
@@ -101,7 +105,7 @@ async def test_grants_by_a_key_that_a_former_manager_knows_are_refused(world: Wo
     node = world.store.view().get(Node, "two")
     assert node is not None
     await world.store.commit([Put(replace(node, spec=NodeSpec(role="worker")))])
-    changes = Roles().reconcile(world.store.view(), "two")
+    changes = RoleChangeLoop().reconcile(world.store.view(), "two")
     await world.store.commit(changes)  # type: ignore[arg-type]
     assert not world.is_good(known)
     assert world.is_good(world.grant())

@@ -6,8 +6,8 @@ from msgspec.structs import replace
 
 from common.model import EPOCH, Node, NodeSpec
 from common.model.node import ManagerStatus
-from manager.loops.roles import Roles
-from manager.store.base import Changed, Put
+from manager.loops.roles import RoleChangeLoop
+from manager.store.base import ObjectChange, Put
 from manager.store.tables import Tables
 from manager.store.view import LiveView
 
@@ -15,11 +15,11 @@ NOW = datetime(2026, 1, 1, tzinfo=UTC)
 MANAGER = Node(id="a", spec=NodeSpec(role="manager"))
 
 
-def after(node: Node) -> Node:
+def reconcile_node(node: Node) -> Node:
     """The node once the loop has done what it wants."""
-    loop, tables = Roles(), Tables()
+    loop, tables = RoleChangeLoop(), Tables()
     tables.set(None, node)
-    if not [*loop.keys(Changed(None, node))]:
+    if not [*loop.keys(ObjectChange(None, node))]:
         assert loop.reconcile(LiveView(tables, NOW), "a") == []
         return node
     (change,) = loop.reconcile(LiveView(tables, NOW), "a")
@@ -29,19 +29,19 @@ def after(node: Node) -> Node:
     return change.object
 
 
-def test_managers_come_and_go() -> None:
-    one = after(MANAGER)
+def test_promotion_and_demotion_are_recorded() -> None:
+    one = reconcile_node(MANAGER)
     assert (one.manages, one.demoted_at) == (True, EPOCH)
-    assert after(one) == one
+    assert reconcile_node(one) == one
     leaving = replace(one, spec=NodeSpec(role="worker"), manager_status=ManagerStatus())
-    assert after(leaving) == leaving  # it is one until it has left the group
-    gone = after(replace(leaving, manager_status=None))
+    assert reconcile_node(leaving) == leaving  # it is one until it has left the group
+    gone = reconcile_node(replace(leaving, manager_status=None))
     assert (gone.manages, gone.demoted_at) == (False, NOW)
-    back = after(replace(gone, spec=NodeSpec(role="manager")))
+    back = reconcile_node(replace(gone, spec=NodeSpec(role="manager")))
     assert (back.manages, back.demoted_at) == (True, NOW)
 
 
-def test_a_node_that_is_gone() -> None:
-    loop = Roles()
-    assert [*loop.keys(Changed(MANAGER, None))] == []
+def test_deleted_node_is_ignored() -> None:
+    loop = RoleChangeLoop()
+    assert [*loop.keys(ObjectChange(MANAGER, None))] == []
     assert loop.reconcile(LiveView(Tables(), NOW), "a") == []

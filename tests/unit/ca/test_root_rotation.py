@@ -6,28 +6,28 @@ import pytest
 from msgspec.structs import replace
 
 from common.errors import Conflict, InvalidArgument, Unavailable
-from common.identity.token import Token
+from common.identity.token import JoinToken
 from common.model import Cluster, ClusterSpec, Node, NodeDescription, NodeStatus
 from common.model.node import CAConfig, ExternalCA, TLSInfo
-from manager.ca.authority import founded, issuing_root, key_of
-from manager.ca.rotation import must_renew, respecified
-from manager.ca.tokens import tokens
-from manager.loops.root_rotation import RootRotation
+from manager.ca.authority import initialize_ca, issuing_root, unseal_root_key
+from manager.ca.rotation import apply_cluster_spec, must_renew
+from manager.ca.tokens import build_join_tokens
+from manager.loops.root_rotation import RootRotationLoop
 from manager.state.vault import Vault
-from manager.store.base import Changed, Delete, Put
+from manager.store.base import Delete, ObjectChange, Put
 from manager.store.memory_log import MemoryLog
 from manager.store.store import StateStore, open_store
-from tests.harness.authorities import make_authority
+from tests.harness.authorities import make_root_ca
 
 VAULT = Vault(bytes(32))
 
 
-class World:
+class RotationCluster:
     """A cluster of three nodes, of which `down` is away. Nodes follow when they are told to."""
 
     def __init__(self, store: StateStore) -> None:
         self._store = store
-        self._loop = RootRotation()
+        self._loop = RootRotationLoop()
 
     @property
     def cluster(self) -> Cluster:
@@ -40,7 +40,7 @@ class World:
 
     async def respecify(self, **config: object) -> None:
         spec = ClusterSpec(ca_config=CAConfig(**config))  # type: ignore[arg-type]
-        await self._store.commit([Put(respecified(self.cluster, spec, VAULT))])
+        await self._store.commit([Put(apply_cluster_spec(self.cluster, spec, VAULT))])
         await self.settle()
 
     async def put(self, cluster: Cluster) -> None:
@@ -72,22 +72,22 @@ class World:
 
 
 @pytest.fixture
-async def world() -> AsyncIterator[World]:
+async def world() -> AsyncIterator[RotationCluster]:
     async with open_store(MemoryLog()) as store:
         states = {"a": "ready", "b": "ready", "down": "down"}
-        await store.commit([Put(founded(Cluster(id="cluster0"), VAULT))])
+        await store.commit([Put(initialize_ca(Cluster(id="cluster0"), VAULT))])
         await store.commit([Put(Node(id=id, status=NodeStatus(state=state))) for id, state in states.items()])
-        made = World(store)
+        made = RotationCluster(store)
         await made.renew("a", "b", "down")
         yield made
 
 
-async def test_a_root_is_taken_over_in_three_steps(world: World) -> None:
+async def test_root_rotation_proceeds_in_three_phases(world: RotationCluster) -> None:
     before = world.cluster
     await world.respecify(force_rotate=1)
     first = world.cluster
     assert first.root_rotation is not None
-    assert (first.root_ca, tokens(first, VAULT)) == (before.root_ca, tokens(before, VAULT))
+    assert (first.root_ca, build_join_tokens(first, VAULT)) == (before.root_ca, build_join_tokens(before, VAULT))
     assert issuing_root(first) == before.root_ca
     assert first.tls_info.trust_root == first.root_rotation.root.certificate + before.tls_info.trust_root
     assert first.tls_info.cert_issuer_public_key == before.tls_info.cert_issuer_public_key
@@ -112,13 +112,13 @@ async def test_a_root_is_taken_over_in_three_steps(world: World) -> None:
     assert last.root_ca is not None
     assert last.root_ca == replace(first.root_rotation.root, cross_signed="")
     assert last.tls_info.trust_root == last.root_ca.certificate
-    shown = tokens(last, VAULT)
+    shown = build_join_tokens(last, VAULT)
     for token in (shown.worker, shown.manager):
-        assert Token.parse(token).root_of(last.root_ca.certificate)
+        assert JoinToken.parse(token).find_pinned_root(last.root_ca.certificate)
     assert last.spec.ca_config.force_rotate == 1
 
 
-async def test_nothing_leads_a_node_from_an_external_cas_root(world: World) -> None:
+async def test_rotation_without_cross_signature_waits_for_down_nodes(world: RotationCluster) -> None:
     await world.respecify(force_rotate=1)
     cluster = world.cluster
     assert cluster.root_rotation is not None
@@ -130,7 +130,7 @@ async def test_nothing_leads_a_node_from_an_external_cas_root(world: World) -> N
     assert issuing_root(world.cluster) == alone.root
 
 
-async def test_the_last_step_comes_with_the_removal_of_a_lost_node(world: World) -> None:
+async def test_removing_lost_node_completes_rotation(world: RotationCluster) -> None:
     await world.respecify(force_rotate=1)
     await world.trust("a", "b")
     await world.renew("a", "b")
@@ -139,21 +139,21 @@ async def test_the_last_step_comes_with_the_removal_of_a_lost_node(world: World)
     assert world.cluster.root_rotation is None
 
 
-async def test_a_users_root_takes_over_and_its_key_stays_sealed(world: World) -> None:
-    pair = make_authority()
+async def test_rotation_to_user_supplied_root_stores_its_key_encrypted(world: RotationCluster) -> None:
+    pair = make_root_ca()
     await world.respecify(signing_ca_cert=pair.certificate, signing_ca_key=pair.key)
     rotation = world.cluster.root_rotation
     assert rotation is not None
     assert rotation.root.certificate == pair.certificate
-    assert key_of(rotation.root, VAULT) == pair.key
+    assert unseal_root_key(rotation.root, VAULT) == pair.key
     assert world.cluster.spec.ca_config == CAConfig()
     with pytest.raises(Unavailable):
-        key_of(rotation.root, Vault(b"x" * 32))
+        unseal_root_key(rotation.root, Vault(b"x" * 32))
     await world.respecify(signing_ca_cert=pair.certificate, signing_ca_key=pair.key)  # asked for again: no other change
     assert world.cluster.root_rotation == rotation
 
 
-async def test_before_the_new_root_issues_another_may_be_chosen(world: World) -> None:
+async def test_rotation_can_be_replaced_or_canceled_before_new_root_issues(world: RotationCluster) -> None:
     await world.respecify(force_rotate=1)
     first = world.cluster.root_rotation
     await world.respecify(force_rotate=2)
@@ -165,7 +165,7 @@ async def test_before_the_new_root_issues_another_may_be_chosen(world: World) ->
     assert world.cluster.tls_info.trust_root == old.certificate
 
 
-async def test_a_change_that_issues_can_only_be_ended_or_turned_back(world: World) -> None:
+async def test_issuing_rotation_can_only_be_completed_or_reverted(world: RotationCluster) -> None:
     old = world.cluster.root_ca
     assert old is not None
     await world.respecify(force_rotate=1)
@@ -182,7 +182,7 @@ async def test_a_change_that_issues_can_only_be_ended_or_turned_back(world: Worl
     assert (world.cluster.root_ca, world.cluster.root_rotation) == (old, None)
 
 
-async def test_other_settings_leave_the_root_alone(world: World) -> None:
+async def test_other_ca_settings_do_not_start_rotation(world: RotationCluster) -> None:
     before = world.cluster
     await world.respecify(node_cert_expiry=7200 * 10**9)
     assert world.cluster.root_rotation is None
@@ -192,18 +192,20 @@ async def test_other_settings_leave_the_root_alone(world: World) -> None:
 @pytest.mark.parametrize(
     ("config", "sentence"),
     [
-        ({"signing_ca_cert": make_authority().certificate}, "needs its key"),
-        ({"signing_ca_key": make_authority().key, "force_rotate": 1}, "certificate is missing"),
-        ({"external_cas": [ExternalCA(url="https://ca", ca_cert=make_authority().certificate)]}, "another root"),
+        ({"signing_ca_cert": make_root_ca().certificate}, "needs its key"),
+        ({"signing_ca_key": make_root_ca().key, "force_rotate": 1}, "certificate is missing"),
+        ({"external_cas": [ExternalCA(url="https://ca", ca_cert=make_root_ca().certificate)]}, "another root"),
     ],
 )
-async def test_what_does_not_go_together_is_refused(world: World, config: dict[str, object], sentence: str) -> None:
+async def test_inconsistent_ca_config_is_rejected(
+    world: RotationCluster, config: dict[str, object], sentence: str
+) -> None:
     with pytest.raises(InvalidArgument, match=sentence):
         await world.respecify(**config)
 
 
-async def test_two_roots_of_one_name_cannot_be_told_apart(world: World) -> None:
-    one, other = make_authority(name="ours"), make_authority(name="ours")
+async def test_new_root_with_same_subject_is_rejected(world: RotationCluster) -> None:
+    one, other = make_root_ca(name="ours"), make_root_ca(name="ours")
     await world.respecify(signing_ca_cert=one.certificate, signing_ca_key=one.key)
     await world.trust("a", "b", "down")
     await world.renew("a", "b", "down")
@@ -212,7 +214,7 @@ async def test_two_roots_of_one_name_cannot_be_told_apart(world: World) -> None:
         await world.respecify(signing_ca_cert=other.certificate, signing_ca_key=other.key)
 
 
-async def test_a_node_that_tells_nonsense_stops_nothing(world: World) -> None:
+async def test_malformed_trust_root_report_counts_as_not_trusting(world: RotationCluster) -> None:
     await world.respecify(force_rotate=1)
     await world._tell("a", TLSInfo(trust_root="nonsense"))
     await world.trust("b")
@@ -221,16 +223,16 @@ async def test_a_node_that_tells_nonsense_stops_nothing(world: World) -> None:
     assert not rotation.issuing
 
 
-def test_only_what_nodes_tell_of_their_trust_is_looked_at() -> None:
-    loop, node = RootRotation(), Node(id="a")
+def test_loop_is_triggered_by_tls_info_changes_and_node_removal() -> None:
+    loop, node = RootRotationLoop(), Node(id="a")
     told = replace(node, description=NodeDescription(tls_info=TLSInfo(trust_root="x")))
-    assert loop.keys(Changed(node, told)) == ["root"]
-    assert loop.keys(Changed(node, None)) == ["root"]
-    assert loop.keys(Changed(told, replace(told, description=replace(told.description, hostname="h")))) == []
-    assert loop.keys(Changed(Cluster(id="c"), Cluster(id="c"))) == []
+    assert loop.keys(ObjectChange(node, told)) == ["root"]
+    assert loop.keys(ObjectChange(node, None)) == ["root"]
+    assert loop.keys(ObjectChange(told, replace(told, description=replace(told.description, hostname="h")))) == []
+    assert loop.keys(ObjectChange(Cluster(id="c"), Cluster(id="c"))) == []
 
 
-def test_a_cluster_of_its_own_has_no_root_to_change() -> None:
+def test_rotation_is_rejected_before_swarm_init() -> None:
     spec = ClusterSpec(ca_config=CAConfig(force_rotate=1))
     with pytest.raises(Conflict, match="swarm init"):
-        respecified(Cluster(id="c"), spec, VAULT)
+        apply_cluster_spec(Cluster(id="c"), spec, VAULT)

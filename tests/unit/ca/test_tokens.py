@@ -6,16 +6,16 @@ from msgspec.structs import replace
 from common.errors import Unavailable
 from common.model import EPOCH, Cluster
 from common.model.node import JoinTokens
-from manager.ca.authority import founded
-from manager.ca.tokens import renewed, role_of, tokens
+from manager.ca.authority import initialize_ca
+from manager.ca.tokens import build_join_tokens, role_for_token, rotate_join_secrets
 from manager.state.vault import Vault
 from manager.store.base import Put
 from manager.store.codec import encode_transaction
-from manager.store.foreign import Foreign
+from manager.store.foreign import UnknownFields
 
 VAULT = Vault(bytes(32))
-CLUSTER = founded(Cluster(id="cluster0"), VAULT)
-TOKENS = tokens(CLUSTER, VAULT)
+CLUSTER = initialize_ca(Cluster(id="cluster0"), VAULT)
+TOKENS = build_join_tokens(CLUSTER, VAULT)
 
 
 @pytest.mark.parametrize(
@@ -30,27 +30,29 @@ TOKENS = tokens(CLUSTER, VAULT)
     ],
     ids=["worker's", "manager's", "short", "long", "no token", "empty"],
 )
-def test_tokens_give_roles(token: str, role: str | None) -> None:
-    assert role_of(token, TOKENS) == role
+def test_token_determines_role(token: str, role: str | None) -> None:
+    assert role_for_token(token, TOKENS) == role
 
 
-def test_a_cluster_without_tokens_lets_nobody_in() -> None:
-    assert role_of("", JoinTokens()) is None
+def test_empty_token_is_rejected_if_cluster_has_no_tokens() -> None:
+    assert role_for_token("", JoinTokens()) is None
 
 
-def test_the_store_holds_no_token_in_the_clear() -> None:
-    written = encode_transaction([Put(CLUSTER)], EPOCH, Foreign())
+def test_tokens_are_encrypted_in_the_store() -> None:
+    written = encode_transaction([Put(CLUSTER)], EPOCH, UnknownFields())
     for token in (TOKENS.worker, TOKENS.manager):
         assert token.rpartition("-")[2].encode() not in written
     with pytest.raises(Unavailable):
-        tokens(CLUSTER, Vault(b"x" * 32))
+        build_join_tokens(CLUSTER, Vault(b"x" * 32))
 
 
-def test_one_role_gets_a_new_token() -> None:
-    fresh = tokens(replace(CLUSTER, join_secrets=renewed(CLUSTER.join_secrets, VAULT, "worker")), VAULT)
+def test_rotating_worker_token_keeps_manager_token() -> None:
+    fresh = build_join_tokens(
+        replace(CLUSTER, join_secrets=rotate_join_secrets(CLUSTER.join_secrets, VAULT, "worker")), VAULT
+    )
     assert fresh.worker != TOKENS.worker
     assert fresh.manager == TOKENS.manager
 
 
-def test_a_cluster_without_root_has_none() -> None:
-    assert tokens(Cluster(id="c"), VAULT) == JoinTokens()
+def test_cluster_without_root_ca_has_no_tokens() -> None:
+    assert build_join_tokens(Cluster(id="c"), VAULT) == JoinTokens()

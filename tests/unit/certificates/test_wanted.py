@@ -13,9 +13,9 @@ from common.model import (
     NodeSpec,
     Service,
     ServiceSpec,
-    WebAddress,
     WebCertificate,
     WebCertificateSpec,
+    WebRoute,
 )
 from common.model.node import EngineDescription
 from manager.certificates import wanted
@@ -32,17 +32,17 @@ async def store() -> AsyncIterator[StateStore]:
         yield made
 
 
-async def serve(store: StateStore, *hosts: str, name: str = "web", **more: object) -> None:
+async def set_routes(store: StateStore, *hosts: str, name: str = "web", **more: object) -> None:
     old = store.view().get(Service, name)
-    spec = ServiceSpec(name=name, web=[WebAddress(host=host, **more) for host in hosts])  # type: ignore[arg-type]
+    spec = ServiceSpec(name=name, web=[WebRoute(host=host, **more) for host in hosts])  # type: ignore[arg-type]
     await store.commit([Put(replace(old, spec=spec) if old else Service(id=name, spec=spec))])
 
 
-async def apply(store: StateStore) -> list[list[str]]:
+async def reconcile_certificates(store: StateStore) -> list[list[str]]:
     """The names of each certificate that there is then."""
-    if changes := [*wanted.changes(store.view())]:
+    if changes := [*wanted.reconcile_certificates(store.view())]:
         await store.commit(changes)
-    assert [*wanted.changes(store.view())] == []
+    assert [*wanted.reconcile_certificates(store.view())] == []
     return sorted(one.spec.names for one in store.view().all(WebCertificate))
 
 
@@ -50,61 +50,68 @@ def certificate(name: str = "a.example", **more: object) -> WebCertificate:
     return WebCertificate(id=name, spec=WebCertificateSpec(name=name, names=[name]), **more)  # type: ignore[arg-type]
 
 
-async def test_names_of_one_domain_that_come_together_share_a_certificate(store: StateStore) -> None:
-    await serve(store, "shop.example.com", "api.example.com", "example.org", also=["www.example.org"])
-    assert await apply(store) == [["api.example.com", "shop.example.com"], ["example.org", "www.example.org"]]
-    await serve(store, "new.example.com", name="other")
-    assert ["new.example.com"] in await apply(store)
+async def test_hostnames_of_one_domain_added_together_share_a_certificate(store: StateStore) -> None:
+    await set_routes(store, "shop.example.com", "api.example.com", "example.org", also=["www.example.org"])
+    assert await reconcile_certificates(store) == [
+        ["api.example.com", "shop.example.com"],
+        ["example.org", "www.example.org"],
+    ]
+    await set_routes(store, "new.example.com", name="other")
+    assert ["new.example.com"] in await reconcile_certificates(store)
 
 
-async def test_no_certificate_is_asked_for_what_needs_none(store: StateStore) -> None:
-    await serve(store, "web.shop.localhost", "shop.internal")
-    await serve(store, "plain.example.com", name="plain", tls="off")
-    await serve(store, "own.example.com", name="own", certificate="mine")
-    assert await apply(store) == []
+async def test_no_certificate_for_local_plain_http_or_custom_certificate_routes(store: StateStore) -> None:
+    await set_routes(store, "web.shop.localhost", "shop.internal")
+    await set_routes(store, "plain.example.com", name="plain", tls="off")
+    await set_routes(store, "own.example.com", name="own", certificate="mine")
+    assert await reconcile_certificates(store) == []
 
 
-async def test_a_star_stands_for_the_names_beside_it(store: StateStore) -> None:
-    await serve(store, "*.example.com", "shop.example.com", "example.com", "a.b.example.com")
-    assert await apply(store) == [["*.example.com", "a.b.example.com", "example.com"]]
+async def test_wildcard_covers_direct_subdomains_only(store: StateStore) -> None:
+    await set_routes(store, "*.example.com", "shop.example.com", "example.com", "a.b.example.com")
+    assert await reconcile_certificates(store) == [["*.example.com", "a.b.example.com", "example.com"]]
 
 
-async def test_certificates_go_with_the_last_service_that_needs_them(store: StateStore) -> None:
-    await serve(store, "shop.example.com", "api.example.com")
-    await apply(store)
-    await serve(store, "api.example.com")
-    ((found),) = await apply(store)
+async def test_certificate_is_deleted_with_its_last_hostname(store: StateStore) -> None:
+    await set_routes(store, "shop.example.com", "api.example.com")
+    await reconcile_certificates(store)
+    await set_routes(store, "api.example.com")
+    ((found),) = await reconcile_certificates(store)
     assert found == ["api.example.com", "shop.example.com"]  # the next one has a name less
     (one,) = store.view().all(WebCertificate)
-    assert wanted.remaining(one, wanted.names(store.view())) == ["api.example.com"]
-    await serve(store)
-    assert await apply(store) == []
+    assert wanted.names_still_needed(one, wanted.required_hostnames(store.view())) == ["api.example.com"]
+    await set_routes(store)
+    assert await reconcile_certificates(store) == []
 
 
-def test_a_certificate_is_renewed_in_time() -> None:
+def test_renewal_time_follows_lifetime_or_ca_suggestion() -> None:
     for days, after in ((90, 60), (6, 3)):
-        made = wanted.issued(certificate(), ["a.example"], "chain", b"key", (EPOCH, EPOCH + days * DAY), None)
+        made = wanted.record_issuance(certificate(), ["a.example"], "chain", b"key", (EPOCH, EPOCH + days * DAY), None)
         assert made.renew_at == EPOCH + after * DAY
-    advised = wanted.issued(certificate(), ["a.example"], "chain", b"key", (EPOCH, EPOCH + 90 * DAY), EPOCH + 9 * DAY)
+    advised = wanted.record_issuance(
+        certificate(), ["a.example"], "chain", b"key", (EPOCH, EPOCH + 90 * DAY), EPOCH + 9 * DAY
+    )
     assert advised.renew_at == EPOCH + 9 * DAY
 
 
-def test_the_fifth_try_of_an_hour_is_the_last_one() -> None:
+def test_backoff_allows_five_attempts_in_the_first_hour() -> None:
     """Let's Encrypt refuses the sixth failure of a name in an hour."""
     one, tries = certificate(), [EPOCH]
     for _ in range(12):
-        (change,) = wanted.failed(one, tries[-1], "no such name", ["a.example"])
+        (change,) = wanted.record_failure(one, tries[-1], "no such name", ["a.example"])
         assert isinstance(change, Put)
         assert isinstance(change.object, WebCertificate)
         one = change.object
         tries.append(one.next_try)
     assert sum(at - EPOCH < timedelta(hours=1) for at in tries) == 5
-    assert tries[-1] - tries[-2] == wanted.LONGEST
+    assert tries[-1] - tries[-2] == wanted.MAX_RETRY_DELAY
 
 
-def test_names_that_can_be_proved_do_not_wait_for_others() -> None:
+def test_hostnames_that_fail_validation_are_split_off() -> None:
     both = replace(certificate(), spec=WebCertificateSpec(name="a.example", names=["a.example", "b.example"]))
-    good, bad = (change.object for change in wanted.failed(both, EPOCH, "b.example: no such name", ["b.example"]))
+    good, bad = (
+        change.object for change in wanted.record_failure(both, EPOCH, "b.example: no such name", ["b.example"])
+    )
     assert isinstance(good, WebCertificate)
     assert isinstance(bad, WebCertificate)
     assert (good.spec.names, good.next_try, good.trouble) == (["a.example"], EPOCH, "")
@@ -112,31 +119,31 @@ def test_names_that_can_be_proved_do_not_wait_for_others() -> None:
     assert good.id != bad.id
 
 
-async def test_no_more_certificates_of_a_domain_in_a_week_than_the_authority_gives(store: StateStore) -> None:
+async def test_orders_respect_weekly_rate_limit_per_domain(store: StateStore) -> None:
     now = store.view().now
     known = [
         certificate(f"{number}.example.com", chain="chain", since=now - timedelta(hours=number))
-        for number in range(wanted.MOST_A_WEEK)
+        for number in range(wanted.MAX_CERTIFICATES_PER_WEEK)
     ]
     await store.commit(map(Put, known[1:]))
     new = certificate("new.example.com")
-    assert wanted.due(store.view(), new) == EPOCH
+    assert wanted.next_order_time(store.view(), new) == EPOCH
     await store.commit([Put(known[0])])
-    assert wanted.due(store.view(), new) == known[-1].since + wanted.WEEK
-    assert wanted.due(store.view(), certificate("new.example.org")) == EPOCH
+    assert wanted.next_order_time(store.view(), new) == known[-1].since + wanted.WEEK
+    assert wanted.next_order_time(store.view(), certificate("new.example.org")) == EPOCH
 
 
-async def test_removed_services_leave_nothing(store: StateStore) -> None:
-    await serve(store, "shop.example.com")
-    await apply(store)
+async def test_removing_service_deletes_its_certificates(store: StateStore) -> None:
+    await set_routes(store, "shop.example.com")
+    await reconcile_certificates(store)
     service = store.view().get(Service, "web")
     assert service is not None
     await store.commit([Delete(service)])
-    assert await apply(store) == []
+    assert await reconcile_certificates(store) == []
 
 
-async def test_managers_of_an_earlier_release_can_read_the_log(store: StateStore) -> None:
-    await serve(store, "shop.example.com")
+async def test_no_certificate_is_stored_while_a_manager_runs_an_older_release(store: StateStore) -> None:
+    await set_routes(store, "shop.example.com")
     old = NodeDescription(hostname="n1", engine=EngineDescription(engine_version="29.7.0"))
     await store.commit([Put(Node(id="n1", spec=NodeSpec(role="manager"), description=old))])
-    assert await apply(store) == []
+    assert await reconcile_certificates(store) == []

@@ -1,13 +1,13 @@
 """What chaos' clients note down."""
 
-from tests.chaos.clients import LIVES, Record
+from tests.chaos.clients import MAX_OPERATIONS_PER_KEY, OperationLog
 from tests.chaos.history import Operation
 
 
-def test_a_used_up_name_makes_way_and_has_to_go() -> None:
-    record = Record()
+def test_name_is_retired_for_cleanup_after_its_operation_limit() -> None:
+    record = OperationLog()
     first = record.life("services-0")
-    for _ in range(LIVES):
+    for _ in range(MAX_OPERATIONS_PER_KEY):
         assert record.life("services-0") == first
         record.add(first, Operation("read", 0.0, 1.0))
     assert record.life("services-0") != first

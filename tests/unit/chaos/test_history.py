@@ -3,55 +3,55 @@
 import math
 import random
 
-from tests.chaos.history import Operation, explain
+from tests.chaos.history import Operation, find_violation
 
 
 def op(kind: str, begun: float, ended: float, mark: str | None = None, **more: str) -> Operation:
     return Operation(kind=kind, begun=begun, ended=ended, mark=mark, **more)  # type: ignore[arg-type]
 
 
-def unknown(kind: str, begun: float, mark: str | None = None, **more: str) -> Operation:
+def op_with_unknown_outcome(kind: str, begun: float, mark: str | None = None, **more: str) -> Operation:
     return op(kind, begun, math.inf, mark, outcome="unknown", **more)
 
 
 CREATED = op("create", 0, 1, "a")
 
 
-def test_a_plain_life_is_possible() -> None:
+def test_sequential_history_is_linearizable() -> None:
     life = [CREATED, op("read", 2, 3, "a"), op("swap", 4, 5, "b", of="a"), op("remove", 6, 7), op("read", 8, 9)]
-    assert explain(life) is None
-    assert explain([]) is None
+    assert find_violation(life) is None
+    assert find_violation([]) is None
 
 
-def test_a_lost_write_is_found() -> None:
-    assert explain([CREATED, op("read", 2, 3)]) == [CREATED]
-    assert explain([CREATED, op("swap", 2, 3, "b", of="a"), op("read", 4, 5, "a")]) is not None
+def test_lost_write_is_detected() -> None:
+    assert find_violation([CREATED, op("read", 2, 3)]) == [CREATED]
+    assert find_violation([CREATED, op("swap", 2, 3, "b", of="a"), op("read", 4, 5, "a")]) is not None
 
 
-def test_a_stale_read_is_found_and_a_concurrent_one_is_not() -> None:
+def test_stale_read_is_detected_but_concurrent_read_is_allowed() -> None:
     swap = op("swap", 2, 6, "b", of="a")
-    assert explain([CREATED, swap, op("read", 3, 4, "b"), op("read", 4.5, 5, "a")]) is not None
-    assert explain([CREATED, swap, op("read", 3, 4, "a"), op("read", 4.5, 5, "b")]) is None
+    assert find_violation([CREATED, swap, op("read", 3, 4, "b"), op("read", 4.5, 5, "a")]) is not None
+    assert find_violation([CREATED, swap, op("read", 3, 4, "a"), op("read", 4.5, 5, "b")]) is None
 
 
-def test_two_writes_on_the_same_version_are_found() -> None:
-    assert explain([CREATED, op("swap", 2, 3, "b", of="a"), op("swap", 2, 3, "c", of="a")]) is not None
+def test_two_successful_swaps_of_the_same_version_are_detected() -> None:
+    assert find_violation([CREATED, op("swap", 2, 3, "b", of="a"), op("swap", 2, 3, "c", of="a")]) is not None
 
 
-def test_an_unknown_write_explains_either_and_also_much_later() -> None:
-    lost = unknown("swap", 2, "b", of="a")
-    assert explain([CREATED, lost, op("read", 30, 31, "a"), op("read", 50, 51, "b")]) is None
-    assert explain([CREATED, lost, op("read", 30, 31, "b"), op("read", 50, 51, "a")]) is not None
-    assert explain([op("read", 0, 1), unknown("create", 2, "a"), op("remove", 4, 5)]) is None
-    assert explain([unknown("create", 2, "a"), op("read", 0, 1, "a")]) is not None
+def test_write_with_unknown_outcome_may_apply_at_any_later_time() -> None:
+    lost = op_with_unknown_outcome("swap", 2, "b", of="a")
+    assert find_violation([CREATED, lost, op("read", 30, 31, "a"), op("read", 50, 51, "b")]) is None
+    assert find_violation([CREATED, lost, op("read", 30, 31, "b"), op("read", 50, 51, "a")]) is not None
+    assert find_violation([op("read", 0, 1), op_with_unknown_outcome("create", 2, "a"), op("remove", 4, 5)]) is None
+    assert find_violation([op_with_unknown_outcome("create", 2, "a"), op("read", 0, 1, "a")]) is not None
 
 
-def test_refusals_say_something_too() -> None:
-    assert explain([CREATED, op("create", 2, 3, "b", outcome="refused")]) is None
-    assert explain([op("create", 2, 3, "b", outcome="refused")]) is not None
-    assert explain([CREATED, op("remove", 2, 3, outcome="refused")]) is not None
-    assert explain([CREATED, op("swap", 2, 3, "c", of="b", outcome="refused")]) is None
-    assert explain([CREATED, op("swap", 2, 3, "c", of="a", outcome="refused")]) is not None
+def test_rejected_operations_must_be_consistent_with_state() -> None:
+    assert find_violation([CREATED, op("create", 2, 3, "b", outcome="refused")]) is None
+    assert find_violation([op("create", 2, 3, "b", outcome="refused")]) is not None
+    assert find_violation([CREATED, op("remove", 2, 3, outcome="refused")]) is not None
+    assert find_violation([CREATED, op("swap", 2, 3, "c", of="b", outcome="refused")]) is None
+    assert find_violation([CREATED, op("swap", 2, 3, "c", of="a", outcome="refused")]) is not None
 
 
 def test_long_histories_of_a_real_register_pass() -> None:
@@ -76,4 +76,4 @@ def test_long_histories_of_a_real_register_pass() -> None:
         life.append(
             Operation(kind, begun, math.inf if hidden else ended, None if kind == "remove" else mark, of, outcome)  # type: ignore[arg-type]
         )
-    assert explain(life) is None
+    assert find_violation(life) is None

@@ -1,23 +1,23 @@
 """Schedules of faults: the same for the same seed, without overlaps, and in time of all kinds."""
 
-from tests.chaos.schedule import KINDS, check, schedule
+from tests.chaos.schedule import FAULT_KINDS, assert_no_overlap, generate_schedule
 
 MANAGERS, WORKERS = ["manager1", "manager2", "manager3"], ["worker1", "worker2"]
 
 
-def test_a_seed_means_the_same_faults() -> None:
-    assert schedule(7, 60, MANAGERS, WORKERS) == schedule(7, 60, MANAGERS, WORKERS)
-    assert schedule(7, 60, MANAGERS, WORKERS) != schedule(8, 60, MANAGERS, WORKERS)
+def test_schedule_is_deterministic_for_a_seed() -> None:
+    assert generate_schedule(7, 60, MANAGERS, WORKERS) == generate_schedule(7, 60, MANAGERS, WORKERS)
+    assert generate_schedule(7, 60, MANAGERS, WORKERS) != generate_schedule(8, 60, MANAGERS, WORKERS)
 
 
 def test_hosts_have_one_fault_at_a_time_and_all_end() -> None:
     for seed in range(50):
-        faults = schedule(seed, 60, MANAGERS, WORKERS)
-        check(faults)
+        faults = generate_schedule(seed, 60, MANAGERS, WORKERS)
+        assert_no_overlap(faults)
         assert all(fault.at < fault.until <= 60 for fault in faults)
         assert all(fault.other != fault.host for fault in faults)
 
 
-def test_all_kinds_come() -> None:
-    kinds = {fault.kind for seed in range(50) for fault in schedule(seed, 60, MANAGERS, WORKERS)}
-    assert kinds == set(KINDS)
+def test_every_fault_kind_is_scheduled() -> None:
+    kinds = {fault.kind for seed in range(50) for fault in generate_schedule(seed, 60, MANAGERS, WORKERS)}
+    assert kinds == set(FAULT_KINDS)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.chaos.steady import growth
+from tests.chaos.steady import describe_growth
 
 
 @pytest.mark.parametrize(
@@ -13,5 +13,5 @@ from tests.chaos.steady import growth
         ([70 + minute for minute in range(31)], "shoald has grown from 78.0 to 97.0 MiB"),
     ],
 )
-def test_growth(sizes: list[float], sentence: str) -> None:
-    assert growth("shoald", [*zip(map(float, range(31)), sizes, strict=True)]) == sentence
+def test_only_sustained_memory_growth_is_reported(sizes: list[float], sentence: str) -> None:
+    assert describe_growth("shoald", [*zip(map(float, range(31)), sizes, strict=True)]) == sentence

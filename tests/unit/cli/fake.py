@@ -8,7 +8,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 
-class Fake:
+class FakeDaemon:
     """`answers` maps "GET /path" (without the query) to raw bytes of an answer; `requests` keeps what came in."""
 
     def __init__(self, path: Path, answers: Mapping[str, bytes]) -> None:
@@ -41,10 +41,12 @@ class Fake:
             name, _, value = header.decode().partition(":")
             headers[name.lower()] = value.strip()
         body = (
-            _chunked(reader) if "transfer-encoding" in headers else reader.read(int(headers.get("content-length", 0)))
+            _read_chunked_body(reader)
+            if "transfer-encoding" in headers
+            else reader.read(int(headers.get("content-length", 0)))
         )
         self.requests.append((line, body))
-        answer = self.answers.get(line.partition("?")[0], failure(404, "page not found"))
+        answer = self.answers.get(line.partition("?")[0], error_response(404, "page not found"))
         connection.sendall(answer)
         with suppress(OSError):  # the client was faster
             connection.shutdown(socket.SHUT_WR)
@@ -55,7 +57,7 @@ class Fake:
         self._thread.join(5)
 
 
-def _chunked(reader) -> bytes:  # type: ignore[no-untyped-def]
+def _read_chunked_body(reader) -> bytes:  # type: ignore[no-untyped-def]
     body = b""
     while size := int(reader.readline(), 16):
         body += reader.read(size)
@@ -64,16 +66,16 @@ def _chunked(reader) -> bytes:  # type: ignore[no-untyped-def]
     return body
 
 
-def answer(value: object, status: str = "200 OK", headers: str = "") -> bytes:
+def json_response(value: object, status: str = "200 OK", headers: str = "") -> bytes:
     data = json.dumps(value).encode()
     return f"HTTP/1.1 {status}\r\nContent-Length: {len(data)}\r\n{headers}\r\n".encode() + data
 
 
-def failure(status: int, message: str) -> bytes:
-    return answer({"message": message}, f"{status} Sorry")
+def error_response(status: int, message: str) -> bytes:
+    return json_response({"message": message}, f"{status} Sorry")
 
 
-def chunked(*pieces: bytes) -> bytes:
+def chunked_response(*pieces: bytes) -> bytes:
     body = b"".join(b"%x\r\n%b\r\n" % (len(piece), piece) for piece in pieces)
     return b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n" + body + b"0\r\n\r\n"
 
@@ -83,8 +85,8 @@ def frame(stream: int, payload: bytes) -> bytes:
 
 
 @contextmanager
-def fake_daemon(folder: Path, answers: Mapping[str, bytes]) -> Iterator[Fake]:
-    made = Fake(folder / "fake.sock", answers)
+def fake_daemon(folder: Path, answers: Mapping[str, bytes]) -> Iterator[FakeDaemon]:
+    made = FakeDaemon(folder / "fake.sock", answers)
     try:
         yield made
     finally:

@@ -4,19 +4,19 @@ import click
 
 from cli.flags import quick
 from cli.flags.grammar import Command, Context, UsageError
-from cli.full import Full
+from cli.full import ClickCommand
 
 
-def read(command: Command, *args: str) -> Context:
+def parse_args(command: Command, *args: str) -> Context:
     """Raises UsageError."""
     try:
-        return quick.read(command, [*args], None, "x")
-    except quick.Unsure:
-        return by_click(command, *args)
+        return quick.parse_command(command, [*args], None, "x")
+    except quick.FallbackToClick:
+        return parse_with_click(command, *args)
 
 
-def by_click(command: Command, *args: str) -> Context:
+def parse_with_click(command: Command, *args: str) -> Context:
     try:
-        return Context(command, Full("x", command).make_context("x", [*args]).params, None, "x")
+        return Context(command, ClickCommand("x", command).make_context("x", [*args]).params, None, "x")
     except click.UsageError as error:
         raise UsageError(error.format_message()) from None

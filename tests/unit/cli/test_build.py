@@ -16,10 +16,10 @@ import pytest
 
 from cli.api.errors import CliError
 from cli.build.context import BuildContext, open_context
-from cli.build.sending import HEADER, parse_secret, secret_header
+from cli.build.sending import SECRETS_HEADER, parse_secret, secret_header
 from cli.main import run
-from cli.show.build import Event, Live, Plain, Quiet
-from tests.unit.cli.fake import Fake, chunked
+from cli.show.build import Event, LiveBuildDisplay, PlainBuildDisplay, QuietBuildDisplay
+from tests.unit.cli.fake import FakeDaemon, chunked_response
 
 
 @pytest.fixture
@@ -28,7 +28,7 @@ def stack() -> Iterator[ExitStack]:
         yield opened
 
 
-def _tree(folder: Path, files: dict[str, str]) -> Path:
+def _write_tree(folder: Path, files: dict[str, str]) -> Path:
     for name, content in files.items():
         path = folder / name
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -36,7 +36,7 @@ def _tree(folder: Path, files: dict[str, str]) -> Path:
     return folder
 
 
-def _names(context: BuildContext) -> dict[str, bytes]:
+def _archive_contents(context: BuildContext) -> dict[str, bytes]:
     """Files of the archive; folders end in "/"."""
     found = {}
     with tarfile.open(fileobj=io.BytesIO(b"".join(context.body))) as archive:
@@ -48,13 +48,13 @@ def _names(context: BuildContext) -> dict[str, bytes]:
     return found
 
 
-def test_a_folder(tmp_path: Path, stack: ExitStack) -> None:
-    _tree(tmp_path, {"Dockerfile": "FROM x", "a": "A", "d/b": "B"})
+def test_directory_context_is_archived(tmp_path: Path, stack: ExitStack) -> None:
+    _write_tree(tmp_path, {"Dockerfile": "FROM x", "a": "A", "d/b": "B"})
     (tmp_path / "l").symlink_to("a")
     os.link(tmp_path / "a", tmp_path / "z")
     context = open_context(str(tmp_path), "", stack)
     assert context.dockerfile == "Dockerfile"
-    assert list(_names(context)) == ["Dockerfile", "a", "d/", "d/b", "l", "z"]
+    assert list(_archive_contents(context)) == ["Dockerfile", "a", "d/", "d/b", "l", "z"]
 
 
 @pytest.mark.parametrize(
@@ -67,62 +67,66 @@ def test_a_folder(tmp_path: Path, stack: ExitStack) -> None:
         ("Dockerfile\n.dockerignore\n", ["a", "d/b", "e/c"]),
     ],
 )
-def test_what_is_ignored_stays_here(tmp_path: Path, stack: ExitStack, ignore: str, kept: list[str]) -> None:
-    _tree(tmp_path, {"Dockerfile": "FROM x", "a": "", "d/b": "", "e/c": "", ".dockerignore": ignore})
-    names = _names(open_context(str(tmp_path), "", stack))
+def test_dockerignore_excludes_files_from_context(
+    tmp_path: Path, stack: ExitStack, ignore: str, kept: list[str]
+) -> None:
+    _write_tree(tmp_path, {"Dockerfile": "FROM x", "a": "", "d/b": "", "e/c": "", ".dockerignore": ignore})
+    names = _archive_contents(open_context(str(tmp_path), "", stack))
     assert [name for name in names if not name.endswith("/")] == sorted([".dockerignore", "Dockerfile", *kept])
 
 
-def test_a_dockerfile_elsewhere_meets_no_copy(tmp_path: Path, stack: ExitStack) -> None:
-    _tree(tmp_path, {"other/File": "FROM y", "ctx/a": "", "ctx/.dockerignore": "b"})
+def test_dockerfile_outside_context_is_sent_but_hidden_from_copy(tmp_path: Path, stack: ExitStack) -> None:
+    _write_tree(tmp_path, {"other/File": "FROM y", "ctx/a": "", "ctx/.dockerignore": "b"})
     context = open_context(str(tmp_path / "ctx"), str(tmp_path / "other/File"), stack)
-    names = _names(context)
+    names = _archive_contents(context)
     assert names[context.dockerfile] == b"FROM y"
     assert names[".dockerignore"].decode().split() == ["b", context.dockerfile, ".dockerignore"]
 
 
-def test_a_dockerfile_within_is_named_from_here(
+def test_dockerfile_path_is_relative_to_working_directory(
     tmp_path: Path, stack: ExitStack, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    _tree(
+    _write_tree(
         tmp_path, {"ctx/sub/File": "FROM y", "ctx/sub/File.dockerignore": "a", "ctx/a": "", "ctx/.dockerignore": "zzz"}
     )
     monkeypatch.chdir(tmp_path / "ctx" / "sub")
     context = open_context("..", "File", stack)
     assert context.dockerfile == "sub/File"
-    assert "a" not in _names(context)
+    assert "a" not in _archive_contents(context)
 
 
-def _stdin(monkeypatch: pytest.MonkeyPatch, data: bytes) -> None:
+def _set_stdin(monkeypatch: pytest.MonkeyPatch, data: bytes) -> None:
     stream = io.TextIOWrapper(io.BytesIO(data))
     monkeypatch.setattr("sys.stdin", stream)
 
 
-def test_standard_input_is_a_dockerfile(stack: ExitStack, monkeypatch: pytest.MonkeyPatch) -> None:
-    _stdin(monkeypatch, b"FROM x\n" * 500)
-    assert _names(open_context("-", "", stack)) == {"Dockerfile": b"FROM x\n" * 500}
+def test_stdin_context_can_be_a_dockerfile(stack: ExitStack, monkeypatch: pytest.MonkeyPatch) -> None:
+    _set_stdin(monkeypatch, b"FROM x\n" * 500)
+    assert _archive_contents(open_context("-", "", stack)) == {"Dockerfile": b"FROM x\n" * 500}
 
 
 @pytest.mark.parametrize("packed", [False, True])
-def test_standard_input_is_an_archive(stack: ExitStack, monkeypatch: pytest.MonkeyPatch, packed: bool) -> None:
+def test_stdin_context_can_be_an_archive(stack: ExitStack, monkeypatch: pytest.MonkeyPatch, packed: bool) -> None:
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w") as archive:
         archive.addfile(tarfile.TarInfo("x"))
     data = gzip.compress(buffer.getvalue()) if packed else buffer.getvalue()
-    _stdin(monkeypatch, data)
+    _set_stdin(monkeypatch, data)
     context = open_context("-", "Other", stack)
     assert (b"".join(context.body), context.dockerfile) == (data, "Other")
 
 
-def test_a_dockerfile_from_standard_input(tmp_path: Path, stack: ExitStack, monkeypatch: pytest.MonkeyPatch) -> None:
-    _tree(tmp_path, {"a": "A"})
-    _stdin(monkeypatch, b"FROM x")
+def test_dockerfile_from_stdin_is_added_to_directory_context(
+    tmp_path: Path, stack: ExitStack, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    _write_tree(tmp_path, {"a": "A"})
+    _set_stdin(monkeypatch, b"FROM x")
     context = open_context(str(tmp_path), "-", stack)
-    names = _names(context)
+    names = _archive_contents(context)
     assert (names[context.dockerfile], names["a"]) == (b"FROM x", b"A")
 
 
-def test_an_archive(tmp_path: Path, stack: ExitStack) -> None:
+def test_tar_file_context_is_sent_unchanged(tmp_path: Path, stack: ExitStack) -> None:
     with tarfile.open(tmp_path / "c.tar", "w") as archive:
         archive.addfile(tarfile.TarInfo("x"))
     assert b"".join(open_context(str(tmp_path / "c.tar"), "", stack).body) == (tmp_path / "c.tar").read_bytes()
@@ -138,60 +142,62 @@ def test_an_archive(tmp_path: Path, stack: ExitStack) -> None:
         ("https://x/y.tar", "-", "only with a folder or a git repository"),
     ],
 )
-def test_no_context(
+def test_invalid_context_is_rejected(
     tmp_path: Path, stack: ExitStack, monkeypatch: pytest.MonkeyPatch, place: str, dockerfile: str, said: str
 ) -> None:
-    monkeypatch.chdir(_tree(tmp_path, {"text": "no archive"}))
-    _stdin(monkeypatch, b"FROM x")
+    monkeypatch.chdir(_write_tree(tmp_path, {"text": "no archive"}))
+    _set_stdin(monkeypatch, b"FROM x")
     with pytest.raises(CliError, match=said):
         open_context(place, dockerfile, stack)
 
 
-def test_both_would_be_dockerfiles(stack: ExitStack, monkeypatch: pytest.MonkeyPatch) -> None:
-    _stdin(monkeypatch, b"FROM x")
+def test_dockerfile_on_stdin_conflicts_with_file_flag(stack: ExitStack, monkeypatch: pytest.MonkeyPatch) -> None:
+    _set_stdin(monkeypatch, b"FROM x")
     with pytest.raises(CliError, match="ambiguous"):
         open_context("-", "Other", stack)
 
 
 @pytest.mark.parametrize("names", ["sha1", "sha256"])
-def test_a_repository(tmp_path: Path, stack: ExitStack, monkeypatch: pytest.MonkeyPatch, names: str) -> None:
+def test_git_context_uses_tag_and_subdirectory(
+    tmp_path: Path, stack: ExitStack, monkeypatch: pytest.MonkeyPatch, names: str
+) -> None:
     """The commands of git run for real; the address is made to mean a folder of this machine."""
-    top = _tree(tmp_path / "r.git", {"Dockerfile": "FROM x", "sub/Dockerfile": "FROM sub", "sub/f": "F"})
-    monkeypatch.setattr("cli.build.context.parse_git", lambda _: _source(top, "v1", "sub"))
+    top = _write_tree(tmp_path / "r.git", {"Dockerfile": "FROM x", "sub/Dockerfile": "FROM sub", "sub/f": "F"})
+    monkeypatch.setattr("cli.build.context.parse_git", lambda _: _git_source(top, "v1", "sub"))
     git = ["git", "-C", str(top), "-c", "user.name=n", "-c", "user.email=e@x"]
     for command in (["init", "-q", f"--object-format={names}"], ["add", "."], ["commit", "-qm", "m"], ["tag", "v1"]):
         subprocess.run([*git, *command], check=True, capture_output=True)
-    names = _names(open_context("address", "", stack))
+    names = _archive_contents(open_context("address", "", stack))
     assert names == {"Dockerfile": b"FROM sub", "f": b"F"}
 
 
-def _source(top: Path, reference: str, folder: str):  # type: ignore[no-untyped-def]
+def _git_source(top: Path, reference: str, folder: str):  # type: ignore[no-untyped-def]
     from common.gitsource import GitSource
 
     return GitSource(str(top), reference, folder)
 
 
-def test_without_git(stack: ExitStack, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_git_context_requires_git_executable(stack: ExitStack, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", "/nowhere")
     with pytest.raises(CliError, match="install git"):
         open_context("git://x/y", "", stack)
 
 
-def test_secrets(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_secrets_are_read_from_files_and_environment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "f").write_bytes(b"\0geheim")
     monkeypatch.setenv("TOKEN", "abc")
     assert parse_secret(f"id=a,src={tmp_path}/f") == ("a", b"\0geheim")
     assert parse_secret("id=b,env=TOKEN") == parse_secret("type=env,id=b,src=TOKEN") == ("b", b"abc")
     assert parse_secret("id=TOKEN") == ("TOKEN", b"abc")
     sent = secret_header([("a", b"\0geheim")])
-    assert json.loads(base64.urlsafe_b64decode(sent[HEADER])) == {"a": base64.b64encode(b"\0geheim").decode()}
+    assert json.loads(base64.urlsafe_b64decode(sent[SECRETS_HEADER])) == {"a": base64.b64encode(b"\0geheim").decode()}
     assert secret_header([]) == {}
 
 
 @pytest.mark.parametrize(
     "text", ["src=x", "id=a,env=NOT_SET_HERE", "id=a,src=/nowhere/x", "id=a,type=odd", "id=a,odd=1"]
 )
-def test_bad_secrets(text: str) -> None:
+def test_invalid_secret_flags_are_rejected(text: str) -> None:
     with pytest.raises(ValueError, match=r"secret|variable|invalid"):
         parse_secret(text)
 
@@ -208,55 +214,57 @@ _DONE, _CACHED = {"type": "Done", "step": _STEP}, {"type": "Cached", "step": _ST
 _FAILED = {"type": "Failed", "step": _STEP, "message": "it failed", "code": 3}
 
 
-def test_plain_lines() -> None:
-    board = Plain(io.StringIO())
+def test_plain_progress_prints_steps_logs_and_warnings() -> None:
+    board = PlainBuildDisplay(io.StringIO())
     for event in [*_EVENTS, _DONE]:
-        board.take(event)
+        board.handle_event(event)
     lines = board.out.getvalue().splitlines()  # type: ignore[attr-defined]
     assert [line.rpartition(" ")[2] if " 0." in line else line for line in lines] == [
         "#1 [base 2/3] RUN x", "one", "2", "WARNING: odd (line 3)", "0.0s",
     ]  # fmt: skip
 
 
-def test_cached_and_failed_steps() -> None:
-    board = Plain(io.StringIO())
+def test_plain_progress_marks_cached_and_failed_steps() -> None:
+    board = PlainBuildDisplay(io.StringIO())
     last_words = {"type": "Log", "step": _STEP, "stream": 2, "data": base64.b64encode(b"no end of line").decode()}
     for event in [_EVENTS[1], _CACHED, _DONE, _EVENTS[1], last_words, _FAILED]:
-        board.take(event)
+        board.handle_event(event)
     said = board.out.getvalue()  # type: ignore[attr-defined]
     assert "#1 CACHED\n" in said
     assert said.endswith(" no end of line\n#2 ERROR: it failed\n")
 
 
-def test_quiet_tells_failures_alone() -> None:
-    board = Quiet(io.StringIO())
+def test_quiet_progress_prints_only_failures() -> None:
+    board = QuietBuildDisplay(io.StringIO())
     for event in _EVENTS[:4]:
-        board.take(event)
+        board.handle_event(event)
     assert board.out.getvalue() == ""  # type: ignore[attr-defined]
-    board.take(_FAILED)
+    board.handle_event(_FAILED)
     assert " > [base 2/3] RUN x:\none\n2\n" in board.out.getvalue()  # type: ignore[attr-defined]
 
 
-def test_a_terminal() -> None:
+def test_live_progress_shows_running_and_finished_steps() -> None:
     """Also one that is none, for who asks for it."""
-    board = Live(io.StringIO())
-    with board.shown():
+    board = LiveBuildDisplay(io.StringIO())
+    with board.activate():
         for event in [*_EVENTS, _DONE]:
-            board.take(event)
+            board.handle_event(event)
     said = board.out.getvalue()  # type: ignore[attr-defined]
     assert f"⋯ [base 2/3] RUN x{' ' * 56} 0.0s\n  │ one\n" in said
     assert "✔ [base 2/3] RUN x" in said.rpartition("\033[J")[2]
 
 
-def _built(*documents: dict[str, object]) -> bytes:
-    return chunked("".join(json.dumps(one) for one in documents).encode())
+def _build_response(*documents: dict[str, object]) -> bytes:
+    return chunked_response("".join(json.dumps(one) for one in documents).encode())
 
 
-def test_the_request(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+def test_build_flags_become_query_parameters(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
     monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
     monkeypatch.setenv("FROM_HERE", "here")
-    _tree(tmp_path / "ctx", {"Dockerfile": "FROM x"})
-    daemon = Fake(tmp_path / "s", {"POST /build": _built({"aux": {"ID": "sha256:1"}})})
+    _write_tree(tmp_path / "ctx", {"Dockerfile": "FROM x"})
+    daemon = FakeDaemon(tmp_path / "s", {"POST /build": _build_response({"aux": {"ID": "sha256:1"}})})
     line = "build -q -t a -t b:1 --build-arg X=1 --build-arg FROM_HERE --build-arg GONE --label l=v --no-cache --pull"
     line += " --no-cache-filter a,b --no-cache-filter c"
     line += f" --add-host h:1.2.3.4 --cache-from c --network none -m 1g --ulimit nofile=5 --iidfile {tmp_path}/id {tmp_path}/ctx"
@@ -279,13 +287,13 @@ def test_the_request(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: py
     assert (query["extrahosts"], query["dockerfile"]) == (["h:1.2.3.4"], ["Dockerfile"])
 
 
-def test_the_exit_code_is_the_commands(
+def test_build_exits_with_code_of_failed_step(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
-    _tree(tmp_path / "ctx", {"Dockerfile": "FROM x"})
+    _write_tree(tmp_path / "ctx", {"Dockerfile": "FROM x"})
     failure = {"errorDetail": {"code": 7, "message": "it failed"}, "error": "it failed"}
-    daemon = Fake(tmp_path / "s", {"POST /build": _built(failure)})
+    daemon = FakeDaemon(tmp_path / "s", {"POST /build": _build_response(failure)})
     code = run(["-H", daemon.url, "build", f"{tmp_path}/ctx"])
     daemon.close()
     assert (code, capsys.readouterr().err) == (7, "it failed\n")

@@ -7,23 +7,23 @@ from pathlib import Path
 
 import pytest
 
-from cli.commands.cluster.backup import opened, passphrases
+from cli.commands.cluster.backup import decrypt_backup, read_passphrases
 from cli.main import run
 from common import backup
 from common.errors import Unauthorized
 from common.model import Cluster, Node, NodeDescription, Secret, SecretSpec
 from manager.store.codec import encode_snapshot
-from manager.store.foreign import Foreign
-from tests.unit.cli.fake import answer, fake_daemon
+from manager.store.foreign import UnknownFields
+from tests.unit.cli.fake import fake_daemon, json_response
 
-PLACE = {"store": "etcd://a:2379", "prefix": "/shoal/x", "number": 3}
+ETCD_LOCATION = {"store": "etcd://a:2379", "prefix": "/shoal/x", "number": 3}
 
 
-def test_it_asks_waits_and_says_where_the_state_lies(
+def test_migrate_to_etcd_waits_and_prints_new_location(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("SHOAL_CONFIG", str(tmp_path))
-    moved = answer(PLACE)
+    moved = json_response(ETCD_LOCATION)
     answers = {"POST /shoal/v1/cluster/migrate": moved, "GET /shoal/v1/cluster/store": moved}
     with fake_daemon(tmp_path, answers) as daemon:
         line = "cluster migrate --to etcd://a:2379 --prefix /shoal/x"
@@ -33,18 +33,20 @@ def test_it_asks_waits_and_says_where_the_state_lies(
     assert json.loads(daemon.requests[0][1]) == {"store": "etcd://a:2379", "prefix": "/shoal/x"}
 
 
-def test_the_way_back(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+def test_migrate_back_to_raft(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
     monkeypatch.setenv("SHOAL_CONFIG", str(tmp_path))
-    answers = {"POST /shoal/v1/cluster/migrate": answer({"store": "raft", "prefix": "", "number": 4})}
+    answers = {"POST /shoal/v1/cluster/migrate": json_response({"store": "raft", "prefix": "", "number": 4})}
     with fake_daemon(tmp_path, answers) as daemon:
         assert run(["-H", daemon.url, "cluster", "migrate", "-d", "--to", "raft"]) == 0
     assert capsys.readouterr().out == "The cluster's state is in its managers now.\n"
 
 
-def test_a_message_servers_password_is_read_as_other_files_are(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_notify_password_file_is_decoded_as_text(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SHOAL_CONFIG", str(tmp_path))
     (tmp_path / "password").write_bytes("m\u00fcll\r\n".encode("utf-16"))
-    with fake_daemon(tmp_path, {"POST /shoal/v1/cluster/receivers": answer({})}) as daemon:
+    with fake_daemon(tmp_path, {"POST /shoal/v1/cluster/receivers": json_response({})}) as daemon:
         line = ["notify", "add", "ops", "https://example.com", "--password-file", str(tmp_path / "password")]
         assert run(["-H", daemon.url, *line]) == 0
     assert json.loads(daemon.requests[0][1])["Password"] == "m\u00fcll"
@@ -60,29 +62,33 @@ def test_a_message_servers_password_is_read_as_other_files_are(tmp_path: Path, m
         (b"\x01\x02\x00\x03\n", "\x01\x02\x00\x03"),
     ],
 )
-def test_a_passphrase_is_what_somebody_would_type(
+def test_passphrase_file_is_equivalent_to_typed_passphrase(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, written: bytes, typed: str
 ) -> None:
     """What an earlier release sealed with the file's bytes opens, too."""
-    monkeypatch.setattr(backup, "COST", 2)
-    plain = backup.pack(
-        "cluster0", "2030-01-01T00:00:00+00:00", backup.Content(cluster_key=bytes(32), revision=7, state=b"s")
+    monkeypatch.setattr(backup, "SCRYPT_COST", 2)
+    plain = backup.pack_backup(
+        "cluster0", "2030-01-01T00:00:00+00:00", backup.BackupContent(cluster_key=bytes(32), revision=7, state=b"s")
     )
     (tmp_path / "file").write_bytes(written)
-    found = passphrases(str(tmp_path / "file"))
+    found = read_passphrases(str(tmp_path / "file"))
     assert found[0] == os.fsencode(typed)
     for used in (found[0], written.partition(b"\n")[0].rstrip(b"\r\n")):
-        assert opened(backup.seal(plain, used), found) == plain
+        assert decrypt_backup(backup.encrypt_backup(plain, used), found) == plain
     with pytest.raises(Unauthorized):
-        opened(backup.seal(plain, b"other"), found)
+        decrypt_backup(backup.encrypt_backup(plain, b"other"), found)
 
 
-def packed(*objects: Cluster | Node | Secret, kind: bytes = b"Secret") -> bytes:
-    state = encode_snapshot(7, objects, Foreign()).replace(b"Secret", kind)
-    return backup.pack("c", "2030-01-01T00:00:00+00:00", backup.Content(cluster_key=bytes(32), revision=7, state=state))
+def pack_backup(*objects: Cluster | Node | Secret, kind: bytes = b"Secret") -> bytes:
+    state = encode_snapshot(7, objects, UnknownFields()).replace(b"Secret", kind)
+    return backup.pack_backup(
+        "c", "2030-01-01T00:00:00+00:00", backup.BackupContent(cluster_key=bytes(32), revision=7, state=state)
+    )
 
 
-def test_what_is_in_a_backup_without_a_daemon(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_verify_checks_and_summarizes_backup_without_a_daemon(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     file = tmp_path / "backup"
     state = (
         Cluster(id="c"),
@@ -94,26 +100,26 @@ def test_what_is_in_a_backup_without_a_daemon(tmp_path: Path, capsys: pytest.Cap
         file.write_bytes(data)
         return run(["-H", "unix:///nowhere", "cluster", "verify", str(file)]), *capsys.readouterr()
 
-    code, out, _ = verify(packed(*state))
+    code, out, _ = verify(pack_backup(*state))
     assert code == 0
     assert "is good. It has the state of cluster c at 2030-01-01" in out
     assert [line.split() for line in out.splitlines()[-2:]] == [["nodes", "1", "a"], ["secrets", "1", "key"]]
     assert "hush" not in out
     for wrong, why in (
-        (packed(*state)[:-1], "the backup is damaged"),
-        (packed(*state, kind=b"Future"), "objects of kind Future, which this version does not know"),
-        (packed(*state[1:]), "the backup holds no cluster"),
+        (pack_backup(*state)[:-1], "the backup is damaged"),
+        (pack_backup(*state, kind=b"Future"), "objects of kind Future, which this version does not know"),
+        (pack_backup(*state[1:]), "the backup holds no cluster"),
     ):
         code, out, told = verify(wrong)
         assert (code, out) == (1, "")
         assert why in told
 
 
-def test_before_an_older_version_comes(
+def test_forget_lists_objects_that_remain_before_downgrade(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("SHOAL_CONFIG", str(tmp_path))
-    said = answer({"Forgotten": "", "Left": "users (anna)"})
+    said = json_response({"Forgotten": "", "Left": "users (anna)"})
     with fake_daemon(tmp_path, {"POST /shoal/v1/cluster/forget": said}) as daemon:
         assert run(["-H", daemon.url, "cluster", "forget", "--force"]) == 0
     assert capsys.readouterr().out.splitlines() == [

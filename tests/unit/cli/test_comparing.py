@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from cli.service.comparing import rows
+from cli.service.comparing import comparison_rows
 
 SINCE = "2026-01-01T00:01:00Z"
 
@@ -13,7 +13,7 @@ def task(id: str, slot: int, minute: int, state: str = "running") -> dict[str, A
     return {"ID": id, "Slot": slot, "CreatedAt": at, "DesiredState": wish, "Status": {"State": state, "Timestamp": at}}
 
 
-def test_each_version_has_its_tasks_failures_and_means() -> None:
+def test_rows_show_tasks_failures_and_mean_usage_per_version() -> None:
     tasks = [
         task("a", 1, 0, "failed"),
         task("b", 1, 2, "failed"),
@@ -22,8 +22,8 @@ def test_each_version_has_its_tasks_failures_and_means() -> None:
         task("e", 3, 0),
     ]
     used = {"c": [0.5, 2 << 20], "d": [0.1, 1 << 20], "e": [0.3, 3 << 20]}
-    assert rows(tasks, {"b", "c"}, used, SINCE)[1:] == [
+    assert comparison_rows(tasks, {"b", "c"}, used, SINCE)[1:] == [
         ("new", "1", "1", "1", "50.0%", "2MiB"),
         ("before", "2", "0", "0", "20.0%", "2MiB"),
     ]
-    assert rows(tasks[:1], set(), {}, SINCE)[2] == ("before", "0", "0", "0", "--", "--")
+    assert comparison_rows(tasks[:1], set(), {}, SINCE)[2] == ("before", "0", "0", "0", "--", "--")

@@ -6,18 +6,18 @@ from typing import Any
 import pytest
 
 from cli.api.errors import CliError
-from cli.compose.refusal import refuse
-from cli.compose.typed import typed
+from cli.compose.refusal import raise_compose_errors
+from cli.compose.typed import coerce_types
 from common.compose import project
-from common.compose.names import Names
+from common.compose.names import StackContext
 from common.compose.service import service_spec
-from common.composefile.contents import contents
-from common.composefile.interpolate import escaped, interpolate
-from common.composefile.load import Compose, load
-from common.composefile.normalize import active, normalized
+from common.composefile.contents import read_contents
+from common.composefile.interpolate import escape_dollars, interpolate
+from common.composefile.load import Compose, load_compose
+from common.composefile.normalize import apply_profiles, normalize_project
 from common.errors import InvalidArgument
 
-SHOP = """
+SHOP_COMPOSE = """
 x-common: &common
   image: none
   logging: {driver: local, options: {max-size: 1m}}
@@ -50,31 +50,31 @@ configs: {conf: {content: "hello"}}
 """
 
 
-def compose(tmp_path: Path, text: str = SHOP, **env: str) -> Compose:
+def compose(tmp_path: Path, text: str = SHOP_COMPOSE, **env: str) -> Compose:
     (tmp_path / "key.txt").write_text("s3cret")
     (tmp_path / "compose.yml").write_text(text)
-    return load([str(tmp_path / "compose.yml")], env)
+    return load_compose([str(tmp_path / "compose.yml")], env)
 
 
-def names(tmp_path: Path, text: str = SHOP, **env: str) -> Names:
-    return Names("shop", normalized(compose(tmp_path, text, **env)))
+def load_stack(tmp_path: Path, text: str = SHOP_COMPOSE, **env: str) -> StackContext:
+    return StackContext("shop", normalize_project(compose(tmp_path, text, **env)))
 
 
-def translated(found: Names) -> dict[str, Any]:
+def translate_services(found: StackContext) -> dict[str, Any]:
     """All that a deploy makes of the file, before it asks the daemon."""
-    made = project.translated(found.stack, found.compose)
-    refuse(made.faults, Compose({}, ""))
+    made = project.translate_project(found.stack, found.compose)
+    raise_compose_errors(made.faults, Compose({}, ""))
     found.notes.extend(made.notes)
     return made.services
 
 
-def spec(tmp_path: Path, service: str, text: str = SHOP, **env: str) -> dict[str, Any]:
-    found = names(tmp_path, text, **env)
+def translate_service(tmp_path: Path, service: str, text: str = SHOP_COMPOSE, **env: str) -> dict[str, Any]:
+    found = load_stack(tmp_path, text, **env)
     return service_spec(service, found.compose["services"][service], found)
 
 
-def test_a_service(tmp_path: Path) -> None:
-    found = spec(tmp_path, "web", TAG="7")
+def test_service_is_translated_to_spec(tmp_path: Path) -> None:
+    found = translate_service(tmp_path, "web", TAG="7")
     container = found["TaskTemplate"].pop("ContainerSpec")
     assert found == {
         "Name": "shop_web",
@@ -124,41 +124,43 @@ def test_a_service(tmp_path: Path) -> None:
     }
 
 
-def test_what_is_left_aside_is_said(tmp_path: Path) -> None:
-    found = names(tmp_path)
-    assert translated(found)["db"]["TaskTemplate"]["Networks"] == [{"Target": "shop_default", "Aliases": ["db"]}]
+def test_ignored_keys_produce_warnings(tmp_path: Path) -> None:
+    found = load_stack(tmp_path)
+    assert translate_services(found)["db"]["TaskTemplate"]["Networks"] == [
+        {"Target": "shop_default", "Aliases": ["db"]}
+    ]
     assert found.notes == []
-    found = names(tmp_path, "services: {a: {image: x, build: ., network_mode: 'service:b'}}")
-    translated(found)
+    found = load_stack(tmp_path, "services: {a: {image: x, build: ., network_mode: 'service:b'}}")
+    translate_services(found)
     assert found.notes == [
         "Ignoring services.a.build: a deploy takes images that are there already",
         "Ignoring services.a.network_mode: service:b: containers of a stack are on its own networks",
     ]
 
 
-def test_objects(tmp_path: Path) -> None:
-    found = names(tmp_path)
+def test_networks_secrets_and_configs_are_translated(tmp_path: Path) -> None:
+    found = load_stack(tmp_path)
     label = {"com.docker.stack.namespace": "shop"}
-    made = project.translated("shop", found.compose)
+    made = project.translate_project("shop", found.compose)
     assert [*made.networks.values()] == [
         {"Name": "shop_default", "Driver": "overlay", "Labels": label},
         {"Name": "shop_front", "Driver": "overlay", "Labels": label, "Options": {"mtu": "1400"}},
     ]
     assert made.secrets == {"key": {"Name": "shop_key", "Labels": label}}
-    assert contents(compose(tmp_path)) == {"secrets": {"key": b"s3cret"}, "configs": {"conf": b"hello"}}
+    assert read_contents(compose(tmp_path)) == {"secrets": {"key": b"s3cret"}, "configs": {"conf": b"hello"}}
 
 
 def test_profiles_choose_services(tmp_path: Path) -> None:
     written = compose(tmp_path, "services: {a: {image: x}, b: {image: x, profiles: [p, q]}}")
     for profiles, names, left_out in (("", ["a"], ["b"]), ("x,q", ["a", "b"], []), ("*", ["a", "b"], [])):
-        chosen, without = active(written, profiles)
+        chosen, without = apply_profiles(written, profiles)
         assert ([*chosen["services"]], without) == (names, left_out)
 
 
-def test_files_of_variables_and_labels_are_read(tmp_path: Path) -> None:
+def test_env_file_and_label_file_are_merged(tmp_path: Path) -> None:
     (tmp_path / "one.env").write_text("A=file\nB=file\nNOWHERE\n")
     (tmp_path / "labels").write_text("l=file\nm=file\n")
-    found = container(
+    found = translate_container(
         tmp_path,
         "env_file: [one.env, {path: none.env, required: false}], environment: {B: own, OURS: , NOWHERE: , LAST: }, "
         "label_file: labels, labels: {m: own}",
@@ -168,7 +170,7 @@ def test_files_of_variables_and_labels_are_read(tmp_path: Path) -> None:
     assert found["Labels"] == {"l": "file", "m": "own", "com.docker.stack.namespace": "shop"}
 
 
-def test_files_are_read_as_they_stand_by_stack_deploy_alone(tmp_path: Path) -> None:
+def test_env_files_are_interpolated_for_projects_but_literal_for_stacks(tmp_path: Path) -> None:
     (tmp_path / "one.env").write_text('A="a b" # said\nB=$C$D$A\nLAST=file\n')
     (tmp_path / "two.env").write_text("export E=$LAST\n")
     (tmp_path / "compose.yml").write_text(
@@ -176,11 +178,11 @@ def test_files_are_read_as_they_stand_by_stack_deploy_alone(tmp_path: Path) -> N
         "env_file: [{path: one.env, format: raw}, one.env, two.env]}}"
     )
     path = str(tmp_path / "compose.yml")
-    found = normalized(load([path], {"D": "shell"}, as_project=True))["services"]["a"]
+    found = normalize_project(load_compose([path], {"D": "shell"}, as_project=True))["services"]["a"]
     assert found["environment"] == {"A": "a b", "B": "ownshella b", "C": "own", "E": "file", "LAST": None}
     assert found["labels"] == {"A": "a b", "B": "a b", "LAST": "file"}
     (tmp_path / "two.env").write_text("")
-    found = normalized(load([path], {"D": "shell"}))["services"]["a"]
+    found = normalize_project(load_compose([path], {"D": "shell"}))["services"]["a"]
     assert found["environment"] == {"A": '"a b" # said', "B": "$C$D$A", "C": "own", "LAST": "file"}
     assert found["labels"] == {"A": '"a b" # said', "B": "$C$D$A", "LAST": "file"}
 
@@ -234,9 +236,9 @@ def test_files_are_read_as_they_stand_by_stack_deploy_alone(tmp_path: Path) -> N
         ("services:\n  a:\n    image: x\n    environment:\n      - A: b", "services.a.environment: write NAME=VALUE"),
     ],
 )
-def test_refusals(tmp_path: Path, text: str, part: str) -> None:
+def test_invalid_compose_file_is_rejected_with_hint(tmp_path: Path, text: str, part: str) -> None:
     with pytest.raises((CliError, InvalidArgument)) as caught:
-        translated(names(tmp_path, text))
+        translate_services(load_stack(tmp_path, text))
     assert part in str(caught.value)
 
 
@@ -254,23 +256,25 @@ def test_refusals(tmp_path: Path, text: str, part: str) -> None:
         ("${A:-{x}}${B:-{x}}${B:-{x}", "1{x}{x"),
     ],
 )
-def test_variables(text: str, expected: str) -> None:
+def test_variables_are_interpolated(text: str, expected: str) -> None:
     assert interpolate({"k": [text]}, {"A": "1", "EMPTY": ""}) == {"k": [expected]}
 
 
-def test_what_is_shown_can_be_read_again() -> None:
+def test_escaped_values_survive_interpolation() -> None:
     value = {"a": ["$B", "${C}", "$$"], "b": 1}
-    assert interpolate(escaped(value), {}) == value
+    assert interpolate(escape_dollars(value), {}) == value
 
 
-def container(tmp_path: Path, lines: str, **env: str) -> dict[str, Any]:
+def translate_container(tmp_path: Path, lines: str, **env: str) -> dict[str, Any]:
     """The ContainerSpec of a service with these keys beside its image."""
-    found: dict[str, Any] = spec(tmp_path, "a", f"services: {{a: {{image: x, {lines}}}}}", **env)["TaskTemplate"]
+    found: dict[str, Any] = translate_service(tmp_path, "a", f"services: {{a: {{image: x, {lines}}}}}", **env)[
+        "TaskTemplate"
+    ]
     return {**found, **found["ContainerSpec"]}
 
 
-def test_what_variables_give_is_read_as_its_key_wants(tmp_path: Path) -> None:
-    found = container(
+def test_interpolated_values_are_converted_to_the_type_of_their_key(tmp_path: Path) -> None:
+    found = translate_container(
         tmp_path,
         "tty: '${ON}', read_only: '${OFF:-false}', healthcheck: {disable: '${OFF:-no}', retries: '${N}'}, "
         "ulimits: {nofile: '${N}'}, deploy: {update_config: {parallelism: '${N}', max_failure_ratio: '0.5'}}",
@@ -281,16 +285,16 @@ def test_what_variables_give_is_read_as_its_key_wants(tmp_path: Path) -> None:
     assert found["Ulimits"] == [{"Name": "nofile", "Soft": 3, "Hard": 3}]
 
 
-def test_an_external_volume_is_one_only_where_the_variable_says_so(tmp_path: Path) -> None:
+def test_external_flag_of_volume_can_come_from_a_variable(tmp_path: Path) -> None:
     text = "services: {a: {image: x, volumes: ['data:/data']}}\nvolumes: {data: {external: '${E:-false}'}}"
     for env, source in (({}, "shop_data"), ({"E": "true"}, "data")):
-        (mount,) = spec(tmp_path, "a", text, **env)["TaskTemplate"]["ContainerSpec"]["Mounts"]
+        (mount,) = translate_service(tmp_path, "a", text, **env)["TaskTemplate"]["ContainerSpec"]["Mounts"]
         assert mount["Source"] == source
 
 
-def test_what_swarms_api_has_no_place_for_is_kept(tmp_path: Path) -> None:
+def test_container_options_that_swarm_lacks_are_preserved(tmp_path: Path) -> None:
     (tmp_path / "profile.json").write_text('{"defaultAction": "SCMP_ACT_ALLOW"}')
-    found = container(
+    found = translate_container(
         tmp_path,
         f"privileged: true, devices: ['/dev/ttyUSB0:/dev/modem:r'], security_opt: ['seccomp:{tmp_path}/profile.json'], "
         "shm_size: 64m, ipc: host, pid: host, domainname: example.org, userns_mode: host",
@@ -320,35 +324,39 @@ def test_what_swarms_api_has_no_place_for_is_kept(tmp_path: Path) -> None:
         ("deploy: {mode: replicated-job}", "", ""),
     ],
 )
-def test_a_project_restarts_only_what_the_file_says(tmp_path: Path, lines: str, of_stack: str, of_project: str) -> None:
+def test_restart_policy_translation_for_stacks_and_projects(
+    tmp_path: Path, lines: str, of_stack: str, of_project: str
+) -> None:
     """The managers refuse conditions that they do not know: Docker's stacks have none, on-failure and any."""
     written = compose(tmp_path, f"services: {{a: {{image: x, {lines}}}}}")
     for as_project, expected in ((False, of_stack), (True, of_project)):
         written.as_project = as_project
-        made = project.translated("shop", normalized(written))
+        made = project.translate_project("shop", normalize_project(written))
         policy = made.services["a"]["TaskTemplate"].get("RestartPolicy", {}) if made.services else {}
         assert expected == " ".join(map(str, policy.values())) or expected in made.faults[0].message
 
 
-def test_a_project_has_folders_made_that_are_missing(tmp_path: Path) -> None:
+def test_project_creates_missing_bind_mount_sources(tmp_path: Path) -> None:
     mounts = "['./a:/a', {type: bind, source: /b, target: /b}, {type: bind, source: /c, target: /c, bind: {create_host_path: false}}"
     written = compose(
         tmp_path, f"services: {{a: {{image: x, volumes: {mounts}, '/run/d.sock:/d', 'v:/v']}}}}\nvolumes: {{v: }}"
     )
     written.as_project = True
-    found = project.translated("shop", normalized(written)).services["a"]["TaskTemplate"]["ContainerSpec"]["Mounts"]
+    found = project.translate_project("shop", normalize_project(written)).services["a"]["TaskTemplate"][
+        "ContainerSpec"
+    ]["Mounts"]
     made = {"CreateMountpoint": True}
     assert [mount.get("BindOptions") for mount in found] == [made, made, None, None, None]
 
 
 def test_tmpfs_keeps_its_options(tmp_path: Path) -> None:
-    (mount,) = container(tmp_path, "tmpfs: '/cache:size=64m,mode=1777,uid=5,exec'")["Mounts"]
+    (mount,) = translate_container(tmp_path, "tmpfs: '/cache:size=64m,mode=1777,uid=5,exec'")["Mounts"]
     options = {"SizeBytes": 64 << 20, "Mode": 0o1777, "Options": [["uid", "5"], ["exec"]]}
     assert mount == {"Type": "tmpfs", "Target": "/cache", "TmpfsOptions": options}
 
 
-def test_older_limits_and_scale(tmp_path: Path) -> None:
-    found = spec(
+def test_legacy_limits_scale_and_platform_keys_are_translated(tmp_path: Path) -> None:
+    found = translate_service(
         tmp_path, "a", "services: {a: {image: x, scale: 3, mem_limit: 64m, cpus: 0.5, platform: linux/arm64/v8}}"
     )
     assert found["Mode"] == {"Replicated": {"Replicas": 3}}
@@ -356,39 +364,41 @@ def test_older_limits_and_scale(tmp_path: Path) -> None:
     assert found["TaskTemplate"]["Placement"] == {"Platforms": [{"OS": "linux", "Architecture": "arm64"}]}
 
 
-def test_an_address_is_kept_where_the_network_can_have_it(tmp_path: Path) -> None:
+def test_static_ip_is_kept_only_if_within_network_subnet(tmp_path: Path) -> None:
     text = "services: {a: {image: x, networks: {n: {ipv4_address: 10.99.0.9}}}}\nnetworks: {n: {ipam: {config: [{subnet: %s}]}}}"
-    found = spec(tmp_path, "a", text % "10.99.0.0/24")["TaskTemplate"]["Networks"]
+    found = translate_service(tmp_path, "a", text % "10.99.0.0/24")["TaskTemplate"]["Networks"]
     assert found == [{"Target": "shop_n", "Aliases": ["a"], "IPv4Address": "10.99.0.9"}]
-    elsewhere = names(tmp_path, text % "10.98.0.0/24")
-    assert translated(elsewhere)["a"]["TaskTemplate"]["Networks"] == [{"Target": "shop_n", "Aliases": ["a"]}]
+    elsewhere = load_stack(tmp_path, text % "10.98.0.0/24")
+    assert translate_services(elsewhere)["a"]["TaskTemplate"]["Networks"] == [{"Target": "shop_n", "Aliases": ["a"]}]
     assert [note.partition(": ")[2] for note in elsewhere.notes] == ["no subnet of network n in the file has 10.99.0.9"]
 
 
-def test_a_services_mac_address_is_that_of_one_network(tmp_path: Path) -> None:
+def test_service_mac_address_applies_to_highest_priority_network(tmp_path: Path) -> None:
     networks = "{a: {}, b: {priority: 5}, c: {mac_address: '02-00-00-00-00-0C'}}"
     text = f"services: {{w: {{image: x, mac_address: '02:00:00:00:00:0A', networks: {networks}}}}}\nnetworks: {{a: {{}}, b: {{}}, c: {{}}}}"
-    found = spec(tmp_path, "w", text)["TaskTemplate"]["Networks"]
+    found = translate_service(tmp_path, "w", text)["TaskTemplate"]["Networks"]
     assert [one.get("MacAddress") for one in found] == [None, "02:00:00:00:00:0a", "02:00:00:00:00:0c"]
-    found = spec(tmp_path, "w", "services: {w: {image: x, mac_address: '02:00:00:00:00:0A'}}")["TaskTemplate"][
-        "Networks"
-    ]
+    found = translate_service(tmp_path, "w", "services: {w: {image: x, mac_address: '02:00:00:00:00:0A'}}")[
+        "TaskTemplate"
+    ]["Networks"]
     assert found == [{"Target": "shop_default", "Aliases": ["w"], "MacAddress": "02:00:00:00:00:0a"}]
     for wrong, said in (
         ("mac_address: x", "invalid MAC"),
         ("mac_address: '02:00:00:00:00:0A', network_mode: host", "no interface"),
     ):
         with pytest.raises(InvalidArgument, match=f"services.w.mac_address: .*{said}"):
-            spec(tmp_path, "w", f"services: {{w: {{image: x, {wrong}}}}}")
+            translate_service(tmp_path, "w", f"services: {{w: {{image: x, {wrong}}}}}")
 
 
-def test_the_nodes_own_networks_take_no_aliases(tmp_path: Path) -> None:
-    found = names(tmp_path, "services: {a: {image: x, networks: [o]}}\nnetworks: {o: {external: true, name: host}}")
-    assert project.translated("shop", found.compose).networks == {}
-    assert translated(found)["a"]["TaskTemplate"]["Networks"] == [{"Target": "host", "Aliases": []}]
+def test_host_network_gets_no_aliases(tmp_path: Path) -> None:
+    found = load_stack(
+        tmp_path, "services: {a: {image: x, networks: [o]}}\nnetworks: {o: {external: true, name: host}}"
+    )
+    assert project.translate_project("shop", found.compose).networks == {}
+    assert translate_services(found)["a"]["TaskTemplate"]["Networks"] == [{"Target": "host", "Aliases": []}]
 
 
-def test_what_variables_give_is_printed_with_the_keys_type() -> None:
+def test_interpolated_values_are_printed_with_the_type_of_their_key() -> None:
     service = {
         "tty": "true",
         "ports": [{"target": "80", "published": "8000-8010"}],
@@ -396,7 +406,7 @@ def test_what_variables_give_is_printed_with_the_keys_type() -> None:
         "environment": {"tty": "true"},
         "deploy": {"update_config": {"max_failure_ratio": "0.5"}},
     }
-    assert typed({"services": {"tty": service}, "networks": {"a": {"external": "no"}}}) == {
+    assert coerce_types({"services": {"tty": service}, "networks": {"a": {"external": "no"}}}) == {
         "services": {
             "tty": {
                 "tty": True,

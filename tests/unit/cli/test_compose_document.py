@@ -4,14 +4,14 @@ from typing import Any
 
 import pytest
 
-from common.compose.scalars import Scalar, resolve, shown
+from common.compose.scalars import Scalar, format_scalar, resolve_scalar
 from common.composefile import document
 from common.errors import InvalidArgument
-from common.limits import COMPOSE_DEPTH
+from common.limits import MAX_COMPOSE_DEPTH
 
 
 def documents(text: str, name: str) -> list[dict[str, Any]]:
-    return [found.content for found in document.documents(text, name)]
+    return [found.content for found in document.parse_documents(text, name)]
 
 
 @pytest.mark.parametrize(
@@ -45,13 +45,13 @@ def documents(text: str, name: str) -> list[dict[str, Any]]:
         ("0x", "0x", "0x"),
     ],
 )
-def test_scalars_as_dockers_clients_read_and_write_them(text: str, value: Scalar, as_text: str) -> None:
-    found = resolve(text)
+def test_scalars_are_parsed_and_formatted_like_docker(text: str, value: Scalar, as_text: str) -> None:
+    found = resolve_scalar(text)
     assert (type(found), found) == (type(value), value)
-    assert shown(found) == as_text
+    assert format_scalar(found) == as_text
 
 
-def test_keys_are_texts_and_quotes_make_texts() -> None:
+def test_keys_and_quoted_values_are_strings() -> None:
     assert documents("on: 1\nNO: '1'\n12: !!str 12\n? x\n: !!int '7'", "f") == [
         {"on": 1, "NO": "1", "12": "12", "x": 7}
     ]
@@ -63,7 +63,7 @@ def test_merge_keys_and_aliases() -> None:
     assert documents(text, "f")[0]["w"] == [{"a": 1, "b": 2}]
 
 
-def test_a_tab_may_stand_behind_a_value() -> None:
+def test_trailing_tabs_are_allowed() -> None:
     assert documents("a:\t\n  b: c\t# d", "f") == [{"a": {"b": "c"}}]
 
 
@@ -71,8 +71,8 @@ def test_a_file_may_hold_several_documents() -> None:
     assert documents("---\na: 1\n---\n# nothing\n---\nb: 2\n", "f") == [{"a": 1}, {"b": 2}]
 
 
-LAUGHS = "a0: &a0 [x]\n" + "".join(f"a{n}: &a{n} [{', '.join([f'*a{n - 1}'] * 10)}]\n" for n in range(1, 9))
-CHAIN = "a0: &a0 [x]\n" + "".join(f"a{n}: &a{n} [*a{n - 1}]\n" for n in range(1, 2 * COMPOSE_DEPTH))
+BILLION_LAUGHS = "a0: &a0 [x]\n" + "".join(f"a{n}: &a{n} [{', '.join([f'*a{n - 1}'] * 10)}]\n" for n in range(1, 9))
+DEEP_ALIAS_CHAIN = "a0: &a0 [x]\n" + "".join(f"a{n}: &a{n} [*a{n - 1}]\n" for n in range(1, 2 * MAX_COMPOSE_DEPTH))
 
 
 @pytest.mark.parametrize(
@@ -88,19 +88,19 @@ CHAIN = "a0: &a0 [x]\n" + "".join(f"a{n}: &a{n} [*a{n - 1}]\n" for n in range(1,
         ("a:\u00a0b\nc: d", "line 1: there is a no-break space"),
         ("```yaml\na: b\n```", "leave out the ```"),
         ("- a", "f: a map with `services` is needed"),
-        (LAUGHS, "f, line 6: the file has more than 100000 values, its aliases (*name) written out"),
-        (CHAIN, f"maps and lists stand more than {COMPOSE_DEPTH} deep in one another"),
-        ("a: " + "[" * 300, f"maps and lists stand more than {COMPOSE_DEPTH} deep in one another"),
+        (BILLION_LAUGHS, "f, line 6: the file has more than 100000 values, its aliases (*name) written out"),
+        (DEEP_ALIAS_CHAIN, f"maps and lists stand more than {MAX_COMPOSE_DEPTH} deep in one another"),
+        ("a: " + "[" * 300, f"maps and lists stand more than {MAX_COMPOSE_DEPTH} deep in one another"),
         ("a: " + "[" * 20_000, "f, line 1: no valid YAML: exceeded maximum nesting depth"),
     ],
 )  # fmt: skip
-def test_what_is_refused_names_its_line(text: str, sentence: str) -> None:
+def test_invalid_yaml_is_rejected_with_location(text: str, sentence: str) -> None:
     with pytest.raises(InvalidArgument) as caught:
         documents(text, "f")
     assert sentence in caught.value.message
 
 
-def test_every_value_has_its_line() -> None:
+def test_every_value_maps_to_a_source_line() -> None:
     text = """\
 x-base: &base
   image: x
@@ -113,7 +113,7 @@ services:
         published: 2
     environment: [A=1]
 """
-    (found,) = document.documents(text, "f")
+    (found,) = document.parse_documents(text, "f")
     lines = {
         "services": 3,
         "services.a.b": 4,

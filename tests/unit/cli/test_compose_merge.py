@@ -4,17 +4,17 @@ from typing import Any
 
 import pytest
 
-from common.composefile.document import documents
+from common.composefile.document import parse_documents
 from common.composefile.merge import merge
 
-TO_81 = {"target": 81, "published": 80}
+PORT_80_TO_81 = {"target": 81, "published": 80}
 
 
-def merged(*files: str) -> Any:
+def merge_service(*files: str) -> Any:
     """What becomes of a service, each file having these lines of it."""
     result: dict[str, Any] = {}
     for lines in files:
-        (found,) = documents(f"services: {{web: {{{lines}}}}}", "compose.yml")
+        (found,) = parse_documents(f"services: {{web: {{{lines}}}}}", "compose.yml")
         result = merge(result, found.content)
     return result["services"]["web"]
 
@@ -35,7 +35,7 @@ def merged(*files: str) -> Any:
         ("volumes: ['/dev:/data/']", "volumes: [{type: volume, target: /data}]", {"volumes": [{"type": "volume", "target": "/data"}]}),
         ("secrets: [s, t]", "secrets: [{source: s, target: u}]", {"secrets": ["s", "t", {"source": "s", "target": "u"}]}),
         ("configs: [{source: s, target: /t}]", "configs: [t]", {"configs": ["t"]}),
-        ("ports: ['80:80', 90, '53:53/udp']", "ports: [{target: 81, published: 80}, 90]", {"ports": ["53:53/udp", TO_81, 90]}),
+        ("ports: ['80:80', 90, '53:53/udp']", "ports: [{target: 81, published: 80}, 90]", {"ports": ["53:53/udp", PORT_80_TO_81, 90]}),
         ("ulimits: {a: 1, b: 2}", "ulimits: {a: {soft: 1, hard: 2}}", {"ulimits": {"a": {"soft": 1, "hard": 2}, "b": 2}}),
         ("logging: {driver: a, options: {x: 1}}", "logging: {options: {y: 2}}", {"logging": {"driver": "a", "options": {"x": 1, "y": 2}}}),
         ("logging: {driver: a, options: {x: 1}}", "logging: {driver: b}", {"logging": {"driver": "b"}}),
@@ -46,9 +46,9 @@ def merged(*files: str) -> Any:
         ("environment: {A: 1, B: 2}", "environment: {A: !reset }", {"environment": {"B": 2}}),
     ],
 )  # fmt: skip
-def test_a_later_file_goes_first(base: str, over: str, expected: Any) -> None:
-    assert merged(base, over) == expected
+def test_later_file_takes_precedence(base: str, over: str, expected: Any) -> None:
+    assert merge_service(base, over) == expected
 
 
-def test_a_lone_file_is_as_written() -> None:
-    assert merged("ports: !override [80], init: !reset true") == {"ports": [80]}
+def test_override_and_reset_tags_work_in_a_single_file() -> None:
+    assert merge_service("ports: !override [80], init: !reset true") == {"ports": [80]}

@@ -8,43 +8,45 @@ from pathlib import Path
 import pytest
 
 from cli.api.errors import CliError
-from cli.copy.pack import _content, pack
-from cli.copy.places import Kind, Landing, Place, landing, parse_place
-from cli.copy.unpack import unpack
+from cli.copy.pack import _entry_chunks, pack_tar
+from cli.copy.places import CopyDestination, CopyPath, PathKind, parse_copy_path, resolve_destination
+from cli.copy.unpack import extract_tar
 
-ABSENT, FILE, FOLDER = Kind(False), Kind(True), Kind(True, True)
+ABSENT, FILE, DIRECTORY = PathKind(False), PathKind(True), PathKind(True, True)
 
 
 @pytest.mark.parametrize(
     ("text", "expected"),
     [
-        ("web:/etc", Place("web", "/etc")),
-        ("web:etc", Place("web", "/etc")),
-        ("./a:b", Place("", "./a:b")),
-        ("/a:b", Place("", "/a:b")),
-        ("plain", Place("", "plain")),
-        ("-", Place("", "-")),
+        ("web:/etc", CopyPath("web", "/etc")),
+        ("web:etc", CopyPath("web", "/etc")),
+        ("./a:b", CopyPath("", "./a:b")),
+        ("/a:b", CopyPath("", "/a:b")),
+        ("plain", CopyPath("", "plain")),
+        ("-", CopyPath("", "-")),
     ],
 )
-def test_places(text: str, expected: Place) -> None:
-    assert parse_place(text) == expected
+def test_container_and_local_paths_are_parsed(text: str, expected: CopyPath) -> None:
+    assert parse_copy_path(text) == expected
 
 
 @pytest.mark.parametrize(
     ("source", "is_folder", "target", "there", "expected"),
     [
-        ("/a/f", False, "/t", ABSENT, Landing("/", "t")),
-        ("/a/f", False, "/t", FILE, Landing("/", "t")),
-        ("/a/f", False, "/t", FOLDER, Landing("/t", "f")),
-        ("/a/d", True, "/t", ABSENT, Landing("/", "t")),
-        ("/a/d/", True, "/t/", FOLDER, Landing("/t", "d")),
-        ("/a/d/.", True, "/t", FOLDER, Landing("/t", "")),
-        ("/a/d/.", True, "/t", ABSENT, Landing("/", "t")),
-        ("f", False, "t", ABSENT, Landing(".", "t")),
+        ("/a/f", False, "/t", ABSENT, CopyDestination("/", "t")),
+        ("/a/f", False, "/t", FILE, CopyDestination("/", "t")),
+        ("/a/f", False, "/t", DIRECTORY, CopyDestination("/t", "f")),
+        ("/a/d", True, "/t", ABSENT, CopyDestination("/", "t")),
+        ("/a/d/", True, "/t/", DIRECTORY, CopyDestination("/t", "d")),
+        ("/a/d/.", True, "/t", DIRECTORY, CopyDestination("/t", "")),
+        ("/a/d/.", True, "/t", ABSENT, CopyDestination("/", "t")),
+        ("f", False, "t", ABSENT, CopyDestination(".", "t")),
     ],
 )
-def test_landings(source: str, is_folder: bool, target: str, there: Kind, expected: Landing) -> None:
-    assert landing(source, is_folder, target, there) == expected
+def test_copy_destination_is_resolved(
+    source: str, is_folder: bool, target: str, there: PathKind, expected: CopyDestination
+) -> None:
+    assert resolve_destination(source, is_folder, target, there) == expected
 
 
 @pytest.mark.parametrize(
@@ -55,12 +57,12 @@ def test_landings(source: str, is_folder: bool, target: str, there: Kind, expect
         (False, "/t/", FILE, "not a folder"),
     ],
 )
-def test_refused_landings(is_folder: bool, target: str, there: Kind, part: str) -> None:
+def test_invalid_copy_destination_is_rejected(is_folder: bool, target: str, there: PathKind, part: str) -> None:
     with pytest.raises(CliError, match=part):
-        landing("/a/x", is_folder, target, there)
+        resolve_destination("/a/x", is_folder, target, there)
 
 
-def tree(root: Path) -> dict[str, str]:
+def read_tree(root: Path) -> dict[str, str]:
     """Path → content, "/" for folders, "-> x" for links."""
     found = {}
     for path in sorted(root.rglob("*")):
@@ -80,21 +82,21 @@ def test_round_trip(tmp_path: Path) -> None:
     (source / "link").symlink_to("/absolute/elsewhere")
     os.link(source / "sub" / "f", source / "hard")
     (source / "sub").chmod(0o500)
-    unpack(pack(str(source), "src"), Landing(str(target), "copy"))
-    assert tree(target) == {f"copy/{name}": text for name, text in tree(source).items()} | {"copy": "/"}
+    extract_tar(pack_tar(str(source), "src"), CopyDestination(str(target), "copy"))
+    assert read_tree(target) == {f"copy/{name}": text for name, text in read_tree(source).items()} | {"copy": "/"}
     assert (target / "copy/sub").stat().st_mode & 0o777 == 0o500
     assert (target / "copy/hard").stat().st_ino == (target / "copy/sub/f").stat().st_ino
 
 
-def test_content_alone(tmp_path: Path) -> None:
+def test_directory_contents_can_be_copied_without_the_directory(tmp_path: Path) -> None:
     (tmp_path / "src").mkdir()
     (tmp_path / "dst").mkdir()
     (tmp_path / "src/f").write_text("1")
-    unpack(pack(str(tmp_path / "src"), ""), Landing(str(tmp_path / "dst"), ""))
-    assert tree(tmp_path / "dst") == {"f": "1"}
+    extract_tar(pack_tar(str(tmp_path / "src"), ""), CopyDestination(str(tmp_path / "dst"), ""))
+    assert read_tree(tmp_path / "dst") == {"f": "1"}
 
 
-def archive(*members: tuple[str, str, str]) -> bytes:
+def make_archive(*members: tuple[str, str, str]) -> bytes:
     """(name, kind, content or target) of each."""
     buffer = io.BytesIO()
     kinds = {
@@ -134,7 +136,7 @@ TOP = ("top", "dir", "")
 def test_hostile_archives_are_refused(tmp_path: Path, members: tuple[tuple[str, str, str], ...]) -> None:
     (tmp_path / "in").mkdir()
     with pytest.raises(CliError):
-        unpack(iter([archive(*members)]), Landing(str(tmp_path / "in"), "top"))
+        extract_tar(iter([make_archive(*members)]), CopyDestination(str(tmp_path / "in"), "top"))
     assert {path.name for path in tmp_path.iterdir()} == {"in"}
 
 
@@ -142,27 +144,27 @@ def test_a_link_is_replaced_not_followed(tmp_path: Path) -> None:
     (tmp_path / "in").mkdir()
     (tmp_path / "kept").write_text("kept")
     (tmp_path / "in/f").symlink_to(tmp_path / "kept")
-    unpack(iter([archive(("f", "file", "new"))]), Landing(str(tmp_path / "in"), "f"))
+    extract_tar(iter([make_archive(("f", "file", "new"))]), CopyDestination(str(tmp_path / "in"), "f"))
     assert (tmp_path / "kept").read_text() == "kept"
     assert (tmp_path / "in/f").read_text() == "new"
 
 
 @pytest.mark.parametrize(("owners", "owner"), [(False, os.getuid()), (True, 1234)])
-def test_files_belong_to_who_copies_them(tmp_path: Path, owners: bool, owner: int) -> None:
+def test_files_belong_to_current_user_unless_owners_are_preserved(tmp_path: Path, owners: bool, owner: int) -> None:
     buffer, member = io.BytesIO(), tarfile.TarInfo("f")
     member.uid = member.gid = 1234
     with tarfile.open(fileobj=buffer, mode="w") as tar:
         tar.addfile(member)
-    unpack(iter([buffer.getvalue()]), Landing(str(tmp_path), "f"), owners=owners)
+    extract_tar(iter([buffer.getvalue()]), CopyDestination(str(tmp_path), "f"), owners=owners)
     assert (tmp_path / "f").stat().st_uid == owner
 
 
-def test_broken_archives(tmp_path: Path) -> None:
+def test_corrupt_archive_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(CliError, match="broken"):
-        unpack(iter([b"no tar at all" * 100]), Landing(str(tmp_path), "x"))
+        extract_tar(iter([b"no tar at all" * 100]), CopyDestination(str(tmp_path), "x"))
 
 
-def test_a_link_that_has_taken_a_files_place_is_not_followed(tmp_path: Path) -> None:
+def test_file_replaced_by_symlink_during_packing_is_not_followed(tmp_path: Path) -> None:
     file = tmp_path / "file"
     file.write_text("mine")
     with tarfile.TarFile(fileobj=io.BytesIO(), mode="w") as archive:
@@ -171,4 +173,4 @@ def test_a_link_that_has_taken_a_files_place_is_not_followed(tmp_path: Path) -> 
     file.unlink()
     file.symlink_to("far")
     with pytest.raises(OSError, match="symbolic"):
-        b"".join(_content(str(file), info))
+        b"".join(_entry_chunks(str(file), info))

@@ -13,18 +13,18 @@ from cli.api.errors import ApiError, CliError
 from cli.compose.find import Project
 from cli.develop import notices as notices_module
 from cli.develop import tree as tree_module
-from cli.develop.changes import NOTHING, Changes
-from cli.develop.notices import Notices
-from cli.develop.present import Place, present
-from cli.develop.replaced import Replaced
-from cli.develop.replica import _archive, _outermost, _sorted
-from cli.develop.rules import Files, Patterns, Rule, rules_of
-from cli.develop.tree import TooMany, Tree
+from cli.develop.changes import NEVER_SYNCED, ChangeLog
+from cli.develop.notices import DirectoryWatcher
+from cli.develop.present import TaskLocation, find_sync_targets
+from cli.develop.replaced import ImagePruner
+from cli.develop.replica import _outermost_paths, _pack_files, _split_uploads_and_removals
+from cli.develop.rules import FileFilter, PathPatterns, Rule, load_watch_rules
+from cli.develop.tree import FileTree, TooManyFiles
 from common import inotify
-from common.composefile.load import load
+from common.composefile.load import load_compose
 
 
-def write(folder: Path, *names: str, text: str = "") -> None:
+def write_files(folder: Path, *names: str, text: str = "") -> None:
     for name in names:
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).write_text(text)
@@ -32,13 +32,13 @@ def write(folder: Path, *names: str, text: str = "") -> None:
 
 def rules(folder: Path, services: str) -> list[Rule]:
     (folder / "compose.yaml").write_text(f"services: {{{services}}}")
-    return rules_of(Project("shop", load([str(folder / "compose.yaml")], {})))
+    return load_watch_rules(Project("shop", load_compose([str(folder / "compose.yaml")], {})))
 
 
-def test_which_files_count(tmp_path: Path) -> None:
+def test_ignore_rules_select_watched_files(tmp_path: Path) -> None:
     ignored = "node_modules\n*.log\n!kept.log\nbuilt\n!built/site"
-    write(tmp_path, "Dockerfile", "a/b", "src/x.py")
-    write(tmp_path, ".dockerignore", text=ignored)
+    write_files(tmp_path, "Dockerfile", "a/b", "src/x.py")
+    write_files(tmp_path, ".dockerignore", text=ignored)
     build = "build: ., develop: {watch: [{action: sync, target: /x, path: ., ignore: [a/]}]}"
     [rule] = rules(tmp_path, f"web: {{{build}}}")
     names = {
@@ -46,17 +46,17 @@ def test_which_files_count(tmp_path: Path) -> None:
         "built/site/x": True, ".git/HEAD": False, "sub/.git": False, "x.py~": False, ".x.py.swp": False, "4913": False, ".env": True,
         "Dockerfile": False, "compose.yaml": False, "src/compose.yaml": True, ".dockerignore": False,
     }  # fmt: skip
-    assert {name: rule.files.count(f"{rule.top}/{name}") for name in names if ".git/" not in name} == {
+    assert {name: rule.files.is_watched(f"{rule.top}/{name}") for name in names if ".git/" not in name} == {
         name: counts for name, counts in names.items() if ".git/" not in name
     }
-    assert not rule.files.looked_at(f"{rule.top}/node_modules", folder=True)
-    assert not rule.files.looked_at(f"{rule.top}/.git", folder=True)
-    assert rule.files.looked_at(f"{rule.top}/built", folder=True)
+    assert not rule.files.should_scan(f"{rule.top}/node_modules", folder=True)
+    assert not rule.files.should_scan(f"{rule.top}/.git", folder=True)
+    assert rule.files.should_scan(f"{rule.top}/built", folder=True)
 
 
-def test_secrets_and_all_compose_files_stay_here(tmp_path: Path) -> None:
-    write(tmp_path, "keys/db", "keys/other")
-    write(tmp_path, "base.yaml", text="services: {base: {image: x}}")
+def test_secrets_and_compose_files_are_not_synced_unless_named(tmp_path: Path) -> None:
+    write_files(tmp_path, "keys/db", "keys/other")
+    write_files(tmp_path, "base.yaml", text="services: {base: {image: x}}")
     text = """
         secrets: {db: {file: ./keys/db}}
         services:
@@ -64,22 +64,22 @@ def test_secrets_and_all_compose_files_stay_here(tmp_path: Path) -> None:
             extends: {file: base.yaml, service: base}
             develop: {watch: [{action: sync, target: /x, path: .}, {action: sync, target: /y, path: keys/db}]}
     """
-    write(tmp_path, "test.yaml", text=text)
-    rule, named = rules_of(Project("shop", load([str(tmp_path / "test.yaml")], {})))
-    assert named.files.count(named.top), "who names a file means it"
+    write_files(tmp_path, "test.yaml", text=text)
+    rule, named = load_watch_rules(Project("shop", load_compose([str(tmp_path / "test.yaml")], {})))
+    assert named.files.is_watched(named.top), "who names a file means it"
     names = ("keys/db", "keys/other", "base.yaml", "test.yaml")
-    assert [name for name in names if rule.files.count(f"{rule.top}/{name}")] == ["keys/other"]
+    assert [name for name in names if rule.files.is_watched(f"{rule.top}/{name}")] == ["keys/other"]
 
 
-def test_a_dockerfiles_own_ignore_file_goes_first(tmp_path: Path) -> None:
-    write(tmp_path, "ci/Web", "src/x")
-    write(tmp_path, ".dockerignore", text="src")
-    write(tmp_path, "ci/Web.dockerignore", text="other")
+def test_dockerfile_specific_ignore_file_takes_precedence(tmp_path: Path) -> None:
+    write_files(tmp_path, "ci/Web", "src/x")
+    write_files(tmp_path, ".dockerignore", text="src")
+    write_files(tmp_path, "ci/Web.dockerignore", text="other")
     build = "build: {context: ., dockerfile: ci/Web}, develop: {watch: [{action: rebuild, path: src, include: '*.go'}]}"
     [rule] = rules(tmp_path, f"web: {{{build}}}")
-    assert rule.files.count(f"{rule.top}/x.go")
-    assert not rule.files.count(f"{rule.top}/x.py")
-    assert not rule.files.count(f"{rule.top}/sub/x.go"), "as in a .dockerignore, * stays in one folder"
+    assert rule.files.is_watched(f"{rule.top}/x.go")
+    assert not rule.files.is_watched(f"{rule.top}/x.py")
+    assert not rule.files.is_watched(f"{rule.top}/sub/x.go"), "as in a .dockerignore, * stays in one folder"
 
 
 @pytest.mark.parametrize(
@@ -95,93 +95,93 @@ def test_a_dockerfiles_own_ignore_file_goes_first(tmp_path: Path) -> None:
         ("command: x", "none has a key develop.watch"),
     ],
 )
-def test_what_cannot_be_followed(tmp_path: Path, service: str, said: str) -> None:
+def test_invalid_watch_rules_are_rejected(tmp_path: Path, service: str, said: str) -> None:
     with pytest.raises(CliError, match=said):
         rules(tmp_path, f"web: {{image: x, {service}}}")
 
 
-def test_a_folder_that_is_a_volume_needs_no_sync(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_bind_mounted_directory_is_not_synced(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     watch = "[{action: sync, path: src/a, target: /a}, {action: restart, path: src/a}]"
     [rule] = rules(tmp_path, f"web: {{image: x, volumes: ['./src:/src'], develop: {{watch: {watch}}}}}")
     assert rule.action == "restart"
     assert "src/a is a volume of the container already" in capsys.readouterr().err
 
 
-class Looked:
+class WatchedTree:
     """A tree, with names below it."""
 
-    def __init__(self, top: Path, files: Files = Files()) -> None:  # noqa: B008
+    def __init__(self, top: Path, files: FileFilter = FileFilter()) -> None:  # noqa: B008
         self.top, self.watched = top, list[str]()
-        self.tree = Tree(str(top), files, self.watched.append)
-        self.tree.look()
+        self.tree = FileTree(str(top), files, self.watched.append)
+        self.tree.scan_changes()
 
     def look(self, *folders: str) -> set[str]:
-        found = self.tree.look([os.path.normpath(self.top / folder) for folder in folders] or None)
+        found = self.tree.scan_changes([os.path.normpath(self.top / folder) for folder in folders] or None)
         return {os.path.relpath(path, self.top) for path in found}
 
 
-def test_what_differs_since_the_last_look(tmp_path: Path) -> None:
-    write(tmp_path, "a/x", "a/y", "b/z", "b/c/d")
-    looked = Looked(tmp_path)
+def test_scan_reports_changes_since_previous_scan(tmp_path: Path) -> None:
+    write_files(tmp_path, "a/x", "a/y", "b/z", "b/c/d")
+    looked = WatchedTree(tmp_path)
     assert looked.look() == set()
     (tmp_path / "new").write_text("1")
     (tmp_path / "new").rename(tmp_path / "a/x")  # as editors save
-    write(tmp_path, "b/e/f/g")
+    write_files(tmp_path, "b/e/f/g")
     (tmp_path / "b/link").symlink_to("/etc")
     assert looked.look("a", "b") == {"a/x", "b/e", "b/e/f", "b/e/f/g", "b/link"}
     assert str(tmp_path / "b/e/f") in looked.watched
     (tmp_path / "b").rename(tmp_path / "moved")
     assert looked.look(".") >= {"b", "b/z", "b/c/d", "b/e/f/g", "moved", "moved/e/f/g"}
     shutil.rmtree(tmp_path / "a")
-    write(tmp_path, "a/x")  # another folder of the same name, as a checkout leaves it
+    write_files(tmp_path, "a/x")  # another folder of the same name, as a checkout leaves it
     assert looked.look(".", "a") >= {"a/x", "a/y"}, "the kernel tells of both: it may have the old one's number"
     shutil.rmtree(tmp_path / "moved")
-    write(tmp_path, "moved")
+    write_files(tmp_path, "moved")
     assert looked.look(".") >= {"moved", "moved/c/d"}
-    assert {os.path.relpath(path, tmp_path) for path in looked.tree.all()} == {"a/x", "moved"}
+    assert {os.path.relpath(path, tmp_path) for path in looked.tree.all_paths()} == {"a/x", "moved"}
 
 
-def test_a_folder_that_goes_and_comes_back(tmp_path: Path) -> None:
+def test_watched_directory_can_be_deleted_and_recreated(tmp_path: Path) -> None:
     top = tmp_path / "src"
-    looked = Looked(top)
+    looked = WatchedTree(top)
     assert looked.look() == set()
-    write(top, "x/y")
+    write_files(top, "x/y")
     assert looked.look() == {"x", "x/y"}
     shutil.rmtree(top)
     assert looked.look("x") == {"x", "x/y"}, "not the folder itself, which the container keeps"
-    write(top, "z")
+    write_files(top, "z")
     assert looked.look("x") == {"z"}
 
 
-def test_one_file(tmp_path: Path) -> None:
-    write(tmp_path, "conf", "other")
-    looked = Looked(tmp_path / "conf")
+def test_single_file_is_watched_through_its_parent(tmp_path: Path) -> None:
+    write_files(tmp_path, "conf", "other")
+    looked = WatchedTree(tmp_path / "conf")
     assert looked.watched == [str(tmp_path)]
-    write(tmp_path, "other", text="x")
+    write_files(tmp_path, "other", text="x")
     assert looked.look("..") == set()
-    write(tmp_path, "conf", text="x")
+    write_files(tmp_path, "conf", text="x")
     assert looked.look("..") == {"."}
     (tmp_path / "conf").unlink()
     assert looked.look("..") == {"."}
 
 
-def test_more_files_than_anybody_means(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(tree_module, "MOST", 3)
-    write(tmp_path, "a", "b", "left/c", "left/d")
-    files = Files([Patterns(str(tmp_path), "left")])
-    looked = Looked(tmp_path, files)
-    write(tmp_path, "c", "d")
-    with pytest.raises(TooMany):
+def test_scan_fails_above_the_file_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(tree_module, "MAX_WATCHED_FILES", 3)
+    write_files(tmp_path, "a", "b", "left/c", "left/d")
+    files = FileFilter([PathPatterns(str(tmp_path), "left")])
+    looked = WatchedTree(tmp_path, files)
+    write_files(tmp_path, "c", "d")
+    with pytest.raises(TooManyFiles):
         looked.look()
 
 
-def test_the_kernel_tells_in_which_folder(tmp_path: Path) -> None:
-    write(tmp_path, "a/x", "b/y")
-    notices = Notices(pytest.fail)
+def test_inotify_reports_changed_directories(tmp_path: Path) -> None:
+    write_files(tmp_path, "a/x", "b/y")
+    notices = DirectoryWatcher(pytest.fail)
     for name in ("a", "b", "gone"):
         notices.watch(str(tmp_path / name))
     assert notices.wait(0) == set()
-    write(tmp_path, "a/x", text="1")
+    write_files(tmp_path, "a/x", text="1")
     assert notices.wait(5) == {str(tmp_path / "a")}
     (tmp_path / "b").rename(tmp_path / "c")
     notices.watch(str(tmp_path / "c"))
@@ -191,7 +191,7 @@ def test_the_kernel_tells_in_which_folder(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("code", "told"), [(errno.ENOSPC, 1), (errno.ENOSYS, 0)])
-def test_without_the_kernels_help_one_looks(
+def test_watcher_falls_back_to_polling_without_inotify(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, code: int, told: int
 ) -> None:
     def fails(*_: object) -> int:
@@ -200,18 +200,18 @@ def test_without_the_kernels_help_one_looks(
     pauses, said = list[float](), list[str]()
     monkeypatch.setattr(notices_module.time, "sleep", pauses.append)
     monkeypatch.setattr(inotify, "add_watch" if told else "open_instance", fails)
-    notices = Notices(said.append)
+    notices = DirectoryWatcher(said.append)
     notices.watch(str(tmp_path))
     notices.watch(str(tmp_path))
     assert notices.wait(1) is None
-    notices.cost = 0.5
+    notices.scan_duration = 0.5
     assert notices.wait(1) is None
     assert pauses == [1, 10]
     assert len(said) == told
 
 
-def test_what_a_container_lacks(tmp_path: Path) -> None:
-    write(tmp_path, "Dockerfile")
+def test_pending_syncs_restarts_and_execs_are_tracked_per_container(tmp_path: Path) -> None:
+    write_files(tmp_path, "Dockerfile")
     entries = (
         "{action: sync, path: src, target: /src/}",
         "{action: sync+restart, path: conf, target: /etc/}",
@@ -220,33 +220,33 @@ def test_what_a_container_lacks(tmp_path: Path) -> None:
         "{action: sync, path: /far, target: /far}",
         "{action: sync+restart, path: begin, target: /begin, initial_sync: true}",
     )
-    write(tmp_path, "conf", "again")
+    write_files(tmp_path, "conf", "again")
     found = rules(tmp_path, f"web: {{build: ., develop: {{watch: [{', '.join(entries)}]}}}}")
-    changes, top = Changes(found), str(tmp_path)
-    changes.begin(5, [f"{top}/begin/a"])
-    first = changes.since(NOTHING, changes.last)
+    changes, top = ChangeLog(found), str(tmp_path)
+    changes.add_initial_files(5, [f"{top}/begin/a"])
+    first = changes.pending_since(NEVER_SYNCED, changes.last_sequence)
     assert (first.files, first.restart) == ({"begin/a": f"{top}/begin/a"}, False)
-    changes.add(0, [f"{top}/src/x/y", f"{top}/src/z"])
-    changes.add(1, [f"{top}/conf"])
-    changes.add(4, ["/far/x"])
-    assert changes.since(1, 1).files == {"etc/conf": f"{top}/conf", "far/x": "/far/x"}
-    assert changes.since(1, 1).restart
-    assert not changes.since(2, 2).restart
-    changes.add(2, [f"{top}/again"])
-    assert changes.since(3, 3).restart
-    assert not changes.since(3, 4).restart, "its program began after the change"
-    changes.add(3, [f"{top}/hooks/a", f"{top}/hooks/b"])
-    assert [command["Command"] for command in changes.since(4, 4).commands] == [["reload", "now"]]
-    until = changes.last
-    changes.add(0, [f"{top}/src/z"])
-    changes.built(until)
-    new = changes.since(NOTHING, changes.last)
+    changes.record_changes(0, [f"{top}/src/x/y", f"{top}/src/z"])
+    changes.record_changes(1, [f"{top}/conf"])
+    changes.record_changes(4, ["/far/x"])
+    assert changes.pending_since(1, 1).files == {"etc/conf": f"{top}/conf", "far/x": "/far/x"}
+    assert changes.pending_since(1, 1).restart
+    assert not changes.pending_since(2, 2).restart
+    changes.record_changes(2, [f"{top}/again"])
+    assert changes.pending_since(3, 3).restart
+    assert not changes.pending_since(3, 4).restart, "its program began after the change"
+    changes.record_changes(3, [f"{top}/hooks/a", f"{top}/hooks/b"])
+    assert [command["Command"] for command in changes.pending_since(4, 4).commands] == [["reload", "now"]]
+    until = changes.last_sequence
+    changes.record_changes(0, [f"{top}/src/z"])
+    changes.record_build(until)
+    new = changes.pending_since(NEVER_SYNCED, changes.last_sequence)
     assert {*new.files} == {"begin/a", "far/x", "src/z"}, "the rest is in the image"
     assert not new.restart
 
 
-def test_an_archive_of_what_is_there(tmp_path: Path) -> None:
-    write(tmp_path, "a/x", text="1")
+def test_sync_archive_skips_deleted_files(tmp_path: Path) -> None:
+    write_files(tmp_path, "a/x", text="1")
     (tmp_path / "link").symlink_to("nowhere")
     wanted = {
         "t/a": tmp_path / "a",
@@ -254,35 +254,37 @@ def test_an_archive_of_what_is_there(tmp_path: Path) -> None:
         "t/gone": tmp_path / "gone",
         "t/link": tmp_path / "link",
     }
-    data = b"".join(_archive({name: str(path) for name, path in wanted.items()}))
+    data = b"".join(_pack_files({name: str(path) for name, path in wanted.items()}))
     with tarfile.open(fileobj=io.BytesIO(data)) as archive:
         assert {one.name: one.type for one in archive} == {
             "t/a": tarfile.DIRTYPE, "t/a/x": tarfile.REGTYPE, "t/link": tarfile.SYMTYPE,
         }  # fmt: skip
-    assert [*_outermost(["a/b", "a-c/d", "a", "a/b/c", "a-c/e"])] == ["a", "a-c/d", "a-c/e"]
+    assert [*_outermost_paths(["a/b", "a-c/d", "a", "a/b/c", "a-c/e"])] == ["a", "a-c/d", "a-c/e"]
 
 
-def test_a_link_in_a_folders_place_leads_to_nothing_else(tmp_path: Path) -> None:
-    write(tmp_path, "far/x", "far/new", "site/src/old/y", "site/src/kept/z")
+def test_symlink_that_replaces_a_directory_is_not_followed(tmp_path: Path) -> None:
+    write_files(tmp_path, "far/x", "far/new", "site/src/old/y", "site/src/kept/z")
     top, away, old = tmp_path / "site/src", tmp_path / "far", tmp_path / "site/src/old"
-    tree = Tree(str(top), Files(), lambda folder: None)
-    tree.look()
+    tree = FileTree(str(top), FileFilter(), lambda folder: None)
+    tree.scan_changes()
     shutil.rmtree(old)
-    write(tmp_path, "far/y", "far/z")
+    write_files(tmp_path, "far/y", "far/z")
     old.symlink_to(away)
-    assert {*tree.look([str(old), str(top)])} == {str(old), f"{old}/y"}
+    assert {*tree.scan_changes([str(old), str(top)])} == {str(old), f"{old}/y"}
     (top / "kept/z").unlink()
     files = {f"app/{name}": f"{top}/{name}" for name in ("old", "old/y", "old/x", "kept/z")}
-    assert _sorted(files, {str(top)}) == ({"app/old": str(old)}, ["app/kept/z"])
+    assert _split_uploads_and_removals(files, {str(top)}) == ({"app/old": str(old)}, ["app/kept/z"])
     del files["app/old"]  # where the link itself does not follow
-    assert _sorted(files, {str(top)}) == ({}, ["app/kept/z", "app/old/x", "app/old/y"])
+    assert _split_uploads_and_removals(files, {str(top)}) == ({}, ["app/kept/z", "app/old/x", "app/old/y"])
     top.rename(away / "src")
     top.symlink_to(away / "src")
-    write(away, "src/kept/z")
-    assert _sorted({"app/kept/z": f"{top}/kept/z"}, {str(top)})[0], "the folder that is followed may be a link"
+    write_files(away, "src/kept/z")
+    assert _split_uploads_and_removals({"app/kept/z": f"{top}/kept/z"}, {str(top)})[0], (
+        "the folder that is followed may be a link"
+    )
 
 
-class Images:
+class FakeImageClient:
     """A client of a daemon that has images, of which some are in use."""
 
     def __init__(self) -> None:
@@ -300,18 +302,18 @@ class Images:
         self.removed.append(name)
 
 
-def test_images_that_were_replaced_go_once_they_are_free() -> None:
-    client = Images()
-    replaced = Replaced(client)  # type: ignore[arg-type]
+def test_replaced_images_are_removed_once_unused() -> None:
+    client = FakeImageClient()
+    replaced = ImagePruner(client)  # type: ignore[arg-type]
     for id in ("sha256:1", "sha256:2", "sha256:2", "sha256:3"):
         client.ids["web:latest"] = id
-        replaced.built({"web": ("web:latest", "")})
-        replaced.sweep()
+        replaced.record_build({"web": ("web:latest", "")})
+        replaced.prune()
     assert client.removed == ["sha256:2"], "the first one is still in use"
     client.used.clear()
     client.ids["web:4"] = "sha256:4"
-    replaced.built({"web": ("web:4", "")})
-    replaced.sweep()
+    replaced.record_build({"web": ("web:4", "")})
+    replaced.prune()
     assert sorted(client.removed) == ["sha256:1", "sha256:2", "web:latest"]
 
 
@@ -328,7 +330,7 @@ def test_images_that_were_replaced_go_once_they_are_free() -> None:
         (["complete"], ["complete"]),
     ],
 )
-def test_which_containers_get_files(states: list[str], found: list[str]) -> None:
+def test_sync_targets_are_selected_by_task_state(states: list[str], found: list[str]) -> None:
     tasks = [
         {
             "Name": f"shop_web.1.{number}",
@@ -340,6 +342,6 @@ def test_which_containers_get_files(states: list[str], found: list[str]) -> None
         }
         for number, state in enumerate(states)
     ]
-    seen = [*present("shop", reversed(tasks))]
+    seen = [*find_sync_targets("shop", reversed(tasks))]
     assert [one.state for one in seen] == found
-    assert {one.place for one in seen} <= {Place("web", "1", "n")}
+    assert {one.place for one in seen} <= {TaskLocation("web", "1", "n")}

@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 
 from cli.main import run
-from tests.unit.cli.fake import answer, fake_daemon
+from tests.unit.cli.fake import fake_daemon, json_response
 
-FULL = {"level": "error", "node": "a", "topic": "disk", "text": "it is full", "next": "`shoal system prune`"}
-OLD = {"level": "warning", "node": "", "topic": "versions", "text": "they differ\x1b[2J", "next": ""}
+DISK_FULL_ERROR = {"level": "error", "node": "a", "topic": "disk", "text": "it is full", "next": "`shoal system prune`"}
+VERSION_WARNING = {"level": "warning", "node": "", "topic": "versions", "text": "they differ\x1b[2J", "next": ""}
 
 
 @pytest.fixture(autouse=True)
@@ -18,16 +18,16 @@ def no_config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SHOAL_CONFIG", str(tmp_path))
 
 
-def doctor(folder: Path, findings: list[dict[str, Any]], *flags: str) -> tuple[int, bytes]:
+def run_doctor(folder: Path, findings: list[dict[str, Any]], *flags: str) -> tuple[int, bytes]:
     """Exit code, and the body of the request."""
-    found = answer({"nodes": ["a", "b"], "findings": findings})
+    found = json_response({"nodes": ["a", "b"], "findings": findings})
     with fake_daemon(folder, {"POST /shoal/v1/checkup": found}) as daemon:
         code = run(["-H", daemon.url, "doctor", *flags])
     return code, daemon.requests[-1][1]
 
 
-def test_the_list_and_the_exit_code(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    assert doctor(tmp_path, [FULL, OLD]) == (1, b'{"Repair":false}')
+def test_findings_are_listed_and_errors_exit_with_1(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    assert run_doctor(tmp_path, [DISK_FULL_ERROR, VERSION_WARNING]) == (1, b'{"Repair":false}')
     assert capsys.readouterr().out.splitlines() == [
         "error     a: it is full",
         "          → `shoal system prune`",
@@ -36,9 +36,13 @@ def test_the_list_and_the_exit_code(tmp_path: Path, capsys: pytest.CaptureFixtur
     ]
 
 
-def test_what_many_nodes_have_is_told_once(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_identical_findings_are_grouped_across_nodes(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert (
-        doctor(tmp_path, [FULL | {"node": f"n{number}"} for number in range(7)] + [FULL | {"text": "it is old"}])[0]
+        run_doctor(
+            tmp_path,
+            [DISK_FULL_ERROR | {"node": f"n{number}"} for number in range(7)]
+            + [DISK_FULL_ERROR | {"text": "it is old"}],
+        )[0]
         == 1
     )
     told = capsys.readouterr().out.splitlines()
@@ -49,17 +53,17 @@ def test_what_many_nodes_have_is_told_once(tmp_path: Path, capsys: pytest.Captur
     ]
 
 
-def test_warnings_are_no_failure(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    assert doctor(tmp_path, [OLD], "--repair", "--json") == (0, b'{"Repair":true}')
+def test_warnings_exit_with_0(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    assert run_doctor(tmp_path, [VERSION_WARNING], "--repair", "--json") == (0, b'{"Repair":true}')
     shown = json.loads(capsys.readouterr().out)
     assert shown == {"Level": "warning", "Node": "", "Topic": "versions", "Text": "they differ\x1b[2J", "Next": ""}
 
 
-def test_all_is_well(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    assert doctor(tmp_path, [])[0] == 0
+def test_summary_without_findings(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    assert run_doctor(tmp_path, [])[0] == 0
     assert capsys.readouterr().out == "Looked at 2 nodes: all is well.\n"
 
 
-def test_a_template(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    assert doctor(tmp_path, [FULL], "--format", "{{.Node}}: {{.Text}}")[0] == 1
+def test_findings_can_be_formatted_with_a_template(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    assert run_doctor(tmp_path, [DISK_FULL_ERROR], "--format", "{{.Node}}: {{.Text}}")[0] == 1
     assert capsys.readouterr().out == "a: it is full\n"

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from cli.api.documents import decode, encode, quoted
+from cli.api.documents import decode, encode, quote_json_string
 
 VALUES = st.recursive(
     st.none() | st.booleans() | st.integers() | st.floats(allow_nan=False, allow_infinity=False) | st.text(),
@@ -17,16 +17,16 @@ VALUES = st.recursive(
 
 @settings(max_examples=50, suppress_health_check=[HealthCheck.too_slow], deadline=None)
 @given(VALUES)
-def test_the_same_comes_back(value: object) -> None:
+def test_values_round_trip_through_stdlib_json(value: object) -> None:
     assert json.loads(encode(value)) == value
     assert decode(json.dumps(value, indent=1).encode()) == value
 
 
-def test_quotes() -> None:
-    assert quoted('Zoë "x"\n') == json.dumps('Zoë "x"\n', ensure_ascii=False)
+def test_string_quoting_matches_stdlib() -> None:
+    assert quote_json_string('Zoë "x"\n') == json.dumps('Zoë "x"\n', ensure_ascii=False)
 
 
 @pytest.mark.parametrize("data", [b"", b"{", b"[1] 2", b"{'a': 1}", b"\xff", b'"a\nb"'])
-def test_what_is_no_document(data: bytes) -> None:
+def test_invalid_json_is_rejected(data: bytes) -> None:
     with pytest.raises(ValueError, match=r"."):
         decode(data)

@@ -5,19 +5,19 @@ from pathlib import Path
 import pytest
 
 from cli.main import run
-from tests.unit.cli.fake import answer, fake_daemon
+from tests.unit.cli.fake import fake_daemon, json_response
 
 SERVICE = {"ID": "old", "Spec": {"Name": "shop_web"}}
 STEPS = [{"Kind": "service", "Name": "shop_web", "Action": "remove"}]
 
 
-def test_it_waits_for_its_own_tasks_only(
+def test_down_waits_only_for_tasks_of_removed_services(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     answers = {
-        "GET /services": answer([SERVICE]),
-        "DELETE /shoal/v1/cluster/stacks/shop": answer({"Steps": STEPS}),
-        "GET /tasks": answer([{"Name": "shop_web.1", "ServiceID": "new"}]),
+        "GET /services": json_response([SERVICE]),
+        "DELETE /shoal/v1/cluster/stacks/shop": json_response({"Steps": STEPS}),
+        "GET /tasks": json_response([{"Name": "shop_web.1", "ServiceID": "new"}]),
     }
     with fake_daemon(tmp_path, answers) as fake:
         monkeypatch.setenv("SHOAL_HOST", fake.url)

@@ -6,7 +6,7 @@ import pytest
 
 from cli import contexts
 from cli.api.errors import CliError
-from cli.endpoint import Choice, Endpoint, Tls, choose, parse
+from cli.endpoint import ConnectionOptions, Endpoint, TlsConfig, parse_daemon_address, resolve_endpoint
 
 
 @pytest.fixture(autouse=True)
@@ -15,7 +15,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-def lab(host: str = "tcp://10.0.0.5:2376") -> None:
+def save_lab_context(host: str = "tcp://10.0.0.5:2376") -> None:
     contexts.save({"Name": "lab", "Metadata": {"Description": ""}, "Endpoints": {"docker": {"Host": host}}})
 
 
@@ -27,62 +27,64 @@ def lab(host: str = "tcp://10.0.0.5:2376") -> None:
         ("tcp://h:99", Endpoint("tcp://h:99", host="h", port=99)),
         ("h", Endpoint("tcp://h", host="h", port=2375)),
         ("tcp://[::1]:99", Endpoint("tcp://[::1]:99", host="::1", port=99)),
-        ("https://h", Endpoint("tcp://h", host="h", port=2376, tls=Tls())),
+        ("https://h", Endpoint("tcp://h", host="h", port=2376, tls=TlsConfig())),
     ],
 )
-def test_addresses(host: str, expected: Endpoint) -> None:
-    assert parse(host) == expected
+def test_host_addresses_are_parsed(host: str, expected: Endpoint) -> None:
+    assert parse_daemon_address(host) == expected
 
 
 @pytest.mark.parametrize("host", ["ssh://h", "npipe://x", "tcp://h:port", "tcp://h:99999"])
-def test_bad_addresses(host: str) -> None:
+def test_invalid_host_addresses_are_rejected(host: str) -> None:
     with pytest.raises(CliError, match="invalid address"):
-        parse(host)
+        parse_daemon_address(host)
 
 
-def test_order_of_choice() -> None:
-    lab()
+def test_precedence_of_flags_environment_and_context() -> None:
+    save_lab_context()
     both = {"SHOAL_HOST": "tcp://shoal:1", "DOCKER_HOST": "tcp://docker:1"}
-    assert choose(Choice(), {}).url == "unix:///run/shoal/shoal.sock"
-    assert choose(Choice(), {"DOCKER_HOST": "tcp://docker:1"}).url == "tcp://docker:1"
-    assert choose(Choice(), both).url == "tcp://shoal:1"
-    assert choose(Choice(context="lab"), both).url == "tcp://10.0.0.5:2376"
-    assert choose(Choice(host="tcp://flag:1"), both).url == "tcp://flag:1"
-    assert choose(Choice(), {"SHOAL_CONTEXT": "lab"}).url == "tcp://10.0.0.5:2376"
-    contexts.use("lab")
-    assert choose(Choice(), {}).url == "tcp://10.0.0.5:2376"
-    assert choose(Choice(context="default"), {}).url == "unix:///run/shoal/shoal.sock"
+    assert resolve_endpoint(ConnectionOptions(), {}).url == "unix:///run/shoal/shoal.sock"
+    assert resolve_endpoint(ConnectionOptions(), {"DOCKER_HOST": "tcp://docker:1"}).url == "tcp://docker:1"
+    assert resolve_endpoint(ConnectionOptions(), both).url == "tcp://shoal:1"
+    assert resolve_endpoint(ConnectionOptions(context="lab"), both).url == "tcp://10.0.0.5:2376"
+    assert resolve_endpoint(ConnectionOptions(host="tcp://flag:1"), both).url == "tcp://flag:1"
+    assert resolve_endpoint(ConnectionOptions(), {"SHOAL_CONTEXT": "lab"}).url == "tcp://10.0.0.5:2376"
+    contexts.set_current_context("lab")
+    assert resolve_endpoint(ConnectionOptions(), {}).url == "tcp://10.0.0.5:2376"
+    assert resolve_endpoint(ConnectionOptions(context="default"), {}).url == "unix:///run/shoal/shoal.sock"
     with pytest.raises(CliError, match="not both"):
-        choose(Choice(host="tcp://h", context="lab"), {})
+        resolve_endpoint(ConnectionOptions(host="tcp://h", context="lab"), {})
 
 
 def test_tls_from_flags_and_environment(folder: Path) -> None:
     (folder / "ca.pem").touch()
-    found = choose(Choice(host="tcp://h", tlsverify=True, cert="/c"), {})
-    assert (found.port, found.tls) == (2376, Tls(str(folder / "ca.pem"), "/c", "", verify=True))
-    assert choose(Choice(host="tcp://h"), {"DOCKER_TLS_VERIFY": "1"}).tls is not None
-    assert choose(Choice(host="tcp://h", tls=True), {}).tls == Tls(str(folder / "ca.pem"), verify=False)
+    found = resolve_endpoint(ConnectionOptions(host="tcp://h", tlsverify=True, cert="/c"), {})
+    assert (found.port, found.tls) == (2376, TlsConfig(str(folder / "ca.pem"), "/c", "", verify=True))
+    assert resolve_endpoint(ConnectionOptions(host="tcp://h"), {"DOCKER_TLS_VERIFY": "1"}).tls is not None
+    assert resolve_endpoint(ConnectionOptions(host="tcp://h", tls=True), {}).tls == TlsConfig(
+        str(folder / "ca.pem"), verify=False
+    )
 
 
-def test_contexts_are_kept() -> None:
-    assert (contexts.names(), contexts.current()) == ([], "default")
-    lab()
-    contexts.use("lab")
-    assert (contexts.names(), contexts.current()) == (["lab"], "lab")
-    contexts.use("default")
+def test_contexts_can_be_saved_selected_and_removed() -> None:
+    assert (contexts.list_contexts(), contexts.current_context()) == ([], "default")
+    save_lab_context()
+    contexts.set_current_context("lab")
+    assert (contexts.list_contexts(), contexts.current_context()) == (["lab"], "lab")
+    contexts.set_current_context("default")
     contexts.remove("lab")
-    assert (contexts.names(), contexts.current()) == ([], "default")
+    assert (contexts.list_contexts(), contexts.current_context()) == ([], "default")
 
 
 @pytest.mark.parametrize("name", ["default", "../x", "a b", ""])
-def test_bad_names_of_contexts(name: str) -> None:
+def test_invalid_context_names_are_rejected(name: str) -> None:
     with pytest.raises(CliError):
         contexts.save({"Name": name})
     with pytest.raises(CliError, match="does not exist"):
         contexts.load(name)
 
 
-def test_broken_configuration_is_named(folder: Path) -> None:
+def test_malformed_config_error_names_the_file(folder: Path) -> None:
     (folder / "config.json").write_text("{")
     with pytest.raises(CliError, match=r"cannot read .*config\.json"):
-        contexts.current()
+        contexts.current_context()

@@ -8,20 +8,20 @@ from pathlib import Path
 import pytest
 
 from cli import catalog
-from cli.catalog import Entry, load
+from cli.catalog import CommandEntry, load_command
 from cli.flags import quick
 from cli.main import options
 
 
-def examples(table: dict[str, Entry]) -> Iterator[str]:
+def examples(table: dict[str, CommandEntry]) -> Iterator[str]:
     for entry in table.values():
         if isinstance(entry.target, dict):
             yield from examples(entry.target)
         elif entry.section:
-            yield from load(entry).examples
+            yield from load_command(entry).examples
 
 
-def commands(example: str) -> Iterator[list[str]]:
+def shoal_commands(example: str) -> Iterator[list[str]]:
     """Those of `shoal` in a line of the shell; what other commands put into it is one word."""
     inner = re.findall(r"[$<]\(([^)]*)\)", example)
     outer = re.split(r"&&|;|\|\|?(?=[^']*(?:'[^']*'[^']*)*$)|[<>]", re.sub(r"[$<]\([^)]*\)", "word", example))
@@ -31,18 +31,16 @@ def commands(example: str) -> Iterator[list[str]]:
 
 
 @pytest.mark.parametrize("example", sorted({*examples(catalog.ROOT)}))
-def test_an_example_is_a_line_that_its_command_takes(
-    example: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_help_example_parses(example: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("TOKEN", "x")
     monkeypatch.chdir(tmp_path)
     for name in ("ca.pem", "ca-key.pem"):
         Path(name).touch()
-    found = [*commands(example)]
+    found = [*shoal_commands(example)]
     assert found or not example.startswith("shoal")
     for args in found:
-        _, args = quick.split(options, args)
+        _, args = quick.split_options(options, args)
         table = catalog.ROOT
         while isinstance(target := table[args[0]].target, dict):
             table, args = target, args[1:]
-        quick.read(load(table[args[0]]), args[1:], None, "shoal")
+        quick.parse_command(load_command(table[args[0]]), args[1:], None, "shoal")

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from cli import catalog
-from cli.catalog import Entry
+from cli.catalog import CommandEntry
 from cli.flags.grammar import Command
 from cli.main import run
-from tests.unit.cli.fake import Fake, answer, chunked, failure, fake_daemon, frame
+from tests.unit.cli.fake import FakeDaemon, chunked_response, error_response, fake_daemon, frame, json_response
 
 WEB = {
     "Id": "0123456789abcdef",
@@ -23,35 +23,35 @@ WEB = {
     "Names": ["/web"],
 }
 INSPECT = {"Id": "0123456789abcdef", "Config": {"Tty": False, "Cmd": ["x"]}, "State": {"Status": "running"}}
-ENDED = {
+COMPLETED_SERVICE = {
     "ID": "s1",
     "Spec": {"Name": "web"},
     "ServiceStatus": {"RunningTasks": 0, "DesiredTasks": 1},
     "Health": {"Done": 1, "Wanted": 1},
 }
-ANSWERS = {
-    "GET /services": answer([ENDED]),
-    "GET /containers/json": answer([WEB]),
-    "GET /containers/web/json": answer(INSPECT),
-    "GET /containers/web/logs": chunked(frame(1, b"out\n"), frame(2, b"err\n")),
-    "GET /containers/none/json": failure(404, "No such container: none"),
+RESPONSES = {
+    "GET /services": json_response([COMPLETED_SERVICE]),
+    "GET /containers/json": json_response([WEB]),
+    "GET /containers/web/json": json_response(INSPECT),
+    "GET /containers/web/logs": chunked_response(frame(1, b"out\n"), frame(2, b"err\n")),
+    "GET /containers/none/json": error_response(404, "No such container: none"),
     "POST /containers/web/stop": b"HTTP/1.1 204 No Content\r\n\r\n",
-    "POST /containers/none/stop": failure(404, "No such container: none"),
-    "POST /containers/web/wait": answer({"StatusCode": 3}),
-    "DELETE /containers/none": failure(404, "No such container: none"),
-    "POST /containers/create": answer({"Id": "new", "Warnings": ["mind the gap"]}),
-    "POST /containers/new/start": failure(400, 'exec: "x": executable file not found in $PATH'),
-    "GET /networks": answer([]),
-    "POST /networks/prune": answer({"NetworksDeleted": ["old"]}),
+    "POST /containers/none/stop": error_response(404, "No such container: none"),
+    "POST /containers/web/wait": json_response({"StatusCode": 3}),
+    "DELETE /containers/none": error_response(404, "No such container: none"),
+    "POST /containers/create": json_response({"Id": "new", "Warnings": ["mind the gap"]}),
+    "POST /containers/new/start": error_response(400, 'exec: "x": executable file not found in $PATH'),
+    "GET /networks": json_response([]),
+    "POST /networks/prune": json_response({"NetworksDeleted": ["old"]}),
 }
 
 
 @pytest.fixture
-def daemon(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Fake]:
+def daemon(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeDaemon]:
     monkeypatch.setenv("SHOAL_CONFIG", str(tmp_path))
     for name in ("DOCKER_HOST", "DOCKER_CONTEXT", "SHOAL_CONTEXT", "DOCKER_API_VERSION"):
         monkeypatch.delenv(name, raising=False)
-    with fake_daemon(tmp_path, ANSWERS) as fake:
+    with fake_daemon(tmp_path, RESPONSES) as fake:
         monkeypatch.setenv("SHOAL_HOST", fake.url)
         yield fake
 
@@ -82,13 +82,17 @@ def daemon(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Fake]:
         ("network ls -q", 0, "", ""),
     ],
 )
-def test_commands(daemon: Fake, line: str, code: int, out: str, err: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_command_output_and_exit_code(
+    daemon: FakeDaemon, line: str, code: int, out: str, err: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert run(line.split()) == code
     assert capsys.readouterr() == (out, err)
 
 
 @pytest.mark.parametrize(("line", "shown"), [("ps", "   web:1   "), ("service ls", "   0/1 (1/1 completed)")])
-def test_tables_are_for_people(daemon: Fake, line: str, shown: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_tables_show_human_readable_values(
+    daemon: FakeDaemon, line: str, shown: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     """Programs get these fields by --format as they always were."""
     run(line.split())
     assert shown in capsys.readouterr().out
@@ -124,29 +128,33 @@ def test_tables_are_for_people(daemon: Fake, line: str, shown: str, capsys: pyte
         ("stop", 1, "Missing argument"),
     ],
 )
-def test_mistakes(daemon: Fake, line: str, code: int, part: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_invalid_command_lines_print_helpful_errors(
+    daemon: FakeDaemon, line: str, code: int, part: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert run(line.split()) == code
     assert part in capsys.readouterr().err
 
 
-def test_logs_keep_their_streams(daemon: Fake, capfd: pytest.CaptureFixture[str]) -> None:
+def test_logs_keep_stdout_and_stderr_separate(daemon: FakeDaemon, capfd: pytest.CaptureFixture[str]) -> None:
     assert run(["logs", "--tail", "5", "web"]) == 0
     assert capfd.readouterr() == ("out\n", "err\n")
     assert daemon.lines[-1] == "GET /containers/web/logs?stdout=1&stderr=1&follow=0&tail=5&timestamps=0&details=0"
 
 
-def test_nobody_answers(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_unreachable_daemon_is_reported(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["-H", f"unix://{tmp_path}/no.sock", "ps"]) == 1
     assert "Is shoald running" in capsys.readouterr().err
 
 
-def test_prune_asks(daemon: Fake, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+def test_prune_requires_confirmation(
+    daemon: FakeDaemon, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
     monkeypatch.setattr("builtins.input", lambda _: "n")
     assert run(["network", "prune"]) == 1
     assert daemon.requests == []
 
 
-def test_contexts(daemon: Fake, capsys: pytest.CaptureFixture[str]) -> None:
+def test_context_create_use_list_and_remove(daemon: FakeDaemon, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["context", "create", "lab", "--docker", "host=tcp://10.0.0.5:2376", "--description", "the lab"]) == 0
     assert run(["context", "use", "lab"]) == 0
     captured = capsys.readouterr()
@@ -158,28 +166,30 @@ def test_contexts(daemon: Fake, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["context", "rm", "-f", "lab"]) == 0
 
 
-def _all_commands(table: dict[str, Entry], path: tuple[str, ...] = ()) -> Iterator[tuple[tuple[str, ...], Command]]:
+def _all_commands(
+    table: dict[str, CommandEntry], path: tuple[str, ...] = ()
+) -> Iterator[tuple[tuple[str, ...], Command]]:
     for name, entry in table.items():
         if isinstance(entry.target, dict):
             yield from _all_commands(entry.target, (*path, name))
         elif entry.section:
-            yield (*path, name), catalog.load(entry)
+            yield (*path, name), catalog.load_command(entry)
 
 
-ALL = dict(_all_commands(catalog.ROOT))
+ALL_COMMANDS = dict(_all_commands(catalog.ROOT))
 
 
-@pytest.mark.parametrize("path", ALL, ids=" ".join)
+@pytest.mark.parametrize("path", ALL_COMMANDS, ids=" ".join)
 def test_every_command_has_help(path: tuple[str, ...], capsys: pytest.CaptureFixture[str]) -> None:
     assert run([*path, "--help"]) == 0
     text = capsys.readouterr().out
     assert text.startswith(f"Usage: shoal {' '.join(path)}")
-    names = [name for parameter in ALL[path].parameters for name in parameter.names]
+    names = [name for parameter in ALL_COMMANDS[path].parameters for name in parameter.names]
     assert len(names) == len(set(names)), "an option is declared twice"
 
 
-def test_the_catalog_names_what_there_is() -> None:
-    entries: list[Entry] = list(catalog.ROOT.values())
+def test_every_catalog_entry_resolves_to_a_command() -> None:
+    entries: list[CommandEntry] = list(catalog.ROOT.values())
     for entry in entries:
         if isinstance(entry.target, dict):
             entries.extend(entry.target.values())
@@ -188,6 +198,6 @@ def test_the_catalog_names_what_there_is() -> None:
             assert isinstance(getattr(importlib.import_module(module), attribute), Command)
 
 
-def test_the_account_in_a_wrong_address_is_not_repeated(daemon: Fake, capsys: pytest.CaptureFixture[str]) -> None:
+def test_credentials_in_invalid_url_are_masked(daemon: FakeDaemon, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["swarm", "update", "--external-ca", "https://me:secret@ca.example/sign"]) == 125
     assert "invalid external CA 'https://***@ca.example/sign'" in capsys.readouterr().err

@@ -7,14 +7,14 @@ from typing import Any
 import pytest
 
 from cli.main import main, run
-from cli.names.actions import ordered
-from tests.unit.cli.fake import Fake, answer, chunked, failure, fake_daemon, frame
+from cli.names.actions import sort_by_dependencies
+from tests.unit.cli.fake import FakeDaemon, chunked_response, error_response, fake_daemon, frame, json_response
 
-STACK = "com.docker.stack.namespace"
+STACK_LABEL = "com.docker.stack.namespace"
 
 
 def service(id: str, name: str, stack: str = "") -> dict[str, Any]:
-    labels = {STACK: stack} if stack else {}
+    labels = {STACK_LABEL: stack} if stack else {}
     return {"ID": id, "Spec": {"Name": name, "Labels": labels, "TaskTemplate": {"ContainerSpec": {}}}}
 
 
@@ -24,45 +24,47 @@ def task(slot: int) -> dict[str, Any]:
 
 
 SERVICES = [service("s1", "shop_web", "shop"), service("s2", "shop_db", "shop"), service("s3", "proxy")]
-WHO = b"com.docker.swarm.node.id=n1,com.docker.swarm.service.id=s1,com.docker.swarm.task.id=t1 "
-ANSWERS = (
+LOG_DETAILS = b"com.docker.swarm.node.id=n1,com.docker.swarm.service.id=s1,com.docker.swarm.task.id=t1 "
+RESPONSES = (
     {
-        "GET /services": answer(SERVICES),
-        "GET /services/s1": answer(SERVICES[0]),
-        "GET /tasks": answer([task(2), task(1)]),
-        "GET /tasks/t1": answer(task(1)),
-        "GET /containers/json": answer([{"Names": ["/mailer"]}]),
-        "GET /containers/c1/top": answer({"Titles": ["PID"], "Processes": [["7"]]}),
-        "GET /services/s1/logs": chunked(frame(1, WHO + b"hello\n")),
-        "GET /shoal/v1/cluster/stacks/shop/logs": chunked(frame(1, WHO + b"hello\n"), frame(2, WHO + b"oh\n")),
+        "GET /services": json_response(SERVICES),
+        "GET /services/s1": json_response(SERVICES[0]),
+        "GET /tasks": json_response([task(2), task(1)]),
+        "GET /tasks/t1": json_response(task(1)),
+        "GET /containers/json": json_response([{"Names": ["/mailer"]}]),
+        "GET /containers/c1/top": json_response({"Titles": ["PID"], "Processes": [["7"]]}),
+        "GET /services/s1/logs": chunked_response(frame(1, LOG_DETAILS + b"hello\n")),
+        "GET /shoal/v1/cluster/stacks/shop/logs": chunked_response(
+            frame(1, LOG_DETAILS + b"hello\n"), frame(2, LOG_DETAILS + b"oh\n")
+        ),
     }
     | {
-        f"GET /containers/{name}/{action}": failure(404, f"No such container: {name}")
+        f"GET /containers/{name}/{action}": error_response(404, f"No such container: {name}")
         for name in ("shop_web", "web", "shop", "proxy", "db", "mail", "shop_wbe", "nothing")
         for action in ("json", "top")
     }
     | {
-        line: failure(404, f"No such container: {line.split('/')[2]}")
+        line: error_response(404, f"No such container: {line.split('/')[2]}")
         for line in ("DELETE /containers/shop_web", "DELETE /containers/shop", "POST /containers/shop_web/wait")
     }
 )
 
 
 @pytest.fixture
-def daemon(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Fake]:
+def daemon(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeDaemon]:
     monkeypatch.setenv("SHOAL_CONFIG", str(tmp_path))
     monkeypatch.chdir(tmp_path)
-    with fake_daemon(tmp_path, ANSWERS) as fake:
+    with fake_daemon(tmp_path, RESPONSES) as fake:
         monkeypatch.setenv("SHOAL_HOST", fake.url)
         yield fake
 
 
-def project(folder: Path, name: str) -> None:
+def write_compose_file(folder: Path, name: str) -> None:
     (folder / "compose.yaml").write_text(f"name: {name}\nservices: {{web: {{image: web}}}}\n")
 
 
-def test_the_file_here_gives_its_name_and_nothing_else(
-    daemon: Fake, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+def test_only_project_name_is_read_from_local_compose_file(
+    daemon: FakeDaemon, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (tmp_path / "compose.yaml").write_text("name: shop\nservices: {web: {image: $TAG, command: 1, nonsense: 2}}\n")
     (tmp_path / ".env").write_text("PASSWORD=pa$word\n")
@@ -70,17 +72,17 @@ def test_the_file_here_gives_its_name_and_nothing_else(
     assert capsys.readouterr() == ("PID\n7\n", "service shop_web has 2 tasks: this is shop_web.1\n")
 
 
-def test_a_services_first_task_stands_for_it(daemon: Fake, capsys: pytest.CaptureFixture[str]) -> None:
+def test_service_name_resolves_to_its_first_task(daemon: FakeDaemon, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["top", "shop_web"]) == 0
     assert capsys.readouterr() == ("PID\n7\n", "service shop_web has 2 tasks: this is shop_web.1\n")
 
 
-def test_in_its_projects_folder_a_service_has_a_short_name(
-    daemon: Fake, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+def test_short_service_name_resolves_in_project_directory(
+    daemon: FakeDaemon, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert run(["top", "web"]) == 1
     assert capsys.readouterr().err == "Error response from daemon: No such container: web. Did you mean shop_web?\n"
-    project(tmp_path, "shop")
+    write_compose_file(tmp_path, "shop")
     assert run(["top", "web"]) == 0
 
 
@@ -93,21 +95,23 @@ def test_in_its_projects_folder_a_service_has_a_short_name(
         ("nothing", "No such container: nothing\n"),
     ],
 )
-def test_what_means_no_container(daemon: Fake, name: str, told: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_unresolvable_name_error_includes_suggestions(
+    daemon: FakeDaemon, name: str, told: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert run(["top", name]) == 1
     assert told in capsys.readouterr().err
 
 
-def test_names_that_mean_two_things(tmp_path: Path, daemon: Fake, capsys: pytest.CaptureFixture[str]) -> None:
-    daemon.answers["GET /services"] = answer([*SERVICES, service("s4", "web")])
-    project(tmp_path, "shop")
+def test_ambiguous_name_is_rejected(tmp_path: Path, daemon: FakeDaemon, capsys: pytest.CaptureFixture[str]) -> None:
+    daemon.answers["GET /services"] = json_response([*SERVICES, service("s4", "web")])
+    write_compose_file(tmp_path, "shop")
     assert run(["top", "web"]) == 1
     assert capsys.readouterr().err == (
         "web is ambiguous: service shop_web, of the compose file here, or service web (s4)\n"
     )
 
 
-def test_logs_name_who_wrote_a_line(daemon: Fake, capfd: pytest.CaptureFixture[str]) -> None:
+def test_log_lines_are_prefixed_with_task_name(daemon: FakeDaemon, capfd: pytest.CaptureFixture[str]) -> None:
     assert run(["logs", "shop_web"]) == 0
     assert capfd.readouterr() == ("web.1 | hello\n", "")
     for line in (["logs", "shop"], ["stack", "logs", "shop"]):
@@ -115,8 +119,10 @@ def test_logs_name_who_wrote_a_line(daemon: Fake, capfd: pytest.CaptureFixture[s
         assert capfd.readouterr() == ("web.1 | hello\n", "web.1 | oh\n")
 
 
-def test_no_cluster_no_other_meaning(daemon: Fake, capsys: pytest.CaptureFixture[str]) -> None:
-    daemon.answers["GET /services"] = failure(503, "This node is not a swarm manager.")
+def test_names_refer_only_to_containers_without_a_manager(
+    daemon: FakeDaemon, capsys: pytest.CaptureFixture[str]
+) -> None:
+    daemon.answers["GET /services"] = error_response(503, "This node is not a swarm manager.")
     assert run(["top", "shop_web"]) == 1
     assert capsys.readouterr().err == "Error response from daemon: No such container: shop_web\n"
 
@@ -131,12 +137,12 @@ def test_no_cluster_no_other_meaning(daemon: Fake, capsys: pytest.CaptureFixture
         ("node ps ", ["id1", "id2", "other"]),  # two share a name
     ],
 )
-def test_completion(
-    daemon: Fake, line: str, names: list[str], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+def test_shell_completion_lists_matching_names(
+    daemon: FakeDaemon, line: str, names: list[str], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     hosts = {"id1": "same", "id2": "same", "id3": "other"}
     nodes = [{"ID": id, "Spec": {}, "Description": {"Hostname": name}} for id, name in hosts.items()]
-    daemon.answers["GET /nodes"] = answer(nodes)
+    daemon.answers["GET /nodes"] = json_response(nodes)
     words = f"shoal {line}"
     monkeypatch.setenv("_SHOAL_COMPLETE", "bash_complete")
     monkeypatch.setenv("COMP_WORDS", words)
@@ -145,31 +151,32 @@ def test_completion(
     assert capsys.readouterr().out.split() == [f"plain,{name}" for name in names]
 
 
-def test_services_come_after_those_that_they_need() -> None:
+def test_services_are_ordered_by_dependency_despite_cycle() -> None:
     web, db, cache = (service(name, f"shop_{name}", "shop") for name in ("a_web", "db", "cache"))
     web["Spec"]["DependsOn"] = [{"Service": "db"}]
     db["Spec"]["DependsOn"] = [{"Service": "cache"}]
     cache["Spec"]["DependsOn"] = [{"Service": "a_web"}]  # a circle, which plans name
-    assert [one["ID"] for one in ordered([web, db, cache])] == ["cache", "db", "a_web"]
+    assert [one["ID"] for one in sort_by_dependencies([web, db, cache])] == ["cache", "db", "a_web"]
 
 
-def test_a_service_goes_before_a_container_whose_id_begins_like_its_name(
-    daemon: Fake, capsys: pytest.CaptureFixture[str]
+def test_service_name_takes_precedence_over_container_id_prefix(
+    daemon: FakeDaemon, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Names such as db and cafe are beginnings of ids, too: `shoal stop db` must not stop somebody else's container."""
     services = [service("s1", "db"), service("ab9", "web")]
     container = {"Id": "dbab" + "0" * 60, "Name": "/mailer", "Config": {"Labels": {}, "Tty": False}}
-    daemon.answers |= {"GET /services": answer(services)}
-    daemon.answers |= {f"GET /containers/{name}/json": answer(container) for name in ("db", "dba")}
+    daemon.answers |= {"GET /services": json_response(services)}
+    daemon.answers |= {f"GET /containers/{name}/json": json_response(container) for name in ("db", "dba")}
     daemon.answers |= {
-        f"GET /containers/{name}/top": answer({"Titles": ["PID"], "Processes": [["1"]]}) for name in ("db", "dba")
+        f"GET /containers/{name}/top": json_response({"Titles": ["PID"], "Processes": [["1"]]})
+        for name in ("db", "dba")
     }
     assert run(["top", "db"]) == 0
     assert capsys.readouterr().out == "PID\n7\n"
     assert run(["top", "dba"]) == 0
     assert capsys.readouterr().out == "PID\n1\n"
     published = {"Ports": [{"Protocol": "tcp", "TargetPort": 5432, "PublishedPort": 15432}]}
-    daemon.answers["GET /services"] = answer([services[0] | {"Endpoint": published}])
+    daemon.answers["GET /services"] = json_response([services[0] | {"Endpoint": published}])
     assert run(["port", "db"]) == 0
     assert capsys.readouterr().out == "5432/tcp -> 0.0.0.0:15432\n"
     assert run(["rm", "-f", "db"]) == 0
@@ -177,24 +184,26 @@ def test_a_service_goes_before_a_container_whose_id_begins_like_its_name(
     assert not any(line.startswith("DELETE") for line in daemon.lines)
 
 
-def test_what_removes_a_service_or_a_stack_is_named(daemon: Fake, capsys: pytest.CaptureFixture[str]) -> None:
+def test_rm_of_service_or_stack_suggests_the_right_command(
+    daemon: FakeDaemon, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert run(["rm", "shop_web", "shop"]) == 1
     told = capsys.readouterr().err
     assert "`shoal service rm shop_web` removes it" in told
     assert "`shoal down -p shop` removes it" in told
 
 
-def test_a_services_exit_codes(daemon: Fake, capsys: pytest.CaptureFixture[str]) -> None:
+def test_wait_on_service_prints_task_exit_codes(daemon: FakeDaemon, capsys: pytest.CaptureFixture[str]) -> None:
     ended = [{**task(slot), "DesiredState": "shutdown", "CreatedAt": f"{slot}"} for slot in (1, 2)]
     ended[0]["Status"] = {"State": "failed", "ContainerStatus": {"ContainerID": "c1", "ExitCode": 4}}
     ended[1]["Status"] = {"State": "failed", "Err": "no such program"}
-    daemon.answers["GET /tasks"] = answer(ended)
+    daemon.answers["GET /tasks"] = json_response(ended)
     assert run(["wait", "shop_web"]) == 1
     assert capsys.readouterr() == ("4\n", "a task of shop_web could not start: no such program\n")
 
 
-def test_what_the_file_here_has_is_not_unknown(
-    daemon: Fake, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+def test_undeployed_compose_service_suggests_shoal_up(
+    daemon: FakeDaemon, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (tmp_path / "compose.yaml").write_text("name: other\nservices: {mail: {image: mail}}\n")
     assert run(["top", "mail"]) == 1
@@ -203,10 +212,10 @@ def test_what_the_file_here_has_is_not_unknown(
     )
 
 
-def test_a_task_on_a_node_that_does_not_serve_it_is_no_unknown_name(
-    daemon: Fake, capsys: pytest.CaptureFixture[str]
+def test_error_for_task_on_another_node_is_shown_unchanged(
+    daemon: FakeDaemon, capsys: pytest.CaptureFixture[str]
 ) -> None:
     told = "No such container: shop_web.1: this task's container is shop_web.1.t on node two: ask there"
-    daemon.answers["POST /containers/shop_web.1/pause"] = failure(404, told)
+    daemon.answers["POST /containers/shop_web.1/pause"] = error_response(404, told)
     assert run(["pause", "shop_web.1"]) == 1
     assert capsys.readouterr().err == f"Error response from daemon: {told}\n"

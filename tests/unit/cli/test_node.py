@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from cli.main import run
-from tests.unit.cli.fake import answer, fake_daemon
+from tests.unit.cli.fake import fake_daemon, json_response
 
 GIB = 1 << 30
 
@@ -22,7 +22,7 @@ def node(id: str, state: str = "ready") -> dict[str, Any]:
     return {"ID": id, "Description": {"Hostname": f"{id}.lan", "Resources": resources}, "Status": {"State": state}}
 
 
-def test_how_full_nodes_are(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_stats_show_cpu_memory_and_disk_usage(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """The first look has no rates yet, and a node of an earlier release says nothing of its disk."""
     looks = [
         {"nodes": {}, "disks": {"a": [GIB, 3 * GIB]}},
@@ -32,7 +32,7 @@ def test_how_full_nodes_are(tmp_path: Path, capsys: pytest.CaptureFixture[str]) 
     ]
     lines = b"".join(json.dumps(look).encode() + b"\n" for look in looks)
     answers = {
-        "GET /nodes": answer([node("b"), node("a"), node("gone", "down")]),
+        "GET /nodes": json_response([node("b"), node("a"), node("gone", "down")]),
         "GET /shoal/v1/cluster/usage": b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n" + lines,
     }
     with fake_daemon(tmp_path, answers) as daemon:
@@ -48,10 +48,12 @@ def test_how_full_nodes_are(tmp_path: Path, capsys: pytest.CaptureFixture[str]) 
 
 
 @pytest.mark.parametrize("busy", [False, True])
-def test_whether_a_node_may_stop(busy: bool, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_ok_to_stop_reports_blockers_and_sets_exit_code(
+    busy: bool, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     finding = {"level": "warning", "node": "", "topic": "services", "text": "web runs nowhere else", "next": "drain it"}
-    found = answer({"node_id": "x", "node": "a", "state": "ready", "findings": [finding] * busy, "returning": 2})
-    answers = {"GET /shoal/v1/cluster/nodes/x/absence": found, "GET /info": answer({"Swarm": {"NodeID": "x"}})}
+    found = json_response({"node_id": "x", "node": "a", "state": "ready", "findings": [finding] * busy, "returning": 2})
+    answers = {"GET /shoal/v1/cluster/nodes/x/absence": found, "GET /info": json_response({"Swarm": {"NodeID": "x"}})}
     with fake_daemon(tmp_path, answers) as daemon:
         assert run(["-H", daemon.url, "node", "ok-to-stop", "self"]) == int(busy)
         told = capsys.readouterr().out.splitlines()

@@ -7,11 +7,11 @@ from collections.abc import Iterator
 import pytest
 
 from cli import catalog
-from cli.catalog import Entry
+from cli.catalog import CommandEntry
 from cli.flags import quick
-from tests.unit.cli.lines import by_click
+from tests.unit.cli.lines import parse_with_click
 
-LINES = [
+COMMAND_LINES = [
     "ps",
     "ps -a -n 3 --filter status=running -f name=web --no-trunc",
     "ps -aq --format={{.ID}}",
@@ -33,50 +33,50 @@ LINES = [
 ]
 
 
-def found(words: list[str]) -> tuple[Entry, list[str]]:
+def resolve_command(words: list[str]) -> tuple[CommandEntry, list[str]]:
     table, rest = catalog.ROOT, list(words)
     while isinstance((entry := table[rest.pop(0)]).target, dict):
         table = entry.target
     return entry, rest
 
 
-@pytest.mark.parametrize("line", LINES)
-def test_it_is_read_as_click_reads_it(line: str) -> None:
+@pytest.mark.parametrize("line", COMMAND_LINES)
+def test_fast_parser_matches_click(line: str) -> None:
     import shlex
 
-    entry, args = found(shlex.split(line))
-    command = catalog.load(entry)
-    assert quick.read(command, args, None, "x").params == by_click(command, *args).params
+    entry, args = resolve_command(shlex.split(line))
+    command = catalog.load_command(entry)
+    assert quick.parse_command(command, args, None, "x").params == parse_with_click(command, *args).params
 
 
-def without_arguments(table: dict[str, Entry]) -> Iterator[Entry]:
+def commands_without_required_args(table: dict[str, CommandEntry]) -> Iterator[CommandEntry]:
     for entry in table.values():
         if isinstance(entry.target, dict):
-            yield from without_arguments(entry.target)
-        elif not any(parameter.required for parameter in catalog.load(entry).parameters):
+            yield from commands_without_required_args(entry.target)
+        elif not any(parameter.required for parameter in catalog.load_command(entry).parameters):
             yield entry
 
 
-def test_what_is_not_given_is_as_with_click() -> None:
-    for entry in without_arguments(catalog.ROOT):
-        command = catalog.load(entry)
-        assert quick.read(command, [], None, "x").params == by_click(command).params, entry.target
+def test_fast_parser_defaults_match_click() -> None:
+    for entry in commands_without_required_args(catalog.ROOT):
+        command = catalog.load_command(entry)
+        assert quick.parse_command(command, [], None, "x").params == parse_with_click(command).params, entry.target
 
 
 @pytest.mark.parametrize(
     "line",
     ["ps --al", "ps -z", "info x", "ps -n", "ps -n many", "ps --all=maybe", "ps --help", "run", "rename a", "ps -f x"],
 )
-def test_what_is_not_as_it_should_be_is_left_to_click(line: str) -> None:
-    entry, args = found(line.split())
-    with pytest.raises(quick.Unsure):
-        quick.read(catalog.load(entry), args, None, "x")
+def test_invalid_arguments_and_help_fall_back_to_click(line: str) -> None:
+    entry, args = resolve_command(line.split())
+    with pytest.raises(quick.FallbackToClick):
+        quick.parse_command(catalog.load_command(entry), args, None, "x")
 
 
 @pytest.mark.parametrize(
     "line", ["version", "ps", "network ls", "run --rm -v /a:/b -p 80:80 busybox true", "exec web true"]
 )
-def test_short_commands_load_little(line: str) -> None:
+def test_common_commands_avoid_slow_imports(line: str) -> None:
     """Each of these modules takes about as long as all of ours together."""
     heavy = {"click", "re", "enum", "typing", "json", "socket", "collections", "contextlib", "datetime"}
     code = (

@@ -7,19 +7,19 @@ import pytest
 
 from cli.api.errors import CliError
 from cli.compose.find import Project
-from cli.stack.recipe import Build, to_build
-from common.composefile.load import load
+from cli.stack.recipe import ServiceBuild, plan_builds
+from common.composefile.load import load_compose
 
 
-def builds(folder: Path, services: str) -> dict[str, Build]:
+def load_builds(folder: Path, services: str) -> dict[str, ServiceBuild]:
     (folder / "compose.yaml").write_text(f"services: {{{services}}}")
-    return to_build(Project("shop", load([str(folder / "compose.yaml")], {})))
+    return plan_builds(Project("shop", load_compose([str(folder / "compose.yaml")], {})))
 
 
-def test_images_that_others_need_come_first(tmp_path: Path) -> None:
+def test_images_used_as_contexts_are_built_first(tmp_path: Path) -> None:
     contexts = "{base: 'service:base', db: 'service:db', far: 'https://x/y.git', near: ../near}"
     web = f"web: {{build: {{additional_contexts: {contexts}, ssh: [default, own=~/key]}}}}"
-    found = builds(tmp_path, f"{web}, db: {{image: 'db:1'}}, base: {{build: .}}")
+    found = load_builds(tmp_path, f"{web}, db: {{image: 'db:1'}}, base: {{build: .}}")
     assert [*found] == ["base", "web"]
     sources = found["web"].with_images({"base": "sha256:1", "db": "db:1"}).sources
     assert sources.contexts == {
@@ -42,7 +42,7 @@ def test_images_that_others_need_come_first(tmp_path: Path) -> None:
         ),
     ],
 )
-def test_what_cannot_be_built(tmp_path: Path, services: str, said: str) -> None:
+def test_invalid_or_cyclic_additional_contexts_are_rejected(tmp_path: Path, services: str, said: str) -> None:
     with pytest.raises(CliError, match=said) as caught:
-        builds(tmp_path, services)
+        load_builds(tmp_path, services)
     assert caught.value.exit_code == 15

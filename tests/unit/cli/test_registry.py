@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from cli.api.errors import CliError
-from cli.commands.registry.content import split, without_host
+from cli.commands.registry.content import split_registry_reference, strip_registry_host
 from cli.main import run
-from tests.unit.cli.fake import answer, fake_daemon
+from tests.unit.cli.fake import fake_daemon, json_response
 
 USAGE = {
     "config": {"Copies": 2, "Patience": 60},
@@ -35,15 +35,15 @@ PATH = "/shoal/v1/registry"
         ("localhost:5000/app:1@sha256:00", "app", "sha256:00"),
     ],
 )
-def test_references(text: str, repository: str, reference: str) -> None:
-    assert split(text) == (repository, reference)
+def test_references_are_split_into_repository_and_tag_or_digest(text: str, repository: str, reference: str) -> None:
+    assert split_registry_reference(text) == (repository, reference)
 
 
 @pytest.mark.parametrize("text", ["app", "localhost:5000/app", "team/app"])
-def test_a_whole_repository_is_no_reference(text: str) -> None:
+def test_reference_without_tag_or_digest_is_rejected(text: str) -> None:
     with pytest.raises(CliError, match="say what to remove"):
-        split(text)
-    assert without_host(text).endswith("app")
+        split_registry_reference(text)
+    assert strip_registry_host(text).endswith("app")
 
 
 def _run(tmp_path: Path, answers: dict[str, bytes], line: str) -> list[tuple[str, bytes]]:
@@ -57,15 +57,15 @@ def no_config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SHOAL_CONFIG", str(tmp_path))
 
 
-def test_lists(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    _run(tmp_path, {f"GET {PATH}/usage": answer(USAGE)}, "ls")
+def test_ls_lists_repositories(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    _run(tmp_path, {f"GET {PATH}/usage": json_response(USAGE)}, "ls")
     assert capsys.readouterr().out.split() == [
         "REPOSITORY", "TAGS", "MANIFESTS", "BLOBS", "SIZE", "team/app", "2", "3", "5", "12.3MB",
     ]  # fmt: skip
 
 
-def test_space(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    _run(tmp_path, {f"GET {PATH}/usage": answer(USAGE)}, "df")
+def test_df_shows_nodes_and_replication_status(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    _run(tmp_path, {f"GET {PATH}/usage": json_response(USAGE)}, "df")
     said = capsys.readouterr().out
     assert "one" in said
     assert "n2" in said
@@ -73,33 +73,33 @@ def test_space(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert "Thin:   5 blobs" in said
 
 
-def test_tags_and_their_removal(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_tags_lists_tags_of_a_repository(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     tag = {"tag": "1", "digest": "sha256:" + "ab" * 32, "media_type": "x.image.index.v1+json", "at": None, "size": 1}
-    answers = {f"GET {PATH}/tags": answer([tag]), f"DELETE {PATH}/manifests": answer(None)}
+    answers = {f"GET {PATH}/tags": json_response([tag]), f"DELETE {PATH}/manifests": json_response(None)}
     asked = _run(tmp_path, answers, "tags localhost:5000/team/app")
     assert asked[0][0] == f"GET {PATH}/tags?repository=team%2Fapp"
     said = capsys.readouterr().out.split()
     assert said[4:7] == ["1", "abababababab", "index"]
 
 
-def test_removing(tmp_path: Path) -> None:
-    asked = _run(tmp_path, {f"DELETE {PATH}/manifests": answer(None)}, "rm team/app:1")
+def test_rm_deletes_manifest(tmp_path: Path) -> None:
+    asked = _run(tmp_path, {f"DELETE {PATH}/manifests": json_response(None)}, "rm team/app:1")
     assert asked[0][0] == f"DELETE {PATH}/manifests?repository=team%2Fapp&reference=1"
 
 
-def test_collecting_without_grace(tmp_path: Path) -> None:
-    answers = {f"POST {PATH}/collect": answer({"manifests": 0, "blobs": 0, "size": 0})}
+def test_gc_defaults_to_no_grace_period(tmp_path: Path) -> None:
+    answers = {f"POST {PATH}/collect": json_response({"manifests": 0, "blobs": 0, "size": 0})}
     asked = _run(tmp_path, answers, "gc -f")
     assert json.loads(asked[0][1]) == {"grace": 0, "untagged": False}
 
 
-def test_collecting(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    answers = {f"POST {PATH}/collect": answer({"manifests": 1, "blobs": 2, "size": 3000})}
+def test_gc_sends_options_and_prints_summary(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    answers = {f"POST {PATH}/collect": json_response({"manifests": 1, "blobs": 2, "size": 3000})}
     asked = _run(tmp_path, answers, "gc -f --untagged --grace 2m")
     assert json.loads(asked[0][1]) == {"grace": 120, "untagged": True}
     assert capsys.readouterr().out == "Removed 1 manifests and 2 blobs: 3kB on each node that has them\n"
 
 
-def test_settings(tmp_path: Path) -> None:
-    asked = _run(tmp_path, {f"POST {PATH}/configure": answer(None)}, "update --copies 3 --patience 1m")
+def test_update_sends_replication_settings(tmp_path: Path) -> None:
+    asked = _run(tmp_path, {f"POST {PATH}/configure": json_response(None)}, "update --copies 3 --patience 1m")
     assert json.loads(asked[0][1]) == {"copies": 3, "patience": 60}

@@ -5,9 +5,9 @@ from pathlib import Path
 import pytest
 
 from cli.main import run
-from cli.service.releases import LATER
-from common.model.beyond import BEFORE, KNOWN
-from tests.unit.cli.fake import answer, fake_daemon
+from cli.service.releases import GATED_FIELDS
+from common.model.beyond import LEGACY_FEATURES, SUPPORTED_FEATURES
+from tests.unit.cli.fake import fake_daemon, json_response
 
 CREATE = ("service", "create", "--detach", "--no-resolve-image")
 SERVICE = {"ID": "s1", "Version": {"Index": 1}, "Spec": {"TaskTemplate": {"ContainerSpec": {"Image": "web"}}}}
@@ -27,26 +27,32 @@ def no_config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         (("service", "update", "--detach", "--update-canary", "1", "--env-add", "V=2", "web"), "Canary"),
     ],
 )
-def test_it_gets_no_service_that_it_would_take_for_another(
+def test_service_is_not_sent_if_manager_would_drop_a_field(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], command: tuple[str, ...], field: str, knows: bool
 ) -> None:
-    node = {"Hostname": "m1", "Engine": {"EngineVersion": "1"}, "TaskFields": KNOWN if knows else BEFORE}
+    node = {
+        "Hostname": "m1",
+        "Engine": {"EngineVersion": "1"},
+        "TaskFields": SUPPORTED_FEATURES if knows else LEGACY_FEATURES,
+    }
     answers = {
-        "GET /info": answer({"Swarm": {"NodeID": "n1"}}),
-        "GET /nodes/n1": answer({"Description": node}),
-        "GET /services/web": answer(SERVICE),
-        "POST /services/create": answer({"ID": "s1"}),
-        "POST /services/s1/update": answer({}),
+        "GET /info": json_response({"Swarm": {"NodeID": "n1"}}),
+        "GET /nodes/n1": json_response({"Description": node}),
+        "GET /services/web": json_response(SERVICE),
+        "POST /services/create": json_response({"ID": "s1"}),
+        "POST /services/s1/update": json_response({}),
     }
     with fake_daemon(tmp_path, answers) as daemon:
         code = run(["-H", daemon.url, *command])
-    refused = f"manager m1 is of an earlier release, which knows no {LATER[field][1]}" in capsys.readouterr().err
+    refused = f"manager m1 is of an earlier release, which knows no {GATED_FIELDS[field][1]}" in capsys.readouterr().err
     sent = any(line.startswith("POST") for line in daemon.lines)
     assert (code, sent, refused) == ((0, True, False) if knows else (1, False, True))
 
 
 @pytest.mark.parametrize("command", ["node rebalance", "registry accounts", "service approve web", "service run web"])
-def test_commands_that_it_lacks(tmp_path: Path, capsys: pytest.CaptureFixture[str], command: str) -> None:
-    with fake_daemon(tmp_path, {"GET /services/web": answer(SERVICE)}) as daemon:
+def test_unsupported_commands_suggest_an_upgrade(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], command: str
+) -> None:
+    with fake_daemon(tmp_path, {"GET /services/web": json_response(SERVICE)}) as daemon:
         assert run(["-H", daemon.url, *command.split()]) == 1
     assert "of an earlier release, to be upgraded first" in capsys.readouterr().err

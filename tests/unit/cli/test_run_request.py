@@ -9,9 +9,9 @@ import pytest
 from cli.commands.container.run import run
 from cli.flags.grammar import UsageError
 from cli.run.request import create_body
-from tests.unit.cli.lines import read
+from tests.unit.cli.lines import parse_args
 
-STREAMS = {
+DEFAULT_BODY = {
     "AttachStdin": False,
     "AttachStdout": True,
     "AttachStderr": True,
@@ -21,21 +21,21 @@ STREAMS = {
 }
 
 
-def body(*args: str) -> dict[str, Any]:
-    return create_body(read(run, *args, "img"))
+def request_body(*args: str) -> dict[str, Any]:
+    return create_body(parse_args(run, *args, "img"))
 
 
-def changed(*args: str) -> dict[str, Any]:
+def changed_fields(*args: str) -> dict[str, Any]:
     """What the flags add to the plain request."""
-    return {key: value for key, value in body(*args).items() if STREAMS.get(key) != value}
+    return {key: value for key, value in request_body(*args).items() if DEFAULT_BODY.get(key) != value}
 
 
-def test_plain_request() -> None:
-    assert body() == STREAMS
+def test_default_request_body() -> None:
+    assert request_body() == DEFAULT_BODY
 
 
-def test_command_is_untouched() -> None:
-    found = create_body(read(run, "--rm", "img", "sh", "-c", "--rm", "--", "-it", "--detach=false"))
+def test_arguments_after_image_are_passed_verbatim() -> None:
+    found = create_body(parse_args(run, "--rm", "img", "sh", "-c", "--rm", "--", "-it", "--detach=false"))
     assert found["Cmd"] == ["sh", "-c", "--rm", "--", "-it", "--detach=false"]
 
 
@@ -238,8 +238,8 @@ def test_command_is_untouched() -> None:
         ),
     ],
 )
-def test_flags(args: str, expected: dict[str, Any]) -> None:
-    assert changed(*args.split()) == expected
+def test_flags_map_to_request_fields(args: str, expected: dict[str, Any]) -> None:
+    assert changed_fields(*args.split()) == expected
 
 
 @pytest.mark.parametrize(
@@ -272,17 +272,17 @@ def test_flags(args: str, expected: dict[str, Any]) -> None:
         ("--health-interval soon", "invalid duration"),
     ],
 )
-def test_wrong_flags_are_named(args: str, part: str) -> None:
+def test_invalid_flags_are_rejected_with_reason(args: str, part: str) -> None:
     with pytest.raises(UsageError) as caught:
-        body(*args.split())
+        request_body(*args.split())
     assert part in caught.value.message
 
 
-def test_files_of_variables_and_labels(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_env_file_and_label_file_are_merged_with_flags(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "env").write_text("# comment\n\nA=1\nFROM_HERE\nABSENT\nB=two words\n")
     (tmp_path / "labels").write_text("x=1\ny\n")
     monkeypatch.setenv("FROM_HERE", "yes")
-    found = body(
+    found = request_body(
         "--env-file", str(tmp_path / "env"), "-e", "A=2", "--label-file", str(tmp_path / "labels"), "-l", "x=3"
     )
     assert found["Env"] == ["A=1", "FROM_HERE=yes", "B=two words", "A=2"]
@@ -292,18 +292,18 @@ def test_files_of_variables_and_labels(tmp_path: Path, monkeypatch: pytest.Monke
 def test_seccomp_profile_is_read(tmp_path: Path) -> None:
     profile = tmp_path / "p.json"
     profile.write_text('{ "defaultAction": "SCMP_ACT_ALLOW" }')
-    found = body("--security-opt", f"seccomp={profile}")["HostConfig"]["SecurityOpt"]
+    found = request_body("--security-opt", f"seccomp={profile}")["HostConfig"]["SecurityOpt"]
     assert [json.loads(found[0].partition("=")[2])] == [{"defaultAction": "SCMP_ACT_ALLOW"}]
 
 
 def test_relative_sources_become_absolute(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    assert body("-v", "./x:/x")["HostConfig"]["Binds"] == [f"{tmp_path}/x:/x"]
-    assert body("--mount", "type=bind,src=.,dst=/x")["HostConfig"]["Mounts"][0]["Source"] == str(tmp_path)
+    assert request_body("-v", "./x:/x")["HostConfig"]["Binds"] == [f"{tmp_path}/x:/x"]
+    assert request_body("--mount", "type=bind,src=.,dst=/x")["HostConfig"]["Mounts"][0]["Source"] == str(tmp_path)
 
 
 def test_devices_by_path_and_by_cdi() -> None:
-    found = body("--device", "/dev/fuse", "--device", "vendor.com/net=one", "--gpus", "all")["HostConfig"]
+    found = request_body("--device", "/dev/fuse", "--device", "vendor.com/net=one", "--gpus", "all")["HostConfig"]
     assert found["Devices"] == [{"PathOnHost": "/dev/fuse", "PathInContainer": "/dev/fuse", "CgroupPermissions": "rwm"}]
     assert found["DeviceRequests"] == [
         {"Count": -1, "Capabilities": [["gpu"]]},

@@ -7,60 +7,63 @@ import pytest
 from cli.commands.service.create import create
 from cli.commands.service.update import update
 from cli.flags.grammar import UsageError
-from cli.service.spec import changed_spec, new_spec, scale
+from cli.service.spec import apply_update_options, build_service_spec, set_replicas
 from common.notation.service import parse_service_ports
-from tests.unit.cli.lines import read
+from tests.unit.cli.lines import parse_args
 
-ONE = {"Replicated": {"Replicas": 1}}
-
-
-def made(*args: str) -> dict[str, Any]:
-    return new_spec(read(create, *args, "img"))
+ONE_REPLICA = {"Replicated": {"Replicas": 1}}
 
 
-def changed(old: dict[str, Any], *args: str) -> dict[str, Any]:
-    return changed_spec(old, read(update, *args, "web"))
+def spec_from_create(*args: str) -> dict[str, Any]:
+    return build_service_spec(parse_args(create, *args, "img"))
 
 
-def container(**fields: Any) -> dict[str, Any]:
-    return {"TaskTemplate": {"ContainerSpec": {"Image": "img", **fields}}, "Mode": ONE}
+def spec_from_update(old: dict[str, Any], *args: str) -> dict[str, Any]:
+    return apply_update_options(old, parse_args(update, *args, "web"))
 
 
-def test_plain_service() -> None:
-    assert made() == container()
+def spec_with_container(**fields: Any) -> dict[str, Any]:
+    return {"TaskTemplate": {"ContainerSpec": {"Image": "img", **fields}}, "Mode": ONE_REPLICA}
+
+
+def test_default_service_spec() -> None:
+    assert spec_from_create() == spec_with_container()
 
 
 @pytest.mark.parametrize(
     ("args", "expected"),
     [
-        ("--name web --replicas 3", {**container(), "Name": "web", "Mode": {"Replicated": {"Replicas": 3}}}),
-        ("--mode global", {**container(), "Mode": {"Global": {}}}),
+        ("--name web --replicas 3", {**spec_with_container(), "Name": "web", "Mode": {"Replicated": {"Replicas": 3}}}),
+        ("--mode global", {**spec_with_container(), "Mode": {"Global": {}}}),
         (
             "--mode replicated-job --replicas 4 --max-concurrent 2",
-            {**container(), "Mode": {"ReplicatedJob": {"MaxConcurrent": 2, "TotalCompletions": 4}}},
+            {**spec_with_container(), "Mode": {"ReplicatedJob": {"MaxConcurrent": 2, "TotalCompletions": 4}}},
         ),
-        ("-e A=1 -u nobody -w /srv -t", container(Env=["A=1"], User="nobody", Dir="/srv", TTY=True)),
-        ("--container-label a=b -l c=d", {**container(Labels={"a": "b"}), "Labels": {"c": "d"}}),
-        ("--host db:10.0.0.1 --dns 1.1.1.1", container(Hosts=["10.0.0.1 db"], DNSConfig={"Nameservers": ["1.1.1.1"]})),
+        ("-e A=1 -u nobody -w /srv -t", spec_with_container(Env=["A=1"], User="nobody", Dir="/srv", TTY=True)),
+        ("--container-label a=b -l c=d", {**spec_with_container(Labels={"a": "b"}), "Labels": {"c": "d"}}),
+        (
+            "--host db:10.0.0.1 --dns 1.1.1.1",
+            spec_with_container(Hosts=["10.0.0.1 db"], DNSConfig={"Nameservers": ["1.1.1.1"]}),
+        ),
         (
             "--secret key --config source=c,target=/etc/c,mode=0400",
-            container(
+            spec_with_container(
                 Secrets=[{"SecretName": "key", "File": {"Name": "key", "UID": "0", "GID": "0", "Mode": 0o444}}],
                 Configs=[{"ConfigName": "c", "File": {"Name": "/etc/c", "UID": "0", "GID": "0", "Mode": 0o400}}],
             ),
         ),
         (
             "--health-cmd true --health-timeout 2s",
-            container(Healthcheck={"Test": ["CMD-SHELL", "true"], "Timeout": 2000000000}),
+            spec_with_container(Healthcheck={"Test": ["CMD-SHELL", "true"], "Timeout": 2000000000}),
         ),
         (
             "--mount type=volume,source=d,target=/d",
-            container(Mounts=[{"Type": "volume", "Source": "d", "Target": "/d"}]),
+            spec_with_container(Mounts=[{"Type": "volume", "Source": "d", "Target": "/d"}]),
         ),
         (
             "-p 8080:80",
             {
-                **container(),
+                **spec_with_container(),
                 "EndpointSpec": {
                     "Ports": [{"Protocol": "tcp", "TargetPort": 80, "PublishMode": "ingress", "PublishedPort": 8080}]
                 },
@@ -69,7 +72,7 @@ def test_plain_service() -> None:
         (
             "-p target=53,protocol=udp,mode=host --endpoint-mode dnsrr",
             {
-                **container(),
+                **spec_with_container(),
                 "EndpointSpec": {
                     "Mode": "dnsrr",
                     "Ports": [{"Protocol": "udp", "TargetPort": 53, "PublishMode": "host"}],
@@ -79,7 +82,7 @@ def test_plain_service() -> None:
         (
             "--update-parallelism 0 --update-delay 1s",
             {
-                **container(),
+                **spec_with_container(),
                 "UpdateConfig": {
                     "Parallelism": 0,
                     "Delay": 1000000000,
@@ -91,15 +94,15 @@ def test_plain_service() -> None:
         ),
     ],
 )
-def test_create(args: str, expected: dict[str, Any]) -> None:
-    assert made(*args.split()) == expected
+def test_create_flags_map_to_spec_fields(args: str, expected: dict[str, Any]) -> None:
+    assert spec_from_create(*args.split()) == expected
 
 
-def test_create_of_the_task_template() -> None:
+def test_create_flags_map_to_task_template() -> None:
     flags = "--constraint node.role==manager --placement-pref spread=node.labels.dc --replicas-max-per-node 2"
     flags += " --limit-memory 64m --reserve-cpu 0.5 --generic-resource gpu=2 --network front"
     flags += " --restart-condition none --restart-delay 1s --log-driver local --log-opt a=b"
-    template = made(*flags.split())["TaskTemplate"]
+    template = spec_from_create(*flags.split())["TaskTemplate"]
     assert template["Placement"] == {
         "Constraints": ["node.role==manager"],
         "Preferences": [{"Spread": {"SpreadDescriptor": "node.labels.dc"}}],
@@ -126,13 +129,13 @@ def test_create_of_the_task_template() -> None:
         ("--generic-resource gpu", "name=count"),
     ],
 )
-def test_create_refuses(args: str, part: str) -> None:
+def test_invalid_create_flags_are_rejected(args: str, part: str) -> None:
     with pytest.raises(UsageError) as caught:
-        made(*args.split())
+        spec_from_create(*args.split())
     assert part in caught.value.message
 
 
-OLD = container(
+EXISTING_SPEC = spec_with_container(
     Env=["A=1", "B=2"],
     Labels={"a": "1"},
     Mounts=[{"Type": "volume", "Source": "d", "Target": "/d"}],
@@ -159,22 +162,22 @@ OLD = container(
         ("--cap-add sys_time", "CapabilityAdd", ["CAP_SYS_TIME"]),
     ],
 )
-def test_update_of_the_container(args: str, path: str, expected: Any) -> None:
-    assert changed(OLD, *args.split())["TaskTemplate"]["ContainerSpec"][path] == expected
+def test_update_flags_change_container_spec(args: str, path: str, expected: Any) -> None:
+    assert spec_from_update(EXISTING_SPEC, *args.split())["TaskTemplate"]["ContainerSpec"][path] == expected
 
 
-def test_update_leaves_the_rest_and_the_old_spec_alone() -> None:
-    before = repr(OLD)
-    spec = changed(OLD, "--replicas", "5", "--publish-rm", "80", "--publish-add", "90:80", "--force")
-    assert spec["TaskTemplate"] == {**OLD["TaskTemplate"], "ForceUpdate": 1}
+def test_update_keeps_other_fields_and_does_not_mutate_old_spec() -> None:
+    before = repr(EXISTING_SPEC)
+    spec = spec_from_update(EXISTING_SPEC, "--replicas", "5", "--publish-rm", "80", "--publish-add", "90:80", "--force")
+    assert spec["TaskTemplate"] == {**EXISTING_SPEC["TaskTemplate"], "ForceUpdate": 1}
     assert spec["Mode"] == {"Replicated": {"Replicas": 5}}
     assert [port["PublishedPort"] for port in spec["EndpointSpec"]["Ports"]] == [90]
-    assert repr(OLD) == before
+    assert repr(EXISTING_SPEC) == before
 
 
-def test_update_of_absent_sections() -> None:
-    old = {**container(), "UpdateConfig": None}
-    spec = changed(old, "--update-order", "start-first", "--limit-cpu", "1")
+def test_update_creates_missing_sections_with_defaults() -> None:
+    old = {**spec_with_container(), "UpdateConfig": None}
+    spec = spec_from_update(old, "--update-order", "start-first", "--limit-cpu", "1")
     assert spec["UpdateConfig"] == {
         "Parallelism": 1,
         "Monitor": 5000000000,
@@ -184,26 +187,26 @@ def test_update_of_absent_sections() -> None:
     assert spec["TaskTemplate"]["Resources"] == {"Limits": {"NanoCPUs": 1000000000}}
 
 
-def test_a_canary_comes_changes_and_goes() -> None:
-    spec = changed(OLD, "--update-canary", "2")
+def test_canary_can_be_added_changed_and_removed() -> None:
+    spec = spec_from_update(EXISTING_SPEC, "--update-canary", "2")
     assert spec["Canary"] == {"Tasks": 2}
-    spec = changed(spec, "--update-then", "5m")
+    spec = spec_from_update(spec, "--update-then", "5m")
     assert spec["Canary"] == {"Tasks": 2, "Quiet": 300 * 10**9}
-    assert changed(spec, "--update-then", "approve")["Canary"] == {"Tasks": 2, "Quiet": 0}
-    assert "Canary" not in changed(spec, "--update-canary", "0")
+    assert spec_from_update(spec, "--update-then", "approve")["Canary"] == {"Tasks": 2, "Quiet": 0}
+    assert "Canary" not in spec_from_update(spec, "--update-canary", "0")
 
 
-def test_capabilities_undo_each_other() -> None:
-    old = container(CapabilityAdd=["CAP_SYS_TIME"])
-    assert changed(old, "--cap-drop", "SYS_TIME")["TaskTemplate"]["ContainerSpec"]["CapabilityAdd"] == []
+def test_cap_drop_removes_previously_added_capability() -> None:
+    old = spec_with_container(CapabilityAdd=["CAP_SYS_TIME"])
+    assert spec_from_update(old, "--cap-drop", "SYS_TIME")["TaskTemplate"]["ContainerSpec"]["CapabilityAdd"] == []
 
 
 def test_scale_of_a_global_service_is_refused() -> None:
     with pytest.raises(ValueError, match="scale can only be used"):
-        scale({"Mode": {"Global": {}}}, 2)
+        set_replicas({"Mode": {"Global": {}}}, 2)
 
 
-def test_how_connections_get_to_tasks() -> None:
+def test_port_policy_health_port_and_proxy_protocol_are_parsed() -> None:
     local = {"Policy": "local", "HealthPort": 8090}
     assert parse_service_ports("target=80,published=8080,policy=local,health-port=8090") == [
         {"Protocol": "tcp", "TargetPort": 80, "PublishMode": "ingress", "PublishedPort": 8080, **local}
@@ -213,7 +216,7 @@ def test_how_connections_get_to_tasks() -> None:
         parse_service_ports("target=80,policy=local,health-port=0")
 
 
-def test_a_range_publishes_every_port_of_it() -> None:
+def test_port_range_publishes_each_port() -> None:
     def published(text: str) -> list[tuple[int, int]]:
         return [(port["PublishedPort"], port["TargetPort"]) for port in parse_service_ports(text)]
 
@@ -224,11 +227,11 @@ def test_a_range_publishes_every_port_of_it() -> None:
         parse_service_ports("8091-8093:80-81")
 
 
-def test_web_addresses_are_known_by_what_people_ask_for() -> None:
-    spec = made("--web", "shop.example.com:8000", "--web", "address=shop.example.com/api,strip")
+def test_routes_are_identified_by_host_and_path() -> None:
+    spec = spec_from_create("--web", "shop.example.com:8000", "--web", "address=shop.example.com/api,strip")
     assert spec["Web"] == [
         {"Host": "shop.example.com", "Port": 8000},
         {"Host": "shop.example.com", "Path": "/api", "Strip": True},
     ]
-    after = changed(spec, "--web-rm", "shop.example.com/api", "--web-add", "shop.example.com:9000")
+    after = spec_from_update(spec, "--web-rm", "shop.example.com/api", "--web-add", "shop.example.com:9000")
     assert after["Web"] == [{"Host": "shop.example.com", "Port": 9000}]

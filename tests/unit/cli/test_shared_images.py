@@ -8,23 +8,23 @@ import pytest
 
 from cli.compose.find import Project
 from cli.develop import session
-from cli.show.lines import Lines
+from cli.show.lines import StatusLines
 from cli.stack import building
-from cli.stack.request import deployment
+from cli.stack.request import build_deployment
 from common.composefile.load import Compose
-from common.composefile.normalize import Here
+from common.composefile.normalize import LocalNode
 
-NODE: Any = SimpleNamespace(client=None, registry="r:5000", alone=True, here=Here("n1", "one"))
+NODE: Any = SimpleNamespace(client=None, registry="r:5000", alone=True, here=LocalNode("n1", "one"))
 DIGEST = "sha256:" + "1" * 64
 BUILT_IMAGE = ("r:5000/app:latest", DIGEST)
 
 
 @pytest.fixture(autouse=True)
 def fake_builder(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(building, "deploy", lambda *_, **__: None)
-    monkeypatch.setattr(building, "_build", lambda *_: "id")
-    monkeypatch.setattr(building, "_push", lambda _, image, *__: (image, DIGEST))
-    monkeypatch.setattr(building, "meaning", lambda *_: {"Digest": DIGEST})
+    monkeypatch.setattr(building, "send_deployment", lambda *_, **__: None)
+    monkeypatch.setattr(building, "_build_image", lambda *_: "id")
+    monkeypatch.setattr(building, "_push_image", lambda _, image, *__: (image, DIGEST))
+    monkeypatch.setattr(building, "resolve_image_digest", lambda *_: {"Digest": DIGEST})
 
 
 def make_project(web: dict[str, Any], worker_image: str, only: tuple[str, ...] = ()) -> Project:
@@ -37,7 +37,7 @@ def deployed_image(body: dict[str, Any], service: str) -> tuple[str, str | None]
 
 
 def build_and_deploy(project: Project) -> dict[str, Any]:
-    return deployment(NODE, project, building.build_all(NODE, project, Lines(())))
+    return build_deployment(NODE, project, building.build_project_images(NODE, project, StatusLines(())))
 
 
 @pytest.mark.parametrize(
@@ -64,7 +64,7 @@ def test_other_images_are_not_replaced(worker_image: str) -> None:
 
 def test_deploying_only_the_consumer_uses_the_built_image() -> None:
     project = make_project({"image": "app"}, "app", only=("worker",))
-    for body in (build_and_deploy(project), deployment(NODE, project, building.built_before(NODE, project))):
+    for body in (build_and_deploy(project), build_deployment(NODE, project, building.find_built_images(NODE, project))):
         assert (deployed_image(body, "worker"), body["Only"]) == (BUILT_IMAGE, ["worker"])
 
 
@@ -73,11 +73,11 @@ def test_watch_rebuild_updates_selected_consumers(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, only: tuple[str, ...], updated: list[str]
 ) -> None:
     bodies: list[dict[str, Any]] = []
-    monkeypatch.setattr(session, "Node", lambda _: NODE)
-    monkeypatch.setattr(session, "Watch", lambda *_: None)
-    monkeypatch.setattr(session, "deploy", lambda _, __, body: bodies.append(body))
+    monkeypatch.setattr(session, "DeployNode", lambda _: NODE)
+    monkeypatch.setattr(session, "DeploymentMonitor", lambda *_: None)
+    monkeypatch.setattr(session, "send_deployment", lambda _, __, body: bodies.append(body))
     web = {"image": "app", "build": str(tmp_path), "develop": {"watch": [{"action": "rebuild", "path": str(tmp_path)}]}}
-    with session.Develop(NODE.client, make_project(web, "app", only), quiet=True) as develop:
+    with session.WatchSession(NODE.client, make_project(web, "app", only), quiet=True) as develop:
         develop._rebuild(["web"])
     (body,) = bodies
     assert body["Only"] == updated

@@ -7,26 +7,26 @@ import re
 
 import pytest
 
-from cli.commands.system.events import record
-from cli.show.lines import Area, Lines
+from cli.commands.system.events import format_audit_record
+from cli.show.lines import StatusArea, StatusLines
 from cli.show.listing import print_list
-from cli.show.ports import ports_text
-from cli.show.progress import bar, show_messages
-from cli.show.table import render
-from cli.show.units import ago, ellipsis, short_id, span
-from cli.show.usage import usage
+from cli.show.ports import format_container_ports
+from cli.show.progress import format_progress_bar, print_progress_messages
+from cli.show.table import render_table
+from cli.show.units import ellipsize, format_age, humanize_duration, short_id
+from cli.show.usage import usage_from_stats
 from common.errors import InvalidArgument
-from common.moments import date, moment
-from common.notation.times import parse_moment, seconds
+from common.moments import parse_datetime, parse_timestamp_ns
+from common.notation.times import parse_time_flag, timestamp_seconds
 from common.notation.units import duration_text, parse_bytes, parse_cpus, parse_duration
-from common.sizes import binary_size, size
+from common.sizes import format_binary_size, format_size
 
 
 @pytest.mark.parametrize(
     ("text", "value"),
     [("0", 0), ("1", 1), ("1b", 1), ("2k", 2048), ("2KB", 2048), ("1.5MiB", 1572864), ("1 g", 1 << 30), ("-1", -1)],
 )
-def test_sizes_are_read(text: str, value: int) -> None:
+def test_sizes_are_parsed(text: str, value: int) -> None:
     assert parse_bytes(text) == value
 
 
@@ -34,34 +34,34 @@ def test_sizes_are_read(text: str, value: int) -> None:
     ("text", "value"),
     [("0", 0), ("1s", 10**9), ("1m30s", 90 * 10**9), ("1.5h", 5400 * 10**9), ("10ms", 10**7), ("3us", 3000)],
 )
-def test_durations_are_read(text: str, value: int) -> None:
+def test_durations_are_parsed(text: str, value: int) -> None:
     assert parse_duration(text) == value
 
 
 @pytest.mark.parametrize("text", ["", "1", "s", "1x", "1s2", "-1s", "1 s", "300y", "3000000h", "0" * 200_000])
-def test_bad_durations(text: str) -> None:
+def test_invalid_durations_are_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="invalid duration"):
         parse_duration(text)
 
 
 @pytest.mark.parametrize("text", ["", "x", "-5", "nan", "inf"])
-def test_bad_cpus(text: str) -> None:
+def test_invalid_cpu_counts_are_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="invalid number of CPUs"):
         parse_cpus(text)
 
 
-def test_moments() -> None:
-    assert parse_moment("1700000000") == "1700000000"
-    assert parse_moment("1h", now=10000.0) == "6400.000000000"
-    assert float(parse_moment("2026-01-02T03:04:05Z")) == 1767323045.0
-    assert seconds("2026-01-02T03:04:05.123456789Z") == pytest.approx(1767323045.123456789)
-    assert seconds("0001-01-01T00:00:00Z") == 0.0
+def test_absolute_and_relative_timestamps_are_parsed() -> None:
+    assert parse_time_flag("1700000000") == "1700000000"
+    assert parse_time_flag("1h", now=10000.0) == "6400.000000000"
+    assert float(parse_time_flag("2026-01-02T03:04:05Z")) == 1767323045.0
+    assert timestamp_seconds("2026-01-02T03:04:05.123456789Z") == pytest.approx(1767323045.123456789)
+    assert timestamp_seconds("0001-01-01T00:00:00Z") == 0.0
     with pytest.raises(ValueError, match="invalid time"):
-        parse_moment("yesterday")
-    assert moment("1700000000.5") == moment("2023-11-14T22:13:20.5Z") == 1700000000_500000000
-    assert (moment("2000000h"), date("9" * 18).year) == (0, 9999)
+        parse_time_flag("yesterday")
+    assert parse_timestamp_ns("1700000000.5") == parse_timestamp_ns("2023-11-14T22:13:20.5Z") == 1700000000_500000000
+    assert (parse_timestamp_ns("2000000h"), parse_datetime("9" * 18).year) == (0, 9999)
     with pytest.raises(InvalidArgument, match="invalid time '000"):
-        moment("0" * 200_000)
+        parse_timestamp_ns("0" * 200_000)
 
 
 @pytest.mark.parametrize(
@@ -80,13 +80,18 @@ def test_moments() -> None:
         (800 * 86400, "2 years"),
     ],
 )
-def test_spans(value: float, text: str) -> None:
-    assert span(value) == text
+def test_durations_are_humanized(value: float, text: str) -> None:
+    assert humanize_duration(value) == text
 
 
-def test_units() -> None:
-    assert [size(0), size(999), size(1234567), size(1234567, 3)] == ["0B", "999B", "1.235MB", "1.23MB"]
-    assert [binary_size(1 << 30), binary_size(1536)] == ["1GiB", "1.5KiB"]
+def test_sizes_durations_and_ids_are_formatted() -> None:
+    assert [format_size(0), format_size(999), format_size(1234567), format_size(1234567, 3)] == [
+        "0B",
+        "999B",
+        "1.235MB",
+        "1.23MB",
+    ]
+    assert [format_binary_size(1 << 30), format_binary_size(1536)] == ["1GiB", "1.5KiB"]
     assert [duration_text(n) for n in (0, 10**6, 10**9, 90 * 10**9, 3600 * 10**9)] == [
         "0s",
         "1ms",
@@ -94,31 +99,31 @@ def test_units() -> None:
         "1m30s",
         "1h0m0s",
     ]
-    assert ago(0) == "N/A"
-    assert ago(100, now=160.5) == "About a minute ago"
+    assert format_age(0) == "N/A"
+    assert format_age(100, now=160.5) == "About a minute ago"
     assert short_id("sha256:0123456789abcdef") == "0123456789ab"
-    assert ellipsis("abcdef", 4) == "abc…"
+    assert ellipsize("abcdef", 4) == "abc…"
 
 
-def test_ports_are_gathered_into_ranges() -> None:
+def test_consecutive_ports_are_collapsed_into_ranges() -> None:
     ports = [
         {"PrivatePort": p, "PublicPort": p + 1000, "IP": ip, "Type": "tcp"}
         for p in (80, 81)
         for ip in ("0.0.0.0", "::")
     ]
     ports += [{"PrivatePort": 90, "Type": "udp"}, {"PrivatePort": 92, "Type": "udp"}]
-    assert ports_text(ports) == "0.0.0.0:1080-1081->80-81/tcp, [::]:1080-1081->80-81/tcp, 90/udp, 92/udp"
+    assert format_container_ports(ports) == "0.0.0.0:1080-1081->80-81/tcp, [::]:1080-1081->80-81/tcp, 90/udp, 92/udp"
 
 
 def test_tables_fit_the_terminal() -> None:
     rows = [["ID", "COMMAND"], ["1", "x" * 60]]
-    assert render(rows) == ["ID   COMMAND", f"1    {'x' * 60}"]
-    assert render(rows, width=30) == ["ID   COMMAND", f"1    {'x' * 24}…"]
-    assert render(rows, width=3)[1] == f"1    {'x' * 9}…"
+    assert render_table(rows) == ["ID   COMMAND", f"1    {'x' * 60}"]
+    assert render_table(rows, width=30) == ["ID   COMMAND", f"1    {'x' * 24}…"]
+    assert render_table(rows, width=3)[1] == f"1    {'x' * 9}…"
     both = [["ID", "COMMAND"], ["1" * 12, "x" * 12]]
-    assert render(both, width=24, spare=("ID",))[1] == f"{'1' * 8}…   {'x' * 12}"
-    assert "\033[" not in "".join(render([["STATUS"], ["Up 2 hours"]]))
-    assert render([["STATUS"], ["Up 2 hours"]], colour=True) == ["STATUS", "\033[32mUp 2 hours\033[0m"]
+    assert render_table(both, width=24, spare=("ID",))[1] == f"{'1' * 8}…   {'x' * 12}"
+    assert "\033[" not in "".join(render_table([["STATUS"], ["Up 2 hours"]]))
+    assert render_table([["STATUS"], ["Up 2 hours"]], colour=True) == ["STATUS", "\033[32mUp 2 hours\033[0m"]
 
 
 COLUMNS = {"ID": ("THE ID", lambda o: o["Id"][:2]), "Name": ("NAME", lambda o: o["Name"])}
@@ -136,7 +141,9 @@ OBJECTS = [{"Id": "abc", "Name": "one", "Labels": {"com.x.tier": "a"}}, {"Id": "
         ({"form": "{{json .}}"}, '{"ID":"ab","Name":"one"}\n{"ID":"de","Name":"two"}\n'),
     ],
 )
-def test_lists(options: dict[str, str], expected: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_list_output_as_table_ids_or_template(
+    options: dict[str, str], expected: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     print_list(OBJECTS, COLUMNS, ["ID", "Name"], **options)
     assert capsys.readouterr().out == expected
 
@@ -146,8 +153,8 @@ def test_lists_as_json(capsys: pytest.CaptureFixture[str]) -> None:
     assert [json.loads(line) for line in capsys.readouterr().out.splitlines()][1] == {"ID": "de", "Name": "two"}
 
 
-def test_usage_of_a_container() -> None:
-    found = usage(
+def test_container_usage_is_computed_from_stats() -> None:
+    found = usage_from_stats(
         {
             "id": "x",
             "name": "/web",
@@ -161,13 +168,13 @@ def test_usage_of_a_container() -> None:
     )
     assert (found.name, found.cpu, found.memory, found.memory_share) == ("web", 40.0, 80, 20.0)
     assert (found.received, found.sent, found.read, found.written, found.pids) == (4, 6, 5, 6, 7)
-    assert usage({}).cpu == 0.0
+    assert usage_from_stats({}).cpu == 0.0
 
 
-def test_progress_of_bytes() -> None:
-    assert bar(0, 0) == "0B"
-    assert bar(50, 100) == f"[{'=' * 15}>{' ' * 14}]  50B/100B"
-    assert bar(200, 100).startswith(f"[{'=' * 30}]")
+def test_progress_bar_shows_byte_counts() -> None:
+    assert format_progress_bar(0, 0) == "0B"
+    assert format_progress_bar(50, 100) == f"[{'=' * 15}>{' ' * 14}]  50B/100B"
+    assert format_progress_bar(200, 100).startswith(f"[{'=' * 30}]")
 
 
 MESSAGES = [
@@ -179,7 +186,7 @@ MESSAGES = [
 ]
 
 
-class Screen(io.StringIO):
+class FakeTerminal(io.StringIO):
     """A terminal."""
 
     def isatty(self) -> bool:
@@ -196,26 +203,28 @@ class Screen(io.StringIO):
         return found
 
 
-def test_messages_of_the_daemon(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
-    show_messages(MESSAGES)
+def test_progress_messages_are_redrawn_only_on_a_terminal(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    print_progress_messages(MESSAGES)
     assert capsys.readouterr().out == "Loaded x\nab: Waiting\ndone\n"
-    monkeypatch.setattr("sys.stdout", screen := Screen())
-    show_messages(MESSAGES)
+    monkeypatch.setattr("sys.stdout", screen := FakeTerminal())
+    print_progress_messages(MESSAGES)
     last = "ab: Verifying Checksum\n"
     assert screen.told() == f"Loaded x\nab: Waiting\n↑1 ab: Loading 1B\n↑1 {last}↑1 {last}done\n"
 
 
-def test_lines_are_drawn_anew_at_any_width(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_live_area_is_redrawn_after_terminal_resize(monkeypatch: pytest.MonkeyPatch) -> None:
     size = [10, 4]
     monkeypatch.setattr("os.get_terminal_size", lambda _: os.terminal_size(size))
-    screen, red = Screen(), "\033[31m0123456789\033[0m"
-    with Area(screen) as area:
-        area.show(["too high", "漢字漢字漢字", red, "\033[2J\t\n"])
+    screen, red = FakeTerminal(), "\033[31m0123456789\033[0m"
+    with StatusArea(screen) as area:
+        area.update(["too high", "漢字漢字漢字", red, "\033[2J\t\n"])
         assert screen.told() == f"漢字漢字…\n{red}\n\\x1b[2J  …\n"
         size[:] = 5, 9
-        area.show([red])
+        area.update([red])
         assert screen.told() == "↑6 \033[31m0123…\033[0m\n", "each had become two"
-        area.say("said")
+        area.print_above("said")
         assert screen.told() == "↑1 said\n\033[31m0123…\033[0m\n"
     assert screen.told() == f"↑1 {red}\n"
 
@@ -227,22 +236,24 @@ def test_lines_are_drawn_anew_at_any_width(monkeypatch: pytest.MonkeyPatch) -> N
         ("TERM", "a    1\nbcd  1\n"),
     ],
 )
-def test_lines_of_names(variable: str, told: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_status_lines_respect_no_color_and_dumb_terminal(
+    variable: str, told: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """A terminal that can do nothing has what a pipe has."""
     monkeypatch.setenv(variable, "dumb")
-    monkeypatch.setattr("sys.stderr", screen := Screen())
-    lines = Lines(["a", "bcd"])
+    monkeypatch.setattr("sys.stderr", screen := FakeTerminal())
+    lines = StatusLines(["a", "bcd"])
     for name, text in [("a", "1"), ("bcd", "1"), ("a", "2"), ("a", "1")]:
-        lines.set(name, text, "red", passing=text == "2")
+        lines.set_status(name, text, "red", passing=text == "2")
     assert screen.told() == told
 
 
-def test_a_change_is_one_line_that_says_who_and_what() -> None:
+def test_change_record_is_one_line_with_user_and_objects() -> None:
     done = {"Kind": "service", "ID": "s1", "Name": "web", "Action": "update", "Fields": ["Mode.Replicated.Replicas"]}
     change = {"Time": "2026-01-02T03:04:05.678901Z", "User": "anna", "Address": "10.0.0.7", "Node": "m1"}
     change |= {"Objects": [done, {"Kind": "node", "ID": "n1", "Name": "", "Action": "remove", "Fields": []}], "More": 2}
-    text = record(change)
+    text = format_audit_record(change)
     assert text.partition(" ")[2] == (
         "anna@10.0.0.7 update service web (Mode.Replicated.Replicas), remove node n1, and 2 more"
     )
-    assert record(change | {"User": "", "Address": "", "More": 0}).split()[1] == "-@m1"
+    assert format_audit_record(change | {"User": "", "Address": "", "More": 0}).split()[1] == "-@m1"

@@ -2,7 +2,7 @@
 
 import pytest
 
-from common.composefile.document import Misread, documents
+from common.composefile.document import YamlSyntaxError, parse_documents
 
 HEAD = "services:\n  web:\n    image: nginx\n"
 PORTS = "    ports:\n      - 80:80\n"
@@ -31,15 +31,15 @@ PORTS = "    ports:\n      - 80:80\n"
         (HEAD + "    ports:\n      - '80:80\n      - '81:81'\n", "line 5: the quote is not closed"),
     ],
 )  # fmt: skip
-def test_the_mistake_is_named_with_its_line(text: str, sentence: str) -> None:
-    with pytest.raises(Misread) as caught:
-        documents(text, "f")
+def test_error_describes_mistake_and_line_number(text: str, sentence: str) -> None:
+    with pytest.raises(YamlSyntaxError) as caught:
+        parse_documents(text, "f")
     assert caught.value.message.startswith(f"f, {sentence}")
 
 
-def test_the_line_is_shown_below_the_one_before_it() -> None:
-    with pytest.raises(Misread) as caught:
-        documents(HEAD + "   ports: " + "x" * 200, "f")
+def test_excerpt_shows_truncated_line_with_preceding_line() -> None:
+    with pytest.raises(YamlSyntaxError) as caught:
+        parse_documents(HEAD + "   ports: " + "x" * 200, "f")
     before, line = caught.value.excerpt.splitlines()
     assert before == "    3 |     image: nginx"
     assert line.startswith("    4 |    ports: xxx")

@@ -10,22 +10,22 @@ import pytest
 
 from cli.api.client import Client
 from cli.api.errors import CliError
-from cli.compose.find import Given, Project, find_project
+from cli.compose.find import Project, ProjectOptions, find_project
 from cli.endpoint import Endpoint
-from cli.service.health import Health
-from cli.show.lines import Lines
+from cli.service.health import ServiceHealth
+from cli.show.lines import StatusLines
 from cli.stack import building, watching
-from cli.stack.addresses import addresses, tell_addresses
-from cli.stack.node import Node
-from cli.stack.plan import describe
-from cli.stack.request import deploy, deployment
-from cli.stack.watching import Watch
-from common.composefile.dotenv import read_variables
+from cli.stack.addresses import print_service_addresses, service_addresses
+from cli.stack.node import DeployNode
+from cli.stack.plan import format_plan
+from cli.stack.request import build_deployment, send_deployment
+from cli.stack.watching import DeploymentMonitor
+from common.composefile.dotenv import read_dotenv
 from common.composefile.load import Compose
-from common.composefile.normalize import Here
+from common.composefile.normalize import LocalNode
 from common.errors import InvalidArgument
-from common.givenup import sentence
-from tests.unit.cli.fake import answer, fake_daemon
+from common.givenup import format_update_failure
+from tests.unit.cli.fake import fake_daemon, json_response
 
 
 @pytest.mark.parametrize(
@@ -40,9 +40,9 @@ from tests.unit.cli.fake import answer, fake_daemon
         (r"""A="x\$B \"q\" \0101\z" B='it\'s \n' C=\$X""", {"A": 'x$B "q" A\\z', "B": r"it's \n", "C": r"\shell"}),
     ],
 )
-def test_a_file_of_variables(tmp_path: Path, text: str, expected: dict[str, str]) -> None:
+def test_dotenv_file_is_parsed(tmp_path: Path, text: str, expected: dict[str, str]) -> None:
     (tmp_path / ".env").write_text(text)
-    assert read_variables(str(tmp_path / ".env"), {"X": "shell"}) == expected
+    assert read_dotenv(str(tmp_path / ".env"), {"X": "shell"}) == expected
 
 
 @pytest.mark.parametrize(
@@ -55,47 +55,49 @@ def test_a_file_of_variables(tmp_path: Path, text: str, expected: dict[str, str]
         ('B="x"y"', "the value has one quote too many"),
     ],
 )
-def test_a_line_that_sets_nothing_is_named(tmp_path: Path, wrong: str, sentence: str) -> None:
+def test_invalid_dotenv_line_is_reported_with_line_number(tmp_path: Path, wrong: str, sentence: str) -> None:
     (tmp_path / ".env").write_text(f"A=1\n{wrong}\n")
     with pytest.raises(InvalidArgument, match=rf"\.env, line 2: {sentence}"):
-        read_variables(str(tmp_path / ".env"), {})
+        read_dotenv(str(tmp_path / ".env"), {})
 
 
-def test_a_dollar_in_a_password_is_told(
+def test_unescaped_dollar_in_dotenv_value_warns(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (tmp_path / "compose.yaml").write_text("services: {a: {image: x}}")
     (tmp_path / ".env").write_text("A=1\nPASSWORD=pa$word\n")
     monkeypatch.chdir(tmp_path)
-    find_project(Given(), {})
+    find_project(ProjectOptions(), {})
     assert capsys.readouterr().err == f"{tmp_path}/.env, line 2: word is not set, so it is empty (a $ itself is $$)\n"
 
 
-def test_the_project_of_a_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_project_files_name_and_profiles_are_discovered(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     folder = tmp_path / "My Shop!"
     (folder / "deep" / "er").mkdir(parents=True)
     (folder / "compose.yaml").write_text("services: {a: {image: '${IMAGE}'}, b: {image: b, profiles: [p]}}")
     (folder / "compose.override.yaml").write_text("services: {a: {hostname: over$}}")
     (folder / ".env").write_text("IMAGE=file\nOTHER=file\n")
     monkeypatch.chdir(folder / "deep" / "er")
-    found = find_project(Given(), {})
+    found = find_project(ProjectOptions(), {})
     assert (found.name, found.compose["services"]) == ("myshop", {"a": {"image": "file", "hostname": "over$"}})
-    found = find_project(Given(profiles=["p"], name="other"), {"IMAGE": "shell"})
+    found = find_project(ProjectOptions(profiles=["p"], name="other"), {"IMAGE": "shell"})
     assert (found.name, [*found.compose["services"]]) == ("other", ["a", "b"])
     assert found.compose["services"]["a"]["image"] == "shell"
-    assert find_project(Given(), {"COMPOSE_PROJECT_NAME": "env", "COMPOSE_PROFILES": "p"}).name == "env"
+    assert find_project(ProjectOptions(), {"COMPOSE_PROJECT_NAME": "env", "COMPOSE_PROFILES": "p"}).name == "env"
     (folder / "compose.yaml").write_text("name: own\nservices: {a: {image: x}}")
-    assert find_project(Given(), {}).name == "own"
+    assert find_project(ProjectOptions(), {}).name == "own"
 
 
-def test_without_a_file_the_exit_code_is_composes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_compose_file_exits_with_14_like_docker_compose(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir(tmp_path)
     with pytest.raises(CliError) as caught:
-        find_project(Given(), {})
+        find_project(ProjectOptions(), {})
     assert caught.value.exit_code == 14
 
 
-def test_a_plan_is_read_by_people() -> None:
+def test_plan_is_formatted_as_readable_diff() -> None:
     digest = "web:1@sha256:" + "a" * 64
     steps = [
         {"Kind": "service", "Name": "shop_web", "Action": "update", "Restarts": 1, "Why": ["image"],
@@ -107,7 +109,7 @@ def test_a_plan_is_read_by_people() -> None:
         {"Kind": "service", "Name": "shop_same", "Action": "keep"},
         {"Kind": "secret", "Name": "shop_old", "Action": "remove"},
     ]  # fmt: skip
-    assert describe({"Name": "shop", "Steps": steps}) == [
+    assert format_plan({"Name": "shop", "Steps": steps}) == [
         "- secret shop_old",
         "~ service shop_web",
         "    image          web:1 → web:1@aaaaaaaaaaaa",
@@ -122,46 +124,51 @@ def test_a_plan_is_read_by_people() -> None:
         "    2 tasks ended, and will run again",
         "2 to create, 1 to change, 1 to remove, 1 to run again; 1 running task restarts",
     ]
-    assert describe({"Name": "shop", "Steps": steps[4:5]}) == ["Nothing changes: shop is as the file says"]
+    assert format_plan({"Name": "shop", "Steps": steps[4:5]}) == ["Nothing changes: shop is as the file says"]
 
 
-def test_a_service_on_its_way() -> None:
-    assert Health("troubled", "no suitable node", wanted=2, ready=1, done=0).text == "1/2 running: no suitable node"
-    assert Health("well", "", wanted=2, ready=2, done=2).text == "2/2 complete"
+def test_health_text_shows_progress_and_reason() -> None:
+    assert (
+        ServiceHealth("troubled", "no suitable node", wanted=2, ready=1, done=0).summary
+        == "1/2 running: no suitable node"
+    )
+    assert ServiceHealth("well", "", wanted=2, ready=2, done=2).summary == "2/2 complete"
 
 
-def test_logs_go_on_as_long_as_something_runs() -> None:
-    assert Health("failed", "exit 3", wanted=1, ready=0, done=0, running=0).ended
-    assert not Health("failed", "unhealthy", wanted=1, ready=0, done=0, running=1).ended
-    assert not Health("failing", "exit 3", wanted=1, ready=0, done=0, running=0).ended
+def test_service_has_not_ended_while_tasks_run_or_restart() -> None:
+    assert ServiceHealth("failed", "exit 3", wanted=1, ready=0, done=0, running=0).has_ended
+    assert not ServiceHealth("failed", "unhealthy", wanted=1, ready=0, done=0, running=1).has_ended
+    assert not ServiceHealth("failing", "exit 3", wanted=1, ready=0, done=0, running=0).has_ended
 
 
 @pytest.mark.parametrize(("action", "failure"), [("update", "exit 1 (update rolled back)"), ("keep", "")])
-def test_only_what_a_deploy_changed_can_go_back(action: str, failure: str) -> None:
-    update = {"State": "rollback_completed", "Message": sentence("update rolled back", "t1", "exit 1")}
+def test_rollback_is_a_failure_only_for_services_the_deploy_updated(action: str, failure: str) -> None:
+    update = {"State": "rollback_completed", "Message": format_update_failure("update rolled back", "t1", "exit 1")}
     health = {"State": "well", "Why": "", "Wanted": 1, "Ready": 1, "Done": 0, "Running": 1}
     client: Any = SimpleNamespace(
         get=lambda *_, **__: [{"Spec": {"Name": "shop_web"}, "UpdateStatus": update, "Health": health}]
     )
     plan = {"Name": "shop", "Steps": [{"Kind": "service", "Name": "shop_web", "Action": action}]}
-    assert Watch(client, plan).look()["web"].failure == failure
+    assert DeploymentMonitor(client, plan).poll_health()["web"].failure == failure
 
 
-def test_new_tasks_have_to_stay_up(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+def test_wait_requires_new_tasks_to_stay_up(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
     """As long as at `service create`, and after it is said for how long something goes on."""
     now, ended = [0.0], [False]
     monkeypatch.setattr(watching.time, "monotonic", lambda: now[0])
     monkeypatch.setattr(watching.time, "sleep", lambda _: now.__setitem__(0, now[0] + 1))
 
-    def look(*_: object, **__: object) -> list[dict[str, Any]]:
+    def list_services(*_: object, **__: object) -> list[dict[str, Any]]:
         state, why = ("failed", "exit 3") if ended[0] and now[0] > 24 else ("well", "")
         state, why = ("changing", "fetching the image") if now[0] < 21 else (state, why)
         told = {"State": state, "Why": why, "Wanted": 1, "Ready": int(state == "well"), "Done": 0, "Running": 0}
         return [{"Spec": {"Name": "shop_web"}, "Health": told}]
 
-    client: Any = SimpleNamespace(get=look)
+    client: Any = SimpleNamespace(get=list_services)
     plan = {"Name": "shop", "Steps": [{"Kind": "service", "Name": "shop_web", "Action": "create"}]}
-    assert Watch(client, plan).wait(Lines(["web"], live=False))
+    assert DeploymentMonitor(client, plan).wait_until_converged(StatusLines(["web"], live=False))
     assert now[0] == 26
     assert capsys.readouterr().err.splitlines() == [
         "web  0/1 running: fetching the image",
@@ -172,7 +179,7 @@ def test_new_tasks_have_to_stay_up(monkeypatch: pytest.MonkeyPatch, capsys: pyte
     ]
     now[0], ended[0] = 21, True
     with pytest.raises(CliError, match=r"^service web: exit 3$"):
-        Watch(client, plan).wait(Lines(["web"], live=False), strict=True)
+        DeploymentMonitor(client, plan).wait_until_converged(StatusLines(["web"], live=False), strict=True)
     assert "exit 3" not in capsys.readouterr().err, "the error says it once"
 
 
@@ -184,7 +191,7 @@ def test_new_tasks_have_to_stay_up(monkeypatch: pytest.MonkeyPatch, capsys: pyte
         ("troubled", "no suitable node", 10, ""),
     ],
 )
-def test_in_the_background_once_containers_have_started(
+def test_detached_up_returns_once_containers_have_started(
     monkeypatch: pytest.MonkeyPatch, state: str, why: str, seconds: int, end: str
 ) -> None:
     """An image may take its time, but nobody waits for a node that is missing."""
@@ -192,18 +199,18 @@ def test_in_the_background_once_containers_have_started(
     monkeypatch.setattr(watching.time, "monotonic", lambda: now[0])
     monkeypatch.setattr(watching.time, "sleep", lambda _: now.__setitem__(0, now[0] + 1))
 
-    def look(*_: object, **__: object) -> list[dict[str, Any]]:
+    def list_services(*_: object, **__: object) -> list[dict[str, Any]]:
         told = {"State": state, "Why": why, "Wanted": 1, "Ready": 0, "Done": 0, "Running": 0, "Started": now[0] >= 20}
         return [{"Spec": {"Name": "shop_web"}, "Health": told}]
 
     plan = {"Name": "shop", "Steps": [{"Kind": "service", "Name": "shop_web", "Action": "create"}]}
-    watch = Watch(SimpleNamespace(get=look), plan)  # type: ignore[arg-type]
+    watch = DeploymentMonitor(SimpleNamespace(get=list_services), plan)  # type: ignore[arg-type]
     with pytest.raises(CliError, match=end) if end else nullcontext():
-        watch.start(Lines(["web"], live=False))
+        watch.wait_until_started(StatusLines(["web"], live=False))
     assert now[0] == seconds
 
 
-def test_the_addresses_of_services() -> None:
+def test_service_addresses_include_routes_and_published_ports() -> None:
     def port(target: int, published: int, **more: str) -> dict[str, Any]:
         return {"Protocol": "tcp", "PublishMode": "ingress", "TargetPort": target, "PublishedPort": published, **more}
 
@@ -212,7 +219,7 @@ def test_the_addresses_of_services() -> None:
     urls = ["https://web.shop.localhost", "https://shop.example.com/api"]
     service = {"Endpoint": {"Ports": [*ports, here]}, "URLs": urls}
     alone: Any = SimpleNamespace(alone=True, client=SimpleNamespace(host="localhost", is_local=True))
-    assert [*addresses(alone, service)] == [
+    assert [*service_addresses(alone, service)] == [
         *urls,
         *(
             "localhost:53/udp",
@@ -223,19 +230,19 @@ def test_the_addresses_of_services() -> None:
         ),
     ]
     one_of_many: Any = SimpleNamespace(alone=False, client=SimpleNamespace(host="10.0.0.1", is_local=False))
-    found = [*addresses(one_of_many, service)]
+    found = [*service_addresses(one_of_many, service)]
     assert (found[0], *found[2:4]) == (urls[1], "https://10.0.0.1:443", "port 3000/tcp of its tasks' nodes")
 
 
 @pytest.mark.parametrize("status", ["200 OK", "404 Not Found"])
-def test_addresses_are_told_once_nodes_lead_there(
+def test_urls_are_printed_after_proxies_are_ready(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], status: str
 ) -> None:
     """A daemon of an earlier release does not know when that is."""
-    told = {"GET /services": answer([{"Spec": {"Name": "shop_web"}, "URLs": ["https://shop.example.com"]}])}
-    with fake_daemon(tmp_path, told | {"GET /shoal/v1/cluster/web/ready": answer({}, status)}) as daemon:
+    told = {"GET /services": json_response([{"Spec": {"Name": "shop_web"}, "URLs": ["https://shop.example.com"]}])}
+    with fake_daemon(tmp_path, told | {"GET /shoal/v1/cluster/web/ready": json_response({}, status)}) as daemon:
         client = Client(Endpoint(daemon.url, path=daemon.url.removeprefix("unix://")))
-        tell_addresses(Node(client), "shop", ["web"])
+        print_service_addresses(DeployNode(client), "shop", ["web"])
     assert daemon.lines[-1] == "GET /shoal/v1/cluster/web/ready"
     assert capsys.readouterr().err == "web  https://shop.example.com\n"
 
@@ -249,15 +256,17 @@ def test_services_that_share_a_build_are_built_once(tmp_path: Path, monkeypatch:
     services["e"] = {"build": {**shared, "args": {"A": "2"}}}
     calls: list[tuple[str, ...]] = []
     client: Any = SimpleNamespace(post=lambda path, **to: calls.append(("tag", path, to["repo"])))
-    monkeypatch.setattr(building, "deploy", lambda *_, **__: None)
-    monkeypatch.setattr(building, "deployment", lambda *_: None)
+    monkeypatch.setattr(building, "send_deployment", lambda *_, **__: None)
+    monkeypatch.setattr(building, "build_deployment", lambda *_: None)
     monkeypatch.setattr(
-        building, "_build", lambda _, build, image, __: calls.append(("build", image)) or f"id-{image[-8]}"
+        building, "_build_image", lambda _, build, image, __: calls.append(("build", image)) or f"id-{image[-8]}"
     )
-    monkeypatch.setattr(building, "_push", lambda _, image, *__: calls.append(("push", image)) or (image, "sha256:1"))
+    monkeypatch.setattr(
+        building, "_push_image", lambda _, image, *__: calls.append(("push", image)) or (image, "sha256:1")
+    )
     node: Any = SimpleNamespace(client=client, registry="r:5000", alone=True)
     project = Project("s", Compose({"services": services, "secrets": {}, "configs": {}}, ""), [])
-    found = building.build_all(node, project, Lines(()))
+    found = building.build_project_images(node, project, StatusLines(()))
     assert {name: image for name, (image, _) in found.items()} == {
         **{name: f"r:5000/s-{name}:latest" for name in "abe"},
         **dict.fromkeys("cd", "r:5000/same:latest"),
@@ -268,26 +277,26 @@ def test_services_that_share_a_build_are_built_once(tmp_path: Path, monkeypatch:
     ]
 
 
-def test_services_that_are_gone_are_not_as_wanted() -> None:
+def test_wait_fails_if_service_is_removed() -> None:
     plan = {"Name": "shop", "Steps": [{"Kind": "service", "Name": "shop_web", "Action": "create"}]}
     client: Any = SimpleNamespace(get=lambda *_, **__: [])
     with pytest.raises(CliError, match="service web: somebody removed it meanwhile"):
-        Watch(client, plan).wait(Lines(()), strict=True)
+        DeploymentMonitor(client, plan).wait_until_converged(StatusLines(()), strict=True)
 
 
-def test_a_node_of_an_earlier_release_gets_what_ours_finds_itself(tmp_path: Path) -> None:
+def test_client_resolves_images_and_registry_for_older_daemon(tmp_path: Path) -> None:
     """It says so in what it is asked once. The one before that knows no stacks at all."""
     info = {"Name": "one", "Swarm": {"NodeID": "n1", "Nodes": 2}, "RegistryConfig": {"Own": "localhost:5000"}}
     said = {"/info": info, "/distribution/busybox/json": {"Descriptor": {"digest": "sha256:1"}}}
     said |= {"/services": [{"Spec": {"Name": "shop_web"}}]}
     compose = Compose({"services": {"web": {"image": "busybox"}}, "volumes": {}, "secrets": {}, "configs": {}}, "")
-    with fake_daemon(tmp_path, {f"GET {path}": answer(found) for path, found in said.items()}) as daemon:
-        node = Node(Client(Endpoint(daemon.url, path=daemon.url.removeprefix("unix://"))))
+    with fake_daemon(tmp_path, {f"GET {path}": json_response(found) for path, found in said.items()}) as daemon:
+        node = DeployNode(Client(Endpoint(daemon.url, path=daemon.url.removeprefix("unix://"))))
         assert daemon.lines == []
-        assert (node.registry, node.alone, node.here) == ("localhost:5000", False, Here("n1", "one"))
+        assert (node.registry, node.is_only_node, node.local_node) == ("localhost:5000", False, LocalNode("n1", "one"))
         project = Project("shop", compose, ["web"])
         with pytest.raises(CliError, match="this daemon knows no stacks"):
-            deploy(node, project, deployment(node, project, {}))
+            send_deployment(node, project, build_deployment(node, project, {}))
     assert [line.partition("?")[0] for line in daemon.lines] == [
         *(f"GET {path}" for path in said),
         "POST /shoal/v1/cluster/stacks/shop",

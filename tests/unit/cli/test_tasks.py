@@ -11,7 +11,7 @@ from cli.endpoint import Endpoint
 from cli.show import table
 from cli.show.tasks import print_tasks
 
-WHY = "task: non-zero exit (3): cannot read /etc/app.conf; next try at 10:00:00 UTC"
+ERROR_MESSAGE = "task: non-zero exit (3): cannot read /etc/app.conf; next try at 10:00:00 UTC"
 TASK = {
     "ID": "4xn08rt38tlvzj7lfzh68yy6z",
     "ServiceID": "shop_web",
@@ -19,38 +19,40 @@ TASK = {
     "NodeID": "node1",
     "DesiredState": "ready",
     "CreatedAt": "2026-01-01T00:00:00Z",
-    "Status": {"State": "ready", "Timestamp": "2026-01-01T00:00:00Z", "Err": WHY},
+    "Status": {"State": "ready", "Timestamp": "2026-01-01T00:00:00Z", "Err": ERROR_MESSAGE},
     "Spec": {"ContainerSpec": {"Image": "registry.example.com/team/web:1.25.3"}},
 }
 
 
-def printed(capsys: pytest.CaptureFixture[str], **options: Any) -> list[str]:
+def render_task_list(capsys: pytest.CaptureFixture[str], **options: Any) -> list[str]:
     given: dict[str, Any] = {"form": "", "no_resolve": True, "no_trunc": False, "quiet": False, **options}
     print_tasks(Client(Endpoint("/nowhere")), [TASK], **given)
     return capsys.readouterr().out.splitlines()
 
 
-def test_a_pipe_gets_the_whole_reason(capsys: pytest.CaptureFixture[str]) -> None:
-    header, row = printed(capsys)
+def test_error_is_not_truncated_in_a_pipe(capsys: pytest.CaptureFixture[str]) -> None:
+    header, row = render_task_list(capsys)
     assert header.split() == ["ID", "NAME", "IMAGE", "NODE", "DESIRED", "STATE", "CURRENT", "STATE", "ERROR", "PORTS"]
-    assert row.endswith(f'"{WHY}"')
+    assert row.endswith(f'"{ERROR_MESSAGE}"')
 
 
-def test_a_template_gets_what_docker_gives(capsys: pytest.CaptureFixture[str]) -> None:
-    assert printed(capsys, form="{{.ID}} {{.Error}}") == [f'4xn08rt38tlv "{WHY[:29]}…"']
+def test_template_truncates_error_like_docker(capsys: pytest.CaptureFixture[str]) -> None:
+    assert render_task_list(capsys, form="{{.ID}} {{.Error}}") == [f'4xn08rt38tlv "{ERROR_MESSAGE[:29]}…"']
 
 
-def test_a_terminal_has_the_reason_below(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_terminal_shows_error_on_its_own_line(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("NO_COLOR", "1")
     monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
     monkeypatch.setattr(table, "terminal_size", lambda: os.terminal_size((80, 24)))
-    header, row, why = printed(capsys)
+    header, row, why = render_task_list(capsys)
     assert "shop_web.1" in row
     assert max(map(len, (header, row))) <= 80
-    assert why.strip() == WHY
+    assert why.strip() == ERROR_MESSAGE
 
 
-def test_the_newest_task_of_a_slot_comes_first_wherever_it_is(capsys: pytest.CaptureFixture[str]) -> None:
+def test_newest_task_of_a_slot_is_listed_first_regardless_of_node(capsys: pytest.CaptureFixture[str]) -> None:
     later = {**TASK, "ID": "later", "NodeID": "node2", "CreatedAt": "2026-01-01T00:00:01Z"}
     print_tasks(
         Client(Endpoint("/nowhere")), [TASK, later], form="{{.ID}}", no_resolve=True, no_trunc=True, quiet=False

@@ -10,19 +10,19 @@ import pytest
 from cli.api.connection import Connection
 from cli.api.errors import CliError
 from cli.endpoint import Endpoint
-from cli.flags.switches import take
-from cli.show.details import parse_details
-from cli.terminal.attached import Watch, parse_keys
-from cli.terminal.frames import Splitter
-from cli.terminal.pump import Pump
+from cli.flags.switches import extract_bool_flags
+from cli.show.details import parse_log_details
+from cli.terminal.attached import DetachKeyDetector, parse_detach_keys
+from cli.terminal.frames import FrameDecoder
+from cli.terminal.pump import StreamPump
 from tests.unit.cli.fake import frame
 
 STREAM = frame(1, b"out") + frame(2, b"error") + frame(1, b"")
 
 
 @pytest.mark.parametrize("size", [1, 2, 7, 100])
-def test_frames_in_any_pieces(size: int) -> None:
-    splitter = Splitter()
+def test_frames_are_reassembled_from_any_chunk_size(size: int) -> None:
+    splitter = FrameDecoder()
     found = {1: b"", 2: b""}
     for start in range(0, len(STREAM), size):
         for stream, payload in splitter.feed(STREAM[start : start + size]):
@@ -30,23 +30,23 @@ def test_frames_in_any_pieces(size: int) -> None:
     assert found == {1: b"out", 2: b"error"}
 
 
-def test_what_is_no_frame() -> None:
+def test_non_multiplexed_stream_is_rejected() -> None:
     with pytest.raises(CliError, match="not multiplexed"):
-        list(Splitter().feed(b"plain text"))
+        list(FrameDecoder().feed(b"plain text"))
 
 
 def test_detach_keys() -> None:
-    assert parse_keys("ctrl-p,ctrl-q") == b"\x10\x11"
-    assert parse_keys("a,ctrl-@,ctrl-[") == b"a\0\x1b"
+    assert parse_detach_keys("ctrl-p,ctrl-q") == b"\x10\x11"
+    assert parse_detach_keys("a,ctrl-@,ctrl-[") == b"a\0\x1b"
     for bad in ("", "ctrl-", "ctrl-1", "ab", "a,,b"):
         with pytest.raises(ValueError, match="invalid detach keys"):
-            parse_keys(bad)
-    watch = Watch(b"\x10\x11")
-    watch.typed(b"x\x10")
+            parse_detach_keys(bad)
+    watch = DetachKeyDetector(b"\x10\x11")
+    watch.feed(b"x\x10")
     assert not watch.matched
-    watch.typed(b"\x11")
+    watch.feed(b"\x11")
     assert watch.matched
-    watch.typed(b"y")
+    watch.feed(b"y")
     assert not watch.matched
 
 
@@ -71,11 +71,13 @@ OPTIONS = [
         ("--name=a=b --detach=T", False, ["--name=a=b"], {"detach": True}),
     ],
 )
-def test_switches_with_values(args: str, interspersed: bool, rest: list[str], given: dict[str, bool]) -> None:
-    assert take(args.split(), OPTIONS, interspersed) == (rest, given)
+def test_boolean_flags_accept_explicit_values(
+    args: str, interspersed: bool, rest: list[str], given: dict[str, bool]
+) -> None:
+    assert extract_bool_flags(args.split(), OPTIONS, interspersed) == (rest, given)
 
 
-def test_the_pump_moves_both_ways(capfd: pytest.CaptureFixture[str]) -> None:
+def test_attached_streams_are_copied_in_both_directions(capfd: pytest.CaptureFixture[str]) -> None:
     ours, theirs = socket.socketpair()
     read, write = os.pipe()
     received: list[bytes] = []
@@ -90,7 +92,7 @@ def test_the_pump_moves_both_ways(capfd: pytest.CaptureFixture[str]) -> None:
     thread.start()
     feeder = threading.Thread(target=lambda: (os.write(write, b"x" * 200_000), os.close(write)))
     feeder.start()
-    Pump(Connection(ours, Endpoint("unix:///x", path="/x")), stdin=read, multiplexed=True).run()
+    StreamPump(Connection(ours, Endpoint("unix:///x", path="/x")), stdin=read, multiplexed=True).run()
     feeder.join()
     thread.join()
     os.close(read)
@@ -98,5 +100,5 @@ def test_the_pump_moves_both_ways(capfd: pytest.CaptureFixture[str]) -> None:
     assert capfd.readouterr() == ("got all", "bye")
 
 
-def test_details_of_a_service_log() -> None:
-    assert parse_details("a=1,b=x%2Cy%3Dz,c=") == {"a": "1", "b": "x,y=z", "c": ""}
+def test_service_log_details_are_url_decoded() -> None:
+    assert parse_log_details("a=1,b=x%2Cy%3Dz,c=") == {"a": "1", "b": "x,y=z", "c": ""}

@@ -15,12 +15,12 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from cli.api.client import Client
 from cli.api.errors import ConnectError
-from cli.endpoint import Tls, parse
-from cli.terminal.pump import Pump
-from tests.unit.cli.fake import answer, frame
+from cli.endpoint import TlsConfig, parse_daemon_address
+from cli.terminal.pump import StreamPump
+from tests.unit.cli.fake import frame, json_response
 
 
-def make_certificate(folder: Path) -> Tls:
+def make_certificate(folder: Path) -> TlsConfig:
     """One self-signed certificate that is CA, server and client."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "localhost")])
@@ -41,11 +41,11 @@ def make_certificate(folder: Path) -> Tls:
     private = key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
     (folder / "cert.pem").write_bytes(certificate.public_bytes(pem))
     (folder / "key.pem").write_bytes(private)
-    return Tls(str(folder / "cert.pem"), str(folder / "cert.pem"), str(folder / "key.pem"))
+    return TlsConfig(str(folder / "cert.pem"), str(folder / "cert.pem"), str(folder / "key.pem"))
 
 
 @contextmanager
-def server(tls: Tls, reply: bytes) -> Iterator[str]:
+def tls_server(tls: TlsConfig, reply: bytes) -> Iterator[str]:
     """Takes one connection, and answers it where its certificate is right."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(tls.cert, tls.key)
@@ -71,30 +71,30 @@ def server(tls: Tls, reply: bytes) -> Iterator[str]:
         listener.close()
 
 
-def test_both_sides_show_certificates(tmp_path: Path) -> None:
+def test_request_succeeds_with_mutual_tls(tmp_path: Path) -> None:
     tls = make_certificate(tmp_path)
-    with server(tls, answer({"Version": "1"})) as url:
-        assert Client(parse(url, tls)).get("/version") == {"Version": "1"}
+    with tls_server(tls, json_response({"Version": "1"})) as url:
+        assert Client(parse_daemon_address(url, tls)).get("/version") == {"Version": "1"}
 
 
-def test_attached_streams(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+def test_attached_streams_work_over_tls(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
     tls = make_certificate(tmp_path)
     frames = b"".join(frame(1, b"x" * 9000) for _ in range(20))
-    with server(tls, b"HTTP/1.1 101 UPGRADED\r\n\r\n" + frames) as url:
-        Pump(Client(parse(url, tls)).hijack("/attach"), multiplexed=True).run()
+    with tls_server(tls, b"HTTP/1.1 101 UPGRADED\r\n\r\n" + frames) as url:
+        StreamPump(Client(parse_daemon_address(url, tls)).hijack("/attach"), multiplexed=True).run()
     assert len(capfd.readouterr().out) == 180_000
 
 
-def test_a_stranger_is_refused(tmp_path: Path) -> None:
+def test_untrusted_server_and_plaintext_client_both_fail(tmp_path: Path) -> None:
     (tmp_path / "other").mkdir()
     tls, other = make_certificate(tmp_path), make_certificate(tmp_path / "other")
-    with server(tls, b"") as url, pytest.raises(ConnectError, match="TLS with localhost failed"):
-        Client(parse(url, Tls(other.ca, tls.cert, tls.key))).get("/version")
-    with server(tls, b"") as url, pytest.raises(ConnectError, match=r"not HTTP|broke|closed"):
-        Client(parse(url)).get("/version")
+    with tls_server(tls, b"") as url, pytest.raises(ConnectError, match="TLS with localhost failed"):
+        Client(parse_daemon_address(url, TlsConfig(other.ca, tls.cert, tls.key))).get("/version")
+    with tls_server(tls, b"") as url, pytest.raises(ConnectError, match=r"not HTTP|broke|closed"):
+        Client(parse_daemon_address(url)).get("/version")
 
 
-def test_a_file_that_is_missing(tmp_path: Path) -> None:
+def test_missing_certificate_file_is_reported(tmp_path: Path) -> None:
     tls = make_certificate(tmp_path)
-    with server(tls, b"") as url, pytest.raises(ConnectError, match="Check --tlscacert"):
-        Client(parse(url, Tls(tls.ca, "/nonexistent", tls.key))).get("/version")
+    with tls_server(tls, b"") as url, pytest.raises(ConnectError, match="Check --tlscacert"):
+        Client(parse_daemon_address(url, TlsConfig(tls.ca, "/nonexistent", tls.key))).get("/version")

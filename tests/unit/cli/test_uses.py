@@ -8,11 +8,11 @@ from urllib.parse import parse_qs
 import pytest
 
 from cli.main import run
-from tests.unit.cli.fake import answer, fake_daemon
+from tests.unit.cli.fake import fake_daemon, json_response
 
-SERVICES = answer([{"Spec": {"Name": "web"}}])
-CONTAINERS = answer([{"Id": "1", "Names": ["/dump"]}])
-ELSEWHERE = answer({"Containers": [{"Id": "2", "Names": ["/copy"], "Node": "b"}], "Warnings": []})
+SERVICES = json_response([{"Spec": {"Name": "web"}}])
+CONTAINERS = json_response([{"Id": "1", "Names": ["/dump"]}])
+REMOTE_CONTAINERS = json_response({"Containers": [{"Id": "2", "Names": ["/copy"], "Node": "b"}], "Warnings": []})
 
 
 @pytest.fixture(autouse=True)
@@ -20,20 +20,22 @@ def no_config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SHOAL_CONFIG", str(tmp_path))
 
 
-def asked(folder: Path, *args: str, nodes: int = 1, **answers: bytes) -> tuple[int, list[dict[str, Any]]]:
+def run_who_uses(folder: Path, *args: str, nodes: int = 1, **answers: bytes) -> tuple[int, list[dict[str, Any]]]:
     """Exit code, and the filters of the lists that were asked."""
     known = {"GET /" + path.replace("__", "/"): found for path, found in answers.items()}
     (folder / "fake.sock").unlink(missing_ok=True)
-    info = answer({"Name": "a", "Swarm": {"Nodes": nodes}})
+    info = json_response({"Name": "a", "Swarm": {"Nodes": nodes}})
     with fake_daemon(folder, {"GET /info": info, **known}) as daemon:
         code = run(["-H", daemon.url, "who-uses", *args])
     queries = (parse_qs(line.partition("?")[2]) for line in daemon.lines)
     return code, [json.loads(query["filters"][0]) for query in queries if "filters" in query]
 
 
-def test_a_port_has_no_other_kind(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    elsewhere = {"shoal__v1__containers": ELSEWHERE}
-    code, filters = asked(tmp_path, "8080/tcp", nodes=2, services=SERVICES, containers__json=CONTAINERS, **elsewhere)
+def test_port_argument_is_looked_up_only_as_a_port(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    elsewhere = {"shoal__v1__containers": REMOTE_CONTAINERS}
+    code, filters = run_who_uses(
+        tmp_path, "8080/tcp", nodes=2, services=SERVICES, containers__json=CONTAINERS, **elsewhere
+    )
     assert code == 0
     assert filters == [{"publish": ["8080/tcp"]}, *[{"publish": ["8080/tcp"], "is-task": ["false"]}] * 2]
     out, err = capsys.readouterr()
@@ -45,11 +47,11 @@ def test_a_port_has_no_other_kind(tmp_path: Path, capsys: pytest.CaptureFixture[
     assert "--managers-reach all" in err
 
 
-def test_an_unused_secret_is_there_and_another_name_is_not(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    there = {"services": answer([]), "secrets__key": answer({"ID": "1"})}
-    assert asked(tmp_path, "key", nodes=3, **there)[0] == 0
+def test_unused_secret_succeeds_but_unknown_name_fails(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    there = {"services": json_response([]), "secrets__key": json_response({"ID": "1"})}
+    assert run_who_uses(tmp_path, "key", nodes=3, **there)[0] == 0
     assert capsys.readouterr() == ("Nothing uses secret key.\n", "")
-    assert asked(tmp_path, "kye", **there)[0] == 1
+    assert run_who_uses(tmp_path, "kye", **there)[0] == 1
     assert capsys.readouterr() == ("", "Error response from daemon: no such thing: kye\n")
-    assert asked(tmp_path, "-q", "--type", "secret", "key", services=SERVICES)[0] == 0
+    assert run_who_uses(tmp_path, "-q", "--type", "secret", "key", services=SERVICES)[0] == 0
     assert capsys.readouterr().out == "web\n"

@@ -10,7 +10,7 @@ import pytest
 from common import asyncio311
 
 
-async def _go_on_although_cancelled() -> None:
+async def _suppress_cancellation() -> None:
     task = asyncio.current_task()
     assert task is not None
     task.cancel()
@@ -20,14 +20,14 @@ async def _go_on_although_cancelled() -> None:
 
 
 @pytest.mark.parametrize("limit", [asyncio.timeout_at, asyncio311.Timeout])
-async def test_a_time_limit_does_not_cancel_a_task_that_went_on_before(limit: type[asyncio311.Timeout]) -> None:
-    await _go_on_although_cancelled()
+async def test_timeout_raises_timeout_error_after_suppressed_cancellation(limit: type[asyncio311.Timeout]) -> None:
+    await _suppress_cancellation()
     with pytest.raises(TimeoutError):
         async with limit(asyncio.get_running_loop().time()):
             await asyncio.sleep(10)
 
 
-async def test_a_cancellation_from_outside_stays_one() -> None:
+async def test_external_cancellation_is_not_converted_to_timeout() -> None:
     async def wait() -> None:
         async with asyncio.timeout(0.01) as limit:
             try:

@@ -5,7 +5,7 @@ import pytest
 from common.notation.autoscale import parse_autoscale
 
 
-def test_a_rule_is_read_as_far_as_it_is_given() -> None:
+def test_parsed_rule_contains_only_given_fields() -> None:
     assert parse_autoscale("min=2,max=10,cpu=70%,down-after=1m") == {
         "Min": 2,
         "Max": 10,
@@ -30,6 +30,6 @@ def test_a_rule_is_read_as_far_as_it_is_given() -> None:
         ("", "the value is empty"),
     ],
 )
-def test_what_is_no_rule_is_refused(text: str, sentence: str) -> None:
+def test_invalid_rule_is_rejected(text: str, sentence: str) -> None:
     with pytest.raises(ValueError, match=sentence):
         parse_autoscale(text)

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from common.model import BackupPlan
-from common.notation.backups import backup_text, parse_backup
+from common.notation.backups import format_backup_label, parse_backup
 
 HOUR = 3600 * 10**9
 
@@ -22,8 +22,8 @@ HOUR = 3600 * 10**9
         ),
     ],
 )
-def test_plans(given: Any, plan: BackupPlan) -> None:
-    assert parse_backup(backup_text(given)) == plan
+def test_backup_plans_are_parsed(given: Any, plan: BackupPlan) -> None:
+    assert parse_backup(format_backup_label(given)) == plan
 
 
 @pytest.mark.parametrize(
@@ -42,6 +42,6 @@ def test_plans(given: Any, plan: BackupPlan) -> None:
         ("a every=6", "invalid duration"),
     ],
 )
-def test_what_is_no_plan(given: Any, words: str) -> None:
+def test_invalid_backup_plans_are_rejected(given: Any, words: str) -> None:
     with pytest.raises(ValueError, match=words):
-        backup_text(given)
+        format_backup_label(given)

@@ -3,22 +3,22 @@
 from contextvars import copy_context
 
 from common import caller
-from common.caller import DAEMON, HEADER, Caller
+from common.caller import CALLER_HEADER, DAEMON, Caller
 
 
-def test_what_a_daemon_does_by_itself_names_nobody():
-    assert copy_context().run(caller.headers) == {}
-    assert caller.told({}) == DAEMON
+def test_daemon_requests_have_no_caller_header():
+    assert copy_context().run(caller.caller_headers) == {}
+    assert caller.caller_from_headers({}) == DAEMON
 
 
-def test_a_name_of_any_letters_comes_through_a_header():
+def test_caller_with_unicode_and_control_characters_round_trips():
     asker = Caller("Ünal\r\nX-Evil: 1", "deploy", ("shop", "blog"), "fe80::1")
 
-    def sent():
-        caller.enter(asker)
-        return caller.headers()
+    def caller_headers():
+        caller.set_caller(asker)
+        return caller.caller_headers()
 
-    headers = copy_context().run(sent)
-    assert headers[HEADER].isascii()
-    assert headers[HEADER].isprintable()
-    assert caller.told(headers) == asker
+    headers = copy_context().run(caller_headers)
+    assert headers[CALLER_HEADER].isascii()
+    assert headers[CALLER_HEADER].isprintable()
+    assert caller.caller_from_headers(headers) == asker

@@ -2,12 +2,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from common.dockerignore import Ignore, decoded, read_lines
+from common.dockerignore import IgnoreMatcher, decode_dockerignore, parse_dockerignore
 from common.errors import InvalidArgument
 
 
 def excluded(lines: str, *paths: str) -> list[bool]:
-    ignore = Ignore(read_lines(lines))
+    ignore = IgnoreMatcher(parse_dockerignore(lines))
     return [ignore.excludes(path) for path in paths]
 
 
@@ -43,14 +43,14 @@ def excluded(lines: str, *paths: str) -> list[bool]:
         ("?", "\udce9", True),
     ],
 )
-def test_patterns(lines: str, path: str, expected: bool) -> None:
+def test_patterns_match_paths(lines: str, path: str, expected: bool) -> None:
     assert excluded(lines, path) == [expected]
 
 
-def test_folders_that_need_no_look() -> None:
-    ignore = Ignore(read_lines("node_modules\nbuild\n!build/keep"))
-    assert not ignore.may_take_back_below("node_modules")
-    assert ignore.may_take_back_below("build")
+def test_excluded_directory_without_exceptions_can_be_skipped() -> None:
+    ignore = IgnoreMatcher(parse_dockerignore("node_modules\nbuild\n!build/keep"))
+    assert not ignore.may_include_below("node_modules")
+    assert ignore.may_include_below("build")
 
 
 @pytest.mark.parametrize(
@@ -65,16 +65,16 @@ def test_a_bad_pattern_is_refused(line: str, words: str) -> None:
     st.lists(st.text(alphabet="ab/*?![]\\.", min_size=1, max_size=8), max_size=4),
     st.text(alphabet="ab/.", min_size=1, max_size=8),
 )
-def test_any_patterns_decide_or_are_refused(patterns: list[str], path: str) -> None:
+def test_arbitrary_patterns_are_evaluated_or_rejected(patterns: list[str], path: str) -> None:
     try:
-        ignore = Ignore(read_lines("\n".join(patterns)))
+        ignore = IgnoreMatcher(parse_dockerignore("\n".join(patterns)))
     except InvalidArgument:
         return
     assert ignore.excludes(path) in (True, False)
 
 
-def test_patterns_of_another_encoding_are_refused_and_its_comments_are_not() -> None:
-    assert read_lines(decoded("# Büro\r\n*.log\r\n".encode("cp1252"))) == ("*.log",)
-    assert read_lines(decoded("müll\n".encode("utf-16"))) == ("müll",)
+def test_legacy_encoding_is_rejected_in_patterns_but_allowed_in_comments() -> None:
+    assert parse_dockerignore(decode_dockerignore("# Büro\r\n*.log\r\n".encode("cp1252"))) == ("*.log",)
+    assert parse_dockerignore(decode_dockerignore("müll\n".encode("utf-16"))) == ("müll",)
     with pytest.raises(InvalidArgument, match="not saved as UTF-8"):
-        read_lines(decoded("müll\n".encode("cp1252")))
+        parse_dockerignore(decode_dockerignore("müll\n".encode("cp1252")))

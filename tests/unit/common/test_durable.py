@@ -11,7 +11,7 @@ from common.errors import InvalidArgument
 from common.ids import check_name, hex_id, object_id
 
 
-def test_content_mode_and_no_remains(tmp_path: Path) -> None:
+def test_write_replaces_content_and_mode_without_leaving_temp_files(tmp_path: Path) -> None:
     path = tmp_path / "file"
     write_file(path, b"old", mode=0o644)
     write_file(path, b"new" * 100_000, durable=False)
@@ -20,7 +20,7 @@ def test_content_mode_and_no_remains(tmp_path: Path) -> None:
     assert os.listdir(tmp_path) == ["file"]
 
 
-def test_the_old_content_stays_where_writing_fails(tmp_path: Path) -> None:
+def test_failed_write_keeps_old_content(tmp_path: Path) -> None:
     path = tmp_path / "file"
     write_file(path, b"old")
     (tmp_path / ".file.new").mkdir()
@@ -29,7 +29,7 @@ def test_the_old_content_stays_where_writing_fails(tmp_path: Path) -> None:
     assert path.read_bytes() == b"old"
 
 
-def test_ids_have_dockers_and_swarms_shapes() -> None:
+def test_ids_have_docker_and_swarm_lengths() -> None:
     assert len({object_id() for _ in range(100)}) == 100
     assert all(len(object_id()) == 25 for _ in range(100))
     assert len(hex_id()) == 64

@@ -6,12 +6,12 @@ from common.errors import InvalidArgument
 from common.filters import Filters
 
 
-def test_both_of_dockers_forms_are_read() -> None:
+def test_list_and_map_filter_formats_are_parsed() -> None:
     for text in ('{"label": ["a", "b=1"]}', '{"label": {"a": true, "b=1": true, "c": false}}'):
         assert Filters.parse(text, ["label"]).values("label") == ("a", "b=1")
 
 
-def test_null_is_no_filter() -> None:
+def test_null_filter_is_ignored() -> None:
     assert "label" not in Filters.parse("null", [])
     assert "label" not in Filters.parse('{"label": null}', ["label"])
 
@@ -22,46 +22,48 @@ def test_bad_filters_are_refused(text: str) -> None:
         Filters.parse(text, ["label"])
 
 
-def test_labels_need_every_value_and_label_not_forbids() -> None:
+def test_all_label_filters_must_match_and_negation_excludes() -> None:
     labels = {"a": "1", "b": ""}
-    assert Filters({"label": ["a", "b"]}).labels(labels)
-    assert not Filters({"label": ["a=2"]}).labels(labels)
-    assert not Filters({"label!": ["a"]}).labels(labels)
+    assert Filters({"label": ["a", "b"]}).matches_labels(labels)
+    assert not Filters({"label": ["a=2"]}).matches_labels(labels)
+    assert not Filters({"label!": ["a"]}).matches_labels(labels)
 
 
-def test_absent_filters_let_everything_through() -> None:
+def test_absent_filters_match_everything() -> None:
     filters = Filters.parse(None, [])
-    assert filters.exact("type", "x")
-    assert filters.prefix("id", "x")
-    assert filters.match("name", "x")
+    assert filters.matches_exact("type", "x")
+    assert filters.matches_prefix("id", "x")
+    assert filters.matches_regex("name", "x")
     assert filters.flag("dangling") is None
 
 
-def test_names_are_patterns_and_ids_prefixes() -> None:
+def test_names_match_by_regex_and_ids_by_prefix() -> None:
     filters = Filters({"name": ["^we", "[", "(?=d)", "a+b", "ueu"], "id": ["ab"], "dangling": ["1"]})
-    assert all(filters.match("name", name) for name in ("web", "[", "aab", "queue", "a+b"))
-    assert not any(filters.match("name", name) for name in ("db", "a[b"))  # what is no expression is a whole name
-    assert filters.prefix("id", "abc")
-    assert not filters.prefix("id", "cab")
+    assert all(filters.matches_regex("name", name) for name in ("web", "[", "aab", "queue", "a+b"))
+    assert not any(
+        filters.matches_regex("name", name) for name in ("db", "a[b")
+    )  # what is no expression is a whole name
+    assert filters.matches_prefix("id", "abc")
+    assert not filters.matches_prefix("id", "cab")
     assert filters.flag("dangling") is True
 
 
-def test_no_pattern_takes_long(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert not Filters({"name": ["^(?:.|.){35}X"]}).match("name", "a" * 60)
+def test_regex_size_and_matching_time_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert not Filters({"name": ["^(?:.|.){35}X"]}).matches_regex("name", "a" * 60)
     for large in (r"\pL{1000}", r"\pL" * 2000):
         with pytest.raises(InvalidArgument, match="use fewer or"):
-            Filters({"name": [large]}).match("name", "a")
-    monkeypatch.setattr("common.expressions._SECONDS", 0.0)
+            Filters({"name": [large]}).matches_regex("name", "a")
+    monkeypatch.setattr("common.expressions._MAX_CPU_SECONDS", 0.0)
     with pytest.raises(InvalidArgument, match="too long: use simpler ones"):
-        Filters({"name": ["a.{50}X"]}).match("name", "ab" * 60)
+        Filters({"name": ["a.{50}X"]}).matches_regex("name", "ab" * 60)
 
 
 @pytest.mark.parametrize(("given", "meant"), [(["1", "true"], True), (["False", "0"], False), ([], None)])
-def test_all_values_of_a_flag_count(given: list[str], meant: bool | None) -> None:
+def test_boolean_filter_accepts_multiple_equivalent_values(given: list[str], meant: bool | None) -> None:
     assert Filters({"dangling": given}).flag("dangling") is meant
 
 
 @pytest.mark.parametrize("given", [["true", "false"], ["true", "maybe"], ["yes"], [""]])
-def test_a_flag_that_says_no_or_both_is_refused(given: list[str]) -> None:
+def test_invalid_or_contradictory_boolean_filter_is_rejected(given: list[str]) -> None:
     with pytest.raises(InvalidArgument, match="invalid filter 'dangling="):
         Filters({"dangling": given}).flag("dangling")

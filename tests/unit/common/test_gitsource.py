@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from common.errors import InvalidArgument
-from common.gitsource import GitSource, check_commit, fetch_commands, folder_of, is_web, parse_git
+from common.gitsource import GitSource, check_commit, context_directory, fetch_commands, is_download_url, parse_git
 
 
 @pytest.mark.parametrize(
@@ -29,18 +29,18 @@ from common.gitsource import GitSource, check_commit, fetch_commands, folder_of,
         (".", None),
     ],
 )
-def test_addresses(address: str, expected: GitSource | None) -> None:
+def test_git_urls_are_parsed(address: str, expected: GitSource | None) -> None:
     assert parse_git(address) == expected
 
 
-def test_web_addresses() -> None:
-    assert is_web("https://x.org/a.tar.gz")
-    assert not is_web("https://x.org/a.git")
-    assert not is_web("/a.tar.gz")
+def test_http_archive_urls_are_distinguished_from_git_urls() -> None:
+    assert is_download_url("https://x.org/a.tar.gz")
+    assert not is_download_url("https://x.org/a.git")
+    assert not is_download_url("/a.tar.gz")
 
 
 @pytest.mark.parametrize("address", ["git://x/y#--upload-pack=touch /tmp/x", "git://x/y#a b", "git://x/y?ref=-x"])
-def test_no_reference_is_an_option(address: str) -> None:
+def test_git_reference_cannot_inject_options(address: str) -> None:
     with pytest.raises(InvalidArgument, match="invalid git reference"):
         parse_git(address)
 
@@ -55,12 +55,12 @@ def test_no_reference_is_an_option(address: str) -> None:
         ("checksum=main", "is no commit"),
     ],
 )
-def test_queries_that_say_nothing(query: str, said: str) -> None:
+def test_invalid_query_parameters_are_rejected(query: str, said: str) -> None:
     with pytest.raises(InvalidArgument, match=said):
         parse_git(f"git://x/y?{query}")
 
 
-def test_one_commit_first_all_history_then() -> None:
+def test_fetch_is_shallow_unless_full_history_is_requested() -> None:
     source = GitSource("git://x/y", "main")
     part, whole = (fetch_commands(source, Path("/t"), "", whole=whole) for whole in (False, True))
     assert any("--depth" in command and "main" in command for command in part)
@@ -68,7 +68,7 @@ def test_one_commit_first_all_history_then() -> None:
     assert any(command[-2:] == ["--detach", "main"] for command in whole)
 
 
-def test_another_commit_is_refused(tmp_path: Path) -> None:
+def test_commit_that_does_not_match_checksum_is_rejected(tmp_path: Path) -> None:
     (tmp_path / ".git").mkdir()
     (tmp_path / ".git" / "HEAD").write_text("abcdef1234\n")
     check_commit(GitSource("u", "main", checksum="abcdef1"), tmp_path)
@@ -76,10 +76,10 @@ def test_another_commit_is_refused(tmp_path: Path) -> None:
         check_commit(GitSource("u", "main", checksum="1234567"), tmp_path)
 
 
-def test_the_folder_stays_within(tmp_path: Path) -> None:
+def test_subdirectory_cannot_escape_the_repository(tmp_path: Path) -> None:
     (tmp_path / "in").mkdir()
     (tmp_path / "out").symlink_to("/etc")
-    assert folder_of(GitSource("u", "", "in"), tmp_path) == tmp_path.resolve() / "in"
+    assert context_directory(GitSource("u", "", "in"), tmp_path) == tmp_path.resolve() / "in"
     for folder in ("out", "..", "missing", "../.."):
         with pytest.raises(InvalidArgument, match="is no folder"):
-            folder_of(GitSource("u", "", folder), tmp_path)
+            context_directory(GitSource("u", "", folder), tmp_path)

@@ -1,15 +1,18 @@
 """What the groups of a provider's users may."""
 
-from common.groups import granted, parse
+from common.groups import parse_group_mapping, role_for_groups
 
 GRANTS = [
-    *map(parse, ("ops=admin", "cn=shop,ou=x=deploy:shop:api", "blog=deploy:blog", "staff=view", "robots=metrics"))
+    *map(
+        parse_group_mapping,
+        ("ops=admin", "cn=shop,ou=x=deploy:shop:api", "blog=deploy:blog", "staff=view", "robots=metrics"),
+    )
 ]
 
 
-def test_the_first_role_counts_with_the_stacks_of_all_its_groups() -> None:
-    assert granted(GRANTS, ["staff", "blog", "cn=shop,ou=x"]) == ("deploy", ["api", "blog", "shop"])
-    assert granted(GRANTS, ["blog", "ops"]) == ("admin", [])
-    assert granted(GRANTS, ["robots", "staff"]) == ("view", [])
-    assert granted(GRANTS, ["others"]) is None
-    assert granted([*GRANTS, parse("*=view")], []) == ("view", [])
+def test_highest_role_wins_and_combines_stacks_of_its_groups() -> None:
+    assert role_for_groups(GRANTS, ["staff", "blog", "cn=shop,ou=x"]) == ("deploy", ["api", "blog", "shop"])
+    assert role_for_groups(GRANTS, ["blog", "ops"]) == ("admin", [])
+    assert role_for_groups(GRANTS, ["robots", "staff"]) == ("view", [])
+    assert role_for_groups(GRANTS, ["others"]) is None
+    assert role_for_groups([*GRANTS, parse_group_mapping("*=view")], []) == ("view", [])

@@ -17,17 +17,19 @@ from tests.harness.wait import eventually
 
 
 @asynccontextmanager
-async def served(folder: Path, handler: http.Handler) -> AsyncIterator[tuple[aiohttp.ClientSession, web.AppRunner]]:
-    app = http.application()
+async def serve_handler(
+    folder: Path, handler: http.Handler
+) -> AsyncIterator[tuple[aiohttp.ClientSession, web.AppRunner]]:
+    app = http.create_application()
     app.router.add_get("/", handler)
-    runner = http.runner(app)
+    runner = http.create_runner(app)
     await runner.setup()
     await http.listen_unix(runner, folder / "s")
     try:
         async with aiohttp.ClientSession(connector=aiohttp.UnixConnector(str(folder / "s"))) as session:
             yield session, runner
     finally:
-        await http.end(runner)
+        await http.shutdown_server(runner)
 
 
 @pytest.mark.parametrize(
@@ -40,41 +42,43 @@ async def served(folder: Path, handler: http.Handler) -> AsyncIterator[tuple[aio
         (ConnectionResetError("of somebody else"), 500, "internal error: ConnectionResetError: of somebody else"),
     ],
 )
-async def test_errors_become_answers(tmp_path: Path, error: Exception, status: int, sentence: str) -> None:
+async def test_handler_errors_become_json_responses(
+    tmp_path: Path, error: Exception, status: int, sentence: str
+) -> None:
     async def handler(_: web.Request) -> web.StreamResponse:
         raise error
 
-    async with served(tmp_path, handler) as (session, _), session.get("http://s/") as answer:
+    async with serve_handler(tmp_path, handler) as (session, _), session.get("http://s/") as answer:
         assert (answer.status, await answer.json()) == (status, {"message": sentence})
 
 
-async def test_a_body_that_cannot_be_read_is_the_clients_fault(tmp_path: Path) -> None:
+async def test_undecodable_request_body_returns_400(tmp_path: Path) -> None:
     async def read(request: web.Request) -> web.Response:
         return web.Response(body=await request.read())
 
-    async with served(tmp_path, read) as (session, _):
+    async with serve_handler(tmp_path, read) as (session, _):
         packed = {"Content-Encoding": "gzip"}
         async with session.get("http://x/", data=b"no gzip", headers=packed) as answer:
             assert answer.status == 400
             assert "not what its headers say" in (await answer.json())["message"]
 
 
-async def test_a_refused_request_leaves_a_line_in_the_log(tmp_path: Path) -> None:
+async def test_rejected_request_is_logged_without_query_and_truncated(tmp_path: Path) -> None:
     async def handler(_: web.Request) -> web.StreamResponse:
         raise Conflict("x" * 5000)
 
     with capture_logs() as lines:
-        async with served(tmp_path, handler) as (session, _), session.get("http://s/?password=1") as answer:
+        async with serve_handler(tmp_path, handler) as (session, _), session.get("http://s/?password=1") as answer:
             assert answer.status == 409
     [line] = lines
     assert (line["event"], line["method"], line["path"], line["status"]) == ("request refused", "GET", "/", 409)
     assert line["error"] == "x" * 1000
 
 
-async def test_a_silent_stream_ends_when_its_client_leaves(
+async def test_idle_stream_ends_when_client_disconnects(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(http, "_LOOK", 0.005)
+    monkeypatch.setattr(http, "_DISCONNECT_POLL_INTERVAL", 0.005)
     ended = asyncio.Event()
 
     async def silent() -> AsyncGenerator[bytes, None]:
@@ -85,9 +89,9 @@ async def test_a_silent_stream_ends_when_its_client_leaves(
             ended.set()
 
     async def handler(request: web.Request) -> web.StreamResponse:
-        return await http.stream(request, silent())
+        return await http.stream_response(request, silent())
 
-    async with served(tmp_path, handler) as (session, _):
+    async with serve_handler(tmp_path, handler) as (session, _):
         async with session.get("http://s/") as answer:
             assert await answer.content.readany() == b"first"
             answer.close()
@@ -96,17 +100,17 @@ async def test_a_silent_stream_ends_when_its_client_leaves(
 
 
 @pytest.mark.parametrize("whole", [True, False])
-async def test_a_stopping_server_ends_streams_and_cuts_whole_ones(tmp_path: Path, whole: bool) -> None:
+async def test_shutdown_ends_streams_cleanly_but_aborts_incomplete_downloads(tmp_path: Path, whole: bool) -> None:
     async def endless() -> AsyncGenerator[bytes, None]:
         yield b"first"
         await asyncio.Event().wait()
 
     async def handler(request: web.Request) -> web.StreamResponse:
-        return await http.stream(request, endless(), whole=whole)
+        return await http.stream_response(request, endless(), whole=whole)
 
-    async with served(tmp_path, handler) as (session, runner), session.get("http://s/") as answer:
+    async with serve_handler(tmp_path, handler) as (session, runner), session.get("http://s/") as answer:
         assert await answer.content.readany() == b"first"
-        await http.end(runner)
+        await http.shutdown_server(runner)
         if whole:
             with pytest.raises(aiohttp.ClientError):
                 await answer.read()
@@ -114,10 +118,10 @@ async def test_a_stopping_server_ends_streams_and_cuts_whole_ones(tmp_path: Path
             assert await answer.content.read() == b""
 
 
-async def test_a_server_stops_while_a_stream_ends_because_its_client_left(
+async def test_shutdown_completes_while_handler_cleans_up_after_disconnect(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(http, "_LOOK", 0.005)
+    monkeypatch.setattr(http, "_DISCONNECT_POLL_INTERVAL", 0.005)
     begun, ends, may_end = (asyncio.Event() for _ in range(3))
 
     async def handler(request: web.Request) -> web.StreamResponse:
@@ -130,18 +134,18 @@ async def test_a_server_stops_while_a_stream_ends_because_its_client_left(
                 await may_end.wait()
         raise AssertionError("it waits for ever")
 
-    async with served(tmp_path, handler) as (session, runner):
+    async with serve_handler(tmp_path, handler) as (session, runner):
         asking = asyncio.create_task(session.get("http://s/").__aenter__())
         await begun.wait()
         asking.cancel()
         await ends.wait()
-        stopping = asyncio.create_task(http.end(runner))
+        stopping = asyncio.create_task(http.shutdown_server(runner))
         await eventually(lambda: not runner.app[http._STREAMS])
         may_end.set()
         await stopping
 
 
-async def test_who_waits_for_an_answer_hears_that_the_server_stops(tmp_path: Path) -> None:
+async def test_pending_request_gets_503_on_shutdown(tmp_path: Path) -> None:
     waits = asyncio.Event()
 
     async def handler(request: web.Request) -> web.StreamResponse:
@@ -150,15 +154,15 @@ async def test_who_waits_for_an_answer_hears_that_the_server_stops(tmp_path: Pat
             await asyncio.Event().wait()
         raise AssertionError("it waits for ever")
 
-    async with served(tmp_path, handler) as (session, runner):
+    async with serve_handler(tmp_path, handler) as (session, runner):
         answer = asyncio.create_task(session.get("http://s/").__aenter__())
         await waits.wait()
-        await http.end(runner)
+        await http.shutdown_server(runner)
         assert (await answer).status == 503
         assert (await (await answer).json())["message"] == "this daemon stops: try again once it is back"
 
 
-async def test_a_client_that_leaves_before_the_handshake_of_its_web_socket_is_no_error(
+async def test_disconnect_before_websocket_handshake_is_not_logged(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     tried = asyncio.Event()
@@ -173,7 +177,7 @@ async def test_a_client_that_leaves_before_the_handshake_of_its_web_socket_is_no
             tried.set()
         return socket
 
-    async with served(tmp_path, greet) as (session, _):
+    async with serve_handler(tmp_path, greet) as (session, _):
         with pytest.raises(aiohttp.ClientError):
             await session.ws_connect("http://s/")
         await tried.wait()
@@ -181,8 +185,8 @@ async def test_a_client_that_leaves_before_the_handshake_of_its_web_socket_is_no
 
 
 @pytest.mark.parametrize("turns", range(6))
-async def test_nobody_is_lost_who_connects_as_a_server_ends(tmp_path: Path, turns: int) -> None:
-    runner = web.AppRunner(http.application())
+async def test_client_that_connects_during_shutdown_does_not_hang(tmp_path: Path, turns: int) -> None:
+    runner = web.AppRunner(http.create_application())
     await runner.setup()
     await web.UnixSite(runner, str(tmp_path / "s")).start()
     with socket.socket(socket.AF_UNIX) as client:
@@ -191,25 +195,28 @@ async def test_nobody_is_lost_who_connects_as_a_server_ends(tmp_path: Path, turn
         client.send(b"GET / HTTP/1.0\r\n\r\n")
         for _ in range(turns):  # of the event loop: it takes some from accepting a connection to its handler
             await asyncio.sleep(0)
-        await http.end(runner)
+        await http.shutdown_server(runner)
         async with asyncio.timeout(60):
             with suppress(ConnectionResetError):
                 await asyncio.get_running_loop().sock_recv(client, 100)
 
 
-async def test_a_long_address_is_read(tmp_path: Path) -> None:
+async def test_long_url_is_accepted(tmp_path: Path) -> None:
     async def handler(request: web.Request) -> web.Response:
-        return http.answer(len(request.query["filters"]))
+        return http.json_response(len(request.query["filters"]))
 
-    async with served(tmp_path, handler) as (session, _), session.get(f"http://d/?filters={'x' * 100_000}") as answer:
+    async with (
+        serve_handler(tmp_path, handler) as (session, _),
+        session.get(f"http://d/?filters={'x' * 100_000}") as answer,
+    ):
         assert await answer.json() == 100_000
 
 
-async def test_clients_that_come_all_at_once_are_kept(tmp_path: Path) -> None:
+async def test_listen_backlog_holds_a_burst_of_connections(tmp_path: Path) -> None:
     async def handler(_: web.Request) -> web.Response:
-        return http.empty()
+        return http.empty_response()
 
-    async with served(tmp_path, handler):
+    async with serve_handler(tmp_path, handler):
         clients = [socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK) for _ in range(300)]
         try:
             assert {client.connect_ex(str(tmp_path / "s")) for client in clients} == {0}

@@ -8,29 +8,29 @@ from common import lasting
 from common.errors import NoSpace
 
 
-async def test_faults_of_the_machine_are_gone_through(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(lasting, "_RETRY", (0.0, 0.0))
+async def test_work_is_restarted_after_system_errors(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(lasting, "_RETRY_DELAYS", (0.0, 0.0))
     runs = 0
 
-    async def part() -> None:
+    async def failing_subtask() -> None:
         raise NoSpace("no space left on the disk for it")
 
-    async def work() -> None:
+    async def fail_twice() -> None:
         nonlocal runs
         runs += 1
         if runs == 1:
             raise OSError(28, "No space left on device")
         if runs == 2:
             async with asyncio.TaskGroup() as group:
-                group.create_task(part())
+                group.create_task(failing_subtask())
 
-    await lasting.lasting("some work", work)
+    await lasting.supervise("some work", fail_twice)
     assert runs == 3
 
 
-async def test_faults_of_our_own_are_not() -> None:
-    async def work() -> None:
+async def test_programming_errors_propagate() -> None:
+    async def raise_key_error() -> None:
         raise KeyError("x")
 
     with pytest.raises(KeyError):
-        await lasting.lasting("some work", work)
+        await lasting.supervise("some work", raise_key_error)

@@ -2,10 +2,10 @@
 
 import pytest
 
-from common.letters import letters
+from common.letters import display_hostname
 
 
-def coded(text: str) -> str:
+def to_punycode(text: str) -> str:
     return ".".join(part if part.isascii() else f"xn--{part.encode('punycode').decode()}" for part in text.split("."))
 
 
@@ -21,8 +21,8 @@ def coded(text: str) -> str:
         "παράδειγμα.example",
     ],
 )
-def test_names_have_their_letters(name: str) -> None:
-    assert letters(coded(name)) == name
+def test_punycode_names_are_displayed_as_unicode(name: str) -> None:
+    assert display_hostname(to_punycode(name)) == name
 
 
 @pytest.mark.parametrize(
@@ -38,10 +38,10 @@ def test_names_have_their_letters(name: str) -> None:
         "a½.example",
     ],
 )
-def test_names_that_may_be_taken_for_others_stay_as_dns_has_them(name: str) -> None:
-    assert letters(coded(name)) == coded(name)
+def test_confusable_names_stay_in_punycode(name: str) -> None:
+    assert display_hostname(to_punycode(name)) == to_punycode(name)
 
 
-def test_what_is_no_such_name_stays() -> None:
+def test_malformed_punycode_yields_printable_text() -> None:
     for name in ("xn--.example", "xn--\u00fc.example", "xn--a-99999999999.example", "xn--abc.example"):
-        assert letters(name).isprintable()
+        assert display_hostname(name).isprintable()

@@ -7,22 +7,22 @@ from pathlib import Path
 import pytest
 
 from common import given, limits
-from common.compose.names import NAMESPACE
+from common.compose.names import STACK_LABEL
 from common.errors import InvalidArgument
 from common.limits import Limits
 from common.model.container import ContainerConfig, HostConfig
 from common.model.shared import Mount, VolumeOptions
-from worker.engine.spec.merge import merge
+from worker.engine.spec.merge import merge_image_config
 from worker.engine.spec.validate import complete_config
 
 
 @pytest.fixture(autouse=True)
 def own_limits() -> Iterator[None]:
     yield
-    limits.adopt({})
+    limits.configure_limits({})
 
 
-def test_the_sentence_names_the_limit_and_its_setting() -> None:
+def test_error_names_the_limit_and_its_setting() -> None:
     limits.check_environment(["A=b"] * 10_000)
     with pytest.raises(InvalidArgument) as caught:
         limits.check_environment(["A=b"] * 10_001)
@@ -33,36 +33,36 @@ def test_the_sentence_names_the_limit_and_its_setting() -> None:
 
 
 def test_the_setting_changes_a_limit() -> None:
-    limits.adopt({"labels": 10})
+    limits.configure_limits({"labels": 10})
     limits.check_labels({"a": "b"})
     with pytest.raises(InvalidArgument, match="the labels have 11 characters, and the limit is 10"):
         limits.check_labels({"a": "0123456789"})
 
 
-def test_what_shoal_and_an_image_add_does_not_count() -> None:
-    limits.adopt({"labels": 3, "environment": 1})
+def test_values_added_by_shoal_or_the_image_do_not_count_toward_limits() -> None:
+    limits.configure_limits({"labels": 3, "environment": 1})
     asked, image = (
         ContainerConfig(env=["A=b"], labels={"a": "bc"}, cmd=["x"]),
         ContainerConfig(env=["B=c"], labels={"b": "cd"}),
     )
-    config = complete_config(merge(asked, image), HostConfig(), "0" * 64)
+    config = complete_config(merge_image_config(asked, image), HostConfig(), "0" * 64)
     assert (len(config.env), len(config.labels)) == (2, 2)
-    given.check_container(asked.env, {**asked.labels, NAMESPACE: "shop"}, [])
+    given.check_container_input(asked.env, {**asked.labels, STACK_LABEL: "shop"}, [])
 
 
-def test_labels_of_a_containers_volumes_count() -> None:
-    limits.adopt({"labels": 3})
+def test_label_limit_applies_to_volume_mounts() -> None:
+    limits.configure_limits({"labels": 3})
     mount = Mount(type="volume", target="/data", volume_options=VolumeOptions(labels={"a": "bcd"}))
     with pytest.raises(InvalidArgument, match="the labels have 4 characters, and the limit is 3"):
-        given.check_container([], {}, [mount])
+        given.check_container_input([], {}, [mount])
 
 
 @pytest.mark.parametrize(
     ("setting", "sentence"), [({"wishes": 3}, "unknown limit 'wishes'"), ({"labels": 0}, "labels=0")]
 )
-def test_settings_that_make_no_sense(setting: dict[str, int], sentence: str) -> None:
+def test_invalid_limit_settings_are_rejected(setting: dict[str, int], sentence: str) -> None:
     with pytest.raises(InvalidArgument, match=sentence):
-        limits.parsed(setting)
+        limits.parse_limits(setting)
 
 
 def test_the_manual_has_every_limit_with_its_default() -> None:

@@ -4,7 +4,7 @@ import json
 import subprocess
 import sys
 
-CODE = """
+NODE_FIELD_SCRIPT = """
 import structlog
 from common.log import configure, of_node
 configure("info", "shoald")
@@ -17,13 +17,13 @@ log.info("other", node="n9")
 """
 
 
-def test_lines_are_of_the_node_that_it_is_or_of_the_one_they_name() -> None:
-    done = subprocess.run([sys.executable, "-c", CODE], capture_output=True, text=True, check=True)
+def test_entries_have_current_node_id_unless_overridden() -> None:
+    done = subprocess.run([sys.executable, "-c", NODE_FIELD_SCRIPT], capture_output=True, text=True, check=True)
     lines = [json.loads(line) for line in done.stderr.splitlines()]
     assert [(line["event"], line["node"]) for line in lines] == [("own", "n1"), ("later", "n2"), ("other", "n9")]
 
 
-OF_AIOHTTP = """
+AIOHTTP_ERRORS_SCRIPT = """
 import asyncio
 import logging
 from aiohttp.http_exceptions import BadHttpMessage
@@ -37,7 +37,7 @@ for error in (asyncio.InvalidStateError("invalid state"), BadHttpMessage("by any
 """
 
 
-def test_what_aiohttp_trips_over_by_itself_is_no_news() -> None:
-    done = subprocess.run([sys.executable, "-c", OF_AIOHTTP], capture_output=True, text=True, check=True)
+def test_harmless_aiohttp_errors_are_not_logged() -> None:
+    done = subprocess.run([sys.executable, "-c", AIOHTTP_ERRORS_SCRIPT], capture_output=True, text=True, check=True)
     assert done.stderr.count("Traceback") == 1
     assert "ValueError: a fault" in done.stderr

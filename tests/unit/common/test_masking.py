@@ -7,12 +7,12 @@ import sys
 import pytest
 
 from common.errors import InvalidArgument
-from common.masking import masked
+from common.masking import mask_credentials
 
 ADDRESS = "hub=https://me:pa@ss'wo\"rd@registry.example/v2/a@b"
-SHOWN = "hub=https://***@registry.example/v2/a@b"
+MASKED_ADDRESS = "hub=https://***@registry.example/v2/a@b"
 
-CODE = """
+LOGGING_SCRIPT = """
 import sys, structlog
 from common.log import configure
 from common.masking import mask_arguments
@@ -30,7 +30,7 @@ except ValueError:
 @pytest.mark.parametrize(
     ("text", "shown"),
     [
-        (ADDRESS, SHOWN),
+        (ADDRESS, MASKED_ADDRESS),
         ("see https://token@x.example and http://x.example/a", "see https://***@x.example and http://x.example/a"),
         ("https://x.example/r@sha256:00 of me@x.example", "https://x.example/r@sha256:00 of me@x.example"),
         (
@@ -45,14 +45,14 @@ except ValueError:
         ("two\nhttp://x.example:port\nof me@x", "two\nhttp://x.example:port\nof me@x"),
     ],
 )
-def test_an_account_is_masked_and_nothing_else(text: str, shown: str) -> None:
-    assert masked(text) == shown
+def test_only_url_credentials_are_masked(text: str, shown: str) -> None:
+    assert mask_credentials(text) == shown
     assert str(InvalidArgument(text)) == InvalidArgument(text).message == shown
 
 
-def test_logs_and_the_process_list_show_none() -> None:
-    done = subprocess.run([sys.executable, "-c", CODE, ADDRESS], capture_output=True, text=True, check=True)
+def test_credentials_are_masked_in_logs_and_process_list() -> None:
+    done = subprocess.run([sys.executable, "-c", LOGGING_SCRIPT, ADDRESS], capture_output=True, text=True, check=True)
     assert "registry.example/v2/a@b" in done.stdout
     assert "pa@ss" not in done.stdout + done.stderr
     line = json.loads(done.stderr)
-    assert (line["url"], line["all"]) == (SHOWN, [SHOWN])
+    assert (line["url"], line["all"]) == (MASKED_ADDRESS, [MASKED_ADDRESS])

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from common.nearby import nearby
+from common.nearby import connected_subnets
 
 ROUTES = """\
 Iface	Destination	Gateway 	Flags	RefCnt	Use	Metric	Mask		MTU	Window	IRTT
@@ -15,6 +15,6 @@ shoal0	000010AC	00000000	0001	0	0	0	0000FFFF	0	0	0
 """
 
 
-def test_what_interfaces_lead_to_without_a_gateway(tmp_path: Path) -> None:
+def test_only_directly_connected_host_subnets_are_returned(tmp_path: Path) -> None:
     (tmp_path / "route").write_text(ROUTES)
-    assert nearby(tmp_path / "route") == ["10.0.0.0/24", "10.8.0.0/15"]
+    assert connected_subnets(tmp_path / "route") == ["10.0.0.0/24", "10.8.0.0/15"]

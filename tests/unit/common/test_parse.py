@@ -13,30 +13,30 @@ from common.model.container import ContainerConfig, HostConfig, PortBinding
 from common.model.service import TaskRestartPolicy
 from common.parse import parse_json
 
-KNOWN = {field.encode_name.casefold() for field in msgspec.structs.fields(HostConfig)}
+KNOWN_FIELDS = {field.encode_name.casefold() for field in msgspec.structs.fields(HostConfig)}
 
 
 def test_null_means_the_default() -> None:
     assert parse_json('{"Image": "web", "Cmd": null, "Labels": null}', ContainerConfig) == ContainerConfig(image="web")
 
 
-def test_null_says_nothing_whatever_its_name() -> None:
+def test_unknown_null_field_is_ignored() -> None:
     assert parse_json('{"Image": "web", "NoSuchField": null}', ContainerConfig) == ContainerConfig(image="web")
 
 
-def test_names_match_without_regard_to_case() -> None:
+def test_field_names_are_case_insensitive() -> None:
     assert parse_json('{"hostname": "a", "ENV": ["X=1"]}', ContainerConfig) == ContainerConfig(
         hostname="a", env=["X=1"]
     )
 
 
 @pytest.mark.parametrize(("text", "place"), [("I'm no base64", 1), ("YWJj*", 4), ("YWJ", 3)])
-def test_text_that_is_no_base64_is_named_with_its_place(text: str, place: int) -> None:
+def test_invalid_base64_error_includes_offset_and_field(text: str, place: int) -> None:
     with pytest.raises(InvalidArgument, match=f"illegal base64 data at input byte {place} of Data"):
         parse_json(json.dumps({"Name": "s", "Data": text}), SecretSpec)
 
 
-def test_unknown_fields_are_put_aside_with_their_path() -> None:
+def test_unknown_fields_are_collected_with_their_path() -> None:
     text = (
         '{"Memory": 1, "Foo": {"Bar": 1}, "Null": null, "RestartPolicy": {"Nam": "no"}, '
         '"PortBindings": {"80/tcp": [{"HostPrt": "1", "HostPort": "2"}]}}'
@@ -57,20 +57,20 @@ def test_unknown_fields_are_put_aside_with_their_path() -> None:
         ({"TaskTemplate": {"PluginSpec": {"x": [{"y": 1 << 64}]}}}, "TaskTemplate.PluginSpec['x'][0].y"),
     ],
 )
-def test_a_number_that_clients_could_not_read_is_refused(spec: dict[str, object], place: str) -> None:
+def test_integers_outside_docker_client_range_are_rejected(spec: dict[str, object], place: str) -> None:
     with pytest.raises(InvalidArgument) as caught:
         parse_json(json.dumps(spec), ServiceSpec)
     assert caught.value.message.startswith(f"invalid request: {place}: ")
 
 
-def test_the_largest_numbers_that_clients_read_are_taken() -> None:
+def test_maximum_64_bit_integers_are_accepted() -> None:
     text = json.dumps({"RestartPolicy": {"Delay": (1 << 63) - 1, "MaxAttempts": (1 << 64) - 1}})
     policy = parse_json(text, TaskSpec).restart_policy
     assert policy is not None
     assert (policy.delay, policy.max_attempts) == ((1 << 63) - 1, (1 << 64) - 1)
 
 
-def test_a_stored_service_opens_whatever_its_numbers_are() -> None:
+def test_stored_service_with_out_of_range_integers_still_decodes() -> None:
     known = Service(
         id="s",
         spec=ServiceSpec(task_template=TaskSpec(restart_policy=TaskRestartPolicy(delay=1 << 63, max_attempts=-1))),
@@ -78,7 +78,7 @@ def test_a_stored_service_opens_whatever_its_numbers_are() -> None:
     assert msgspec.msgpack.decode(msgspec.msgpack.encode(known), type=Service) == known
 
 
-DEEP = "invalid JSON: it is more than 100 objects and arrays deep"
+TOO_DEEP_ERROR = "invalid JSON: it is more than 100 objects and arrays deep"
 
 
 @pytest.mark.parametrize(
@@ -91,12 +91,12 @@ DEEP = "invalid JSON: it is more than 100 objects and arrays deep"
         ('{"Memory" 1}', "invalid JSON: invalid character '1' after object key"),
         ("nope", "invalid JSON: invalid character 'n' looking for beginning of value"),
         ("{} and more", "unexpected content after JSON, at character 4"),
-        ('{"Cmd": ' + "[" * 500 + "]" * 500 + "}", DEEP),
-        ('{"ExposedPorts": ' + '{"a": ' * 500 + "1" + "}" * 501, DEEP),
-        ("[" * 100_000, DEEP),
+        ('{"Cmd": ' + "[" * 500 + "]" * 500 + "}", TOO_DEEP_ERROR),
+        ('{"ExposedPorts": ' + '{"a": ' * 500 + "1" + "}" * 501, TOO_DEEP_ERROR),
+        ("[" * 100_000, TOO_DEEP_ERROR),
     ],
 )
-def test_what_is_wrong_is_named(text: str, sentence: str) -> None:
+def test_invalid_json_error_describes_the_problem(text: str, sentence: str) -> None:
     with pytest.raises(InvalidArgument) as caught:
         parse_json(text, HostConfig)
     assert caught.value.message == sentence
@@ -120,10 +120,10 @@ def test_swarm_spelling_survives_a_round_trip() -> None:
         st.none() | st.booleans() | st.integers() | st.text(), lambda v: st.lists(v) | st.dictionaries(st.text(), v)
     )
 )
-def test_any_json_is_parsed_or_refused_with_a_sentence(value: object) -> None:
+def test_arbitrary_json_is_parsed_or_rejected_with_a_message(value: object) -> None:
     text = msgspec.json.encode(value)
     if isinstance(value, dict):
-        assume(not KNOWN & {name.casefold() for name in value})
+        assume(not KNOWN_FIELDS & {name.casefold() for name in value})
         assert parse_json(text, HostConfig) == HostConfig()
     else:
         with pytest.raises(InvalidArgument, match=r"."):

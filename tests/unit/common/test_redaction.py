@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from common.redaction import MASK, without_secrets
-from tests.unit.compose.specification import PLACES
+from tests.unit.compose.specification import KEYS_BY_SECTION
 
 
 @pytest.mark.parametrize(
@@ -32,12 +32,12 @@ from tests.unit.compose.specification import PLACES
         ({"CreatedBy": "RUN make ENVIRONMENT=x"}, {"CreatedBy": "RUN make ENVIRONMENT=x"}),
     ],
 )
-def test_what_may_be_secret_is_hidden(answer: dict[str, Any], shown: dict[str, Any]) -> None:
+def test_potential_secrets_are_redacted(answer: dict[str, Any], shown: dict[str, Any]) -> None:
     assert without_secrets(answer) == shown
 
 
-def test_of_compose_projects_only_known_keys_are_shown() -> None:
-    _, service = PLACES["services.NAME"]
+def test_only_allowlisted_compose_keys_are_shown() -> None:
+    _, service = KEYS_BY_SECTION["services.NAME"]
     project = {
         "services": {"web": {**service, "x-account": {"password": "x"}, "build": {"args": {"TOKEN": "x"}}}},
         "configs": {"c": {"name": "shop_c", "content": "password = x"}},

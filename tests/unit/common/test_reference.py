@@ -24,15 +24,15 @@ DIGEST = "sha256:" + "ab" * 32
         (f"busybox:1@{DIGEST}", f"docker.io/library/busybox:1@{DIGEST}"),
     ],
 )
-def test_complete_name(text: str, complete: str) -> None:
-    assert str(parse_reference(text).tagged()) == complete
+def test_reference_is_normalized_to_full_name(text: str, complete: str) -> None:
+    assert str(parse_reference(text).with_default_tag()) == complete
 
 
 @pytest.mark.parametrize(
     "shown", ["busybox:latest", "team/app:1", "localhost:5000/app:v1", f"team/app@{DIGEST}", "quay.io/a/b:1"]
 )
 def test_short_name_round_trips(shown: str) -> None:
-    complete = str(parse_reference(shown).tagged())
+    complete = str(parse_reference(shown).with_default_tag())
     assert parse_reference(complete).familiar == shown
 
 
@@ -54,6 +54,6 @@ def test_short_name_round_trips(shown: str) -> None:
         ("a/" * 200 + "b", "255 characters"),
     ],
 )
-def test_refused(text: str, reason: str) -> None:
+def test_invalid_reference_is_rejected(text: str, reason: str) -> None:
     with pytest.raises(InvalidArgument, match=reason):
         parse_reference(text)

@@ -8,13 +8,13 @@ from common import rendezvous
 from common.rendezvous import Rendezvous
 
 
-async def test_an_offer_is_found_early_and_late_and_taken_once(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_offer_reaches_early_and_late_waiters_and_is_taken_once(monkeypatch: pytest.MonkeyPatch) -> None:
     offers: Rendezvous[int] = Rendezvous()
     early = asyncio.create_task(offers.get("build"))
     await asyncio.sleep(0)
     with offers.offer("other", 1), offers.offer("build", 2):
         assert await early == await offers.get("build", take=True) == 2
-        monkeypatch.setattr(rendezvous, "PATIENCE", 0.0)
+        monkeypatch.setattr(rendezvous, "OFFER_TIMEOUT", 0.0)
         with pytest.raises(TimeoutError):
             await offers.get("build")
     with pytest.raises(TimeoutError):

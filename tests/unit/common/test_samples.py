@@ -2,9 +2,9 @@
 
 import pytest
 
-from common.notation.samples import parse_selector, total
+from common.notation.samples import parse_selector, sum_samples
 
-PAGE = """# HELP jobs_waiting Jobs, "all" of them {queue="x"} 99
+METRICS_TEXT = """# HELP jobs_waiting Jobs, "all" of them {queue="x"} 99
 # TYPE jobs_waiting gauge
 jobs_waiting{queue="mail",host="a"} 3
 jobs_waiting{queue="mail",host="b, \\"c\\" }"} 4.5 1700000000000
@@ -28,11 +28,11 @@ broken NaN
         ('up{host="a"}', None),
     ],
 )
-def test_what_is_named_is_summed_up(selector: str, found: float | None) -> None:
-    assert total(PAGE, parse_selector(selector)) == found
+def test_matching_samples_are_summed(selector: str, found: float | None) -> None:
+    assert sum_samples(METRICS_TEXT, parse_selector(selector)) == found
 
 
 @pytest.mark.parametrize("text", ["", "a b", "a{b}", "a{b=c}", "1a", 'a{b="c"', "rate(a[5m])"])
-def test_what_is_no_metric_is_refused(text: str) -> None:
+def test_invalid_selector_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="invalid metric"):
         parse_selector(text)

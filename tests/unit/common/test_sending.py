@@ -5,22 +5,22 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from common.sending import once
+from common.sending import no_delete_retry
 
 
 @pytest.mark.parametrize(("method", "times"), [("DELETE", 1), ("POST", 1), ("GET", 2)])
-async def test_what_changes_something_is_asked_once_though_the_answer_is_lost(method: str, times: int) -> None:
+async def test_mutating_request_is_not_retried_if_response_is_lost(method: str, times: int) -> None:
     asked = []
 
-    async def lose(request: web.Request) -> web.Response:
+    async def drop_connection(request: web.Request) -> web.Response:
         asked.append(request.method)
         assert request.transport is not None
         request.transport.abort()
         return web.Response()
 
     app = web.Application()
-    app.router.add_route("*", "/", lose)
-    async with TestServer(app) as server, aiohttp.ClientSession(middlewares=[once]) as session:
+    app.router.add_route("*", "/", drop_connection)
+    async with TestServer(app) as server, aiohttp.ClientSession(middlewares=[no_delete_retry]) as session:
         with pytest.raises(aiohttp.ClientConnectionError):
             await session.request(method, server.make_url("/"))
     assert asked == [method] * times

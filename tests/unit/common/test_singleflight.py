@@ -5,7 +5,7 @@ import asyncio
 from common.singleflight import Singleflight
 
 
-async def test_those_who_call_during_a_round_share_the_next_one() -> None:
+async def test_callers_during_a_run_share_the_next_run() -> None:
     may_end = asyncio.Event()
     begun = 0
 
@@ -25,7 +25,7 @@ async def test_those_who_call_during_a_round_share_the_next_one() -> None:
     assert (begun, all(task.done() for task in late)) == (2, True)
 
 
-async def test_a_round_that_is_cancelled_answers_nobody() -> None:
+async def test_waiter_starts_new_run_after_current_run_is_canceled() -> None:
     begun = 0
     stuck = asyncio.Event()
 

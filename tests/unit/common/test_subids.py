@@ -5,16 +5,16 @@ from pathlib import Path
 import pytest
 
 from common.errors import InvalidArgument
-from common.subids import UNUSED, Subids, subids
+from common.subids import FALLBACK_SUBID, Subids, resolve_subids
 
 USERS = "other:50000:65536\ndockremap:100000:1000\ndockremap:200000:65536\n0:300000:65536\nnobody:400000:65536\n"
 GROUPS = "dockremap:210000:65536\nroot:310000:65536\nteam:500000:65536\n"
 
 
-def find(folder: Path, setting: str, users: str = USERS, groups: str = GROUPS) -> Subids | None:
+def find_subids(folder: Path, setting: str, users: str = USERS, groups: str = GROUPS) -> Subids | None:
     (folder / "subuid").write_text(users)
     (folder / "subgid").write_text(groups)
-    return subids(setting, (folder / "subuid", folder / "subgid"))
+    return resolve_subids(setting, (folder / "subuid", folder / "subgid"))
 
 
 @pytest.mark.parametrize(
@@ -29,15 +29,15 @@ def find(folder: Path, setting: str, users: str = USERS, groups: str = GROUPS) -
     ],
 )
 def test_ranges_are_found_as_docker_finds_them(tmp_path: Path, setting: str, found: Subids | None) -> None:
-    assert find(tmp_path, setting) == found
+    assert find_subids(tmp_path, setting) == found
 
 
 def test_the_default_needs_no_files(tmp_path: Path) -> None:
-    assert find(tmp_path, "default", "", "") == Subids(UNUSED, UNUSED)
-    assert subids("default", (tmp_path / "none", tmp_path / "none")) == Subids(UNUSED, UNUSED)
+    assert find_subids(tmp_path, "default", "", "") == Subids(FALLBACK_SUBID, FALLBACK_SUBID)
+    assert resolve_subids("default", (tmp_path / "none", tmp_path / "none")) == Subids(FALLBACK_SUBID, FALLBACK_SUBID)
 
 
 @pytest.mark.parametrize("setting", ["nobody", "stranger", "default"])
-def test_who_has_no_ids_is_told_how_to_get_them(tmp_path: Path, setting: str) -> None:
+def test_missing_range_error_explains_how_to_add_one(tmp_path: Path, setting: str) -> None:
     with pytest.raises(InvalidArgument, match=r"has no 65536 ids in .*add a line like"):
-        find(tmp_path, setting, groups="")
+        find_subids(tmp_path, setting, groups="")

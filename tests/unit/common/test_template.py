@@ -4,9 +4,9 @@ import time
 
 import pytest
 
-from common.template import DOCKER, Rules, Template, TemplateError
+from common.template import DOCKER_FUNCTIONS, Rules, Template, TemplateError
 
-WEB = {
+CONTAINER = {
     "Id": "abc123",
     "Name": "/web",
     "State": {"Status": "running", "Running": True, "Pid": 42, "Health": {"Status": "healthy"}},
@@ -62,12 +62,12 @@ WEB = {
         ('{{`raw\\n`}}{{"tab\\t"}}', "raw\\ntab\t"),
     ],
 )
-def test_renders(text: str, expected: str | None) -> None:
+def test_template_is_rendered(text: str, expected: str | None) -> None:
     if expected is None:
         with pytest.raises(TemplateError):
-            Template(text).render(WEB)
+            Template(text).render(CONTAINER)
     else:
-        assert Template(text).render(WEB) == expected
+        assert Template(text).render(CONTAINER) == expected
 
 
 @pytest.mark.parametrize(
@@ -97,9 +97,9 @@ def test_renders(text: str, expected: str | None) -> None:
         ('{{pad "x" 1000001 0}}', "too long"),
     ],
 )
-def test_says_what_is_wrong(text: str, part: str) -> None:
+def test_template_errors_describe_the_problem(text: str, part: str) -> None:
     with pytest.raises(TemplateError) as caught:
-        Template(text).render(WEB)
+        Template(text).render(CONTAINER)
     assert part in caught.value.message
 
 
@@ -115,8 +115,8 @@ def test_says_what_is_wrong(text: str, part: str) -> None:
         "{{" + ".a" * 500_000 + "}}",
     ],
 )
-def test_others_cannot_fill_a_machine(text: str) -> None:
+def test_untrusted_templates_have_step_and_size_limits(text: str) -> None:
     begun = time.process_time()
     with pytest.raises(TemplateError, match=r"too many steps|too long"):
-        Template(text, Rules(DOCKER, 1_000_000)).render({})
+        Template(text, Rules(DOCKER_FUNCTIONS, 1_000_000)).render({})
     assert time.process_time() - begun < 10, "reading takes time by the square of the length"

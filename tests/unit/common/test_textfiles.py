@@ -5,8 +5,8 @@ import re
 
 import pytest
 
-from common.limits import USER_FILE
-from common.textfiles import decode, settings_lines
+from common.limits import MAX_USER_FILE_SIZE
+from common.textfiles import decode_text, settings_lines
 
 TEXT = "a: Zoë\nb: 1\n"
 
@@ -25,8 +25,8 @@ TEXT = "a: Zoë\nb: 1\n"
         TEXT.replace("\n", "\r").encode(),
     ],
 )
-def test_one_text_in_many_forms(data: bytes) -> None:
-    assert decode(data) == TEXT
+def test_unicode_encodings_and_line_endings_are_normalized(data: bytes) -> None:
+    assert decode_text(data) == TEXT
 
 
 @pytest.mark.parametrize(
@@ -35,13 +35,13 @@ def test_one_text_in_many_forms(data: bytes) -> None:
         (b"a\r\nb = Zo\xeb", "line 2 is not UTF-8 (byte 0xeb): the file was saved in another encoding, as Windows-1252 (cp1252)"),
         (b"a\nb\nc\0d", "line 3 holds a zero byte: this is no text file"),
         (codecs.BOM_UTF16_LE + b"a\0b", "it begins as UTF-16 and breaks off at byte 2"),
-        (b"a" * (USER_FILE + 1), "it is larger than 4 MiB"),
+        (b"a" * (MAX_USER_FILE_SIZE + 1), "it is larger than 4 MiB"),
     ],
 )  # fmt: skip
-def test_what_cannot_be_read_says_why(data: bytes, sentence: str) -> None:
+def test_undecodable_file_error_explains_the_cause(data: bytes, sentence: str) -> None:
     with pytest.raises(ValueError, match=re.escape(sentence)):
-        decode(data)
+        decode_text(data)
 
 
-def test_lines_of_settings_keep_their_numbers() -> None:
+def test_settings_lines_keep_their_line_numbers() -> None:
     assert settings_lines("# a\n\n  A=1 \n\tB=\u2028x\n") == [(3, "A=1 "), (4, "B=\u2028x")]

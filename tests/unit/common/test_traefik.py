@@ -4,19 +4,19 @@ import re
 
 import pytest
 
-from common.model import WebAddress
-from common.traefik.labels import Found, read
-from common.traefik.rule import Place, places
+from common.model import WebRoute
+from common.traefik.labels import TraefikRoutes, translate_labels
+from common.traefik.rule import HostPath, parse_rule
 
-HTTP = "traefik.http."
+HTTP_LABEL_PREFIX = "traefik.http."
 
 
-def found(text: str) -> Found:
+def parse_labels(text: str) -> TraefikRoutes:
     """`text`: a label a line, without traefik.http. in front."""
     lines = [line.strip() for line in text.strip().splitlines()]
-    return read(
+    return translate_labels(
         frozenset(
-            (label if label.startswith("traefik") else HTTP + label, value)
+            (label if label.startswith("traefik") else HTTP_LABEL_PREFIX + label, value)
             for label, _, value in (line.partition("=") for line in lines)
         )
     )
@@ -25,25 +25,25 @@ def found(text: str) -> Found:
 @pytest.mark.parametrize(
     ("rule", "expected"),
     [
-        ("Host(`a.example`)", [Place("a.example")]),
+        ("Host(`a.example`)", [HostPath("a.example")]),
         (
             "Host(`A.example`, `b.example`) && PathPrefix(`/api/`)",
-            [Place("a.example", "/api"), Place("b.example", "/api")],
+            [HostPath("a.example", "/api"), HostPath("b.example", "/api")],
         ),
         (
             '(Host("a.example")||Host("b.example")) && Path(`/x`)',
-            [Place("a.example", "/x", True), Place("b.example", "/x", True)],
+            [HostPath("a.example", "/x", True), HostPath("b.example", "/x", True)],
         ),
         (
             "Host(`a.example`) && (PathPrefix(`/api`) || Path(`/login`)) || Host(`b.example`)",
-            [Place("a.example", "/api"), Place("a.example", "/login", True), Place("b.example")],
+            [HostPath("a.example", "/api"), HostPath("a.example", "/login", True), HostPath("b.example")],
         ),
-        ("Host(`a.example`) && PathPrefix(`/`) && PathPrefix(`/api/v1`)", [Place("a.example", "/api/v1")]),
+        ("Host(`a.example`) && PathPrefix(`/`) && PathPrefix(`/api/v1`)", [HostPath("a.example", "/api/v1")]),
         ("Host(`a.example`) && Host(`b.example`) || Host(`c.example`) && PathPrefix(`/a`) && PathPrefix(`/b`)", []),
     ],
 )
-def test_rules(rule: str, expected: list[Place]) -> None:
-    assert places(rule) == expected
+def test_rules_are_parsed_into_hosts_and_paths(rule: str, expected: list[HostPath]) -> None:
+    assert parse_rule(rule) == expected
 
 
 @pytest.mark.parametrize(
@@ -62,13 +62,13 @@ def test_rules(rule: str, expected: list[Place]) -> None:
         (" && ".join(["(Host(`a.example`) || Host(`b.example`))"] * 20), "it has more than 100 combinations"),
     ],
 )
-def test_rules_that_hosts_and_paths_cannot_say(rule: str, why: str) -> None:
+def test_unsupported_or_malformed_rules_are_rejected(rule: str, why: str) -> None:
     with pytest.raises(ValueError, match=f"^{re.escape(why)}$"):
-        places(rule)
+        parse_rule(rule)
 
 
-def test_a_router_for_http_that_redirects_and_one_for_https() -> None:
-    assert found("""
+def test_http_redirect_router_and_https_router_become_one_route() -> None:
+    assert parse_labels("""
         traefik.enable=true
         traefik.docker.network=proxy
         routers.shop.entrypoints=http
@@ -95,8 +95,8 @@ def test_a_router_for_http_that_redirects_and_one_for_https() -> None:
         middlewares.sec.headers.sslRedirect=true
         middlewares.sec.headers.customRequestHeaders.X-Forwarded-Proto=https
         middlewares.sec.headers.customresponseheaders.Server=
-    """) == Found((
-        WebAddress(
+    """) == TraefikRoutes((
+        WebRoute(
             host="shop.example.com", port=8080, sticky=True, users=["ann:$2y$05$abc", "bob:$apr1$x$y"],
             headers={"X-Frame-Options": "DENY", "Strict-Transport-Security": "max-age=63072000; includeSubDomains", "Server": ""},
             request_headers={"X-Forwarded-Proto": "https"},
@@ -104,8 +104,8 @@ def test_a_router_for_http_that_redirects_and_one_for_https() -> None:
     ))  # fmt: skip
 
 
-def test_www_is_led_to_the_name_without_it() -> None:
-    made = found(r"""
+def test_redirectregex_becomes_redirect_to_or_from_www() -> None:
+    made = parse_labels(r"""
         routers.site.rule=Host(`example.com`) || Host(`www.example.com`)
         routers.site.entrypoints=websecure
         routers.site.middlewares=www,auth
@@ -114,24 +114,24 @@ def test_www_is_led_to_the_name_without_it() -> None:
         middlewares.www.redirectregex.replacement=https://${1}
         middlewares.www.redirectregex.permanent=true
     """)
-    assert made == Found(
+    assert made == TraefikRoutes(
         (
-            WebAddress(host="example.com", users=["ann:x"]),
-            WebAddress(host="www.example.com", redirect="https://example.com"),
+            WebRoute(host="example.com", users=["ann:x"]),
+            WebRoute(host="www.example.com", redirect="https://example.com"),
         )
     )
-    other = found(r"""
+    other = parse_labels(r"""
         routers.site.rule=Host(`example.com`)
         routers.site.tls=true
         routers.site.middlewares=www
         middlewares.www.redirectregex.regex=^https?://example.com/(?P<rest>.*)
         middlewares.www.redirectregex.replacement=https://www.example.com/$rest
     """)
-    assert other == Found((WebAddress(host="example.com", redirect="https://www.example.com"),))
+    assert other == TraefikRoutes((WebRoute(host="example.com", redirect="https://www.example.com"),))
 
 
-def test_all_else_that_middlewares_set() -> None:
-    made = found("""
+def test_chained_middlewares_become_route_options() -> None:
+    made = parse_labels("""
         routers.api.rule=Host(`example.com`) && PathPrefix(`/api`)
         routers.api.entrypoints=web
         routers.api.middlewares=all
@@ -147,8 +147,8 @@ def test_all_else_that_middlewares_set() -> None:
         middlewares.small.buffering.maxRequestBodyBytes=2000000
         middlewares.no.compress=false
     """)
-    assert made == Found((
-        WebAddress(
+    assert made == TraefikRoutes((
+        WebRoute(
             host="example.com", path="/api", port=9000, protocol="h2c", tls="off", strip=True, compress=True,
             allow=["10.0.0.0/8", "192.168.1.7/32"], rate="250/m", max_body=2_000_000,
         ),
@@ -168,15 +168,15 @@ def test_all_else_that_middlewares_set() -> None:
         ("entrypoints=web\nrouters.a.middlewares=redirect-to-https@file", ""),
     ],
 )
-def test_by_which_scheme(labels: str, tls: str) -> None:
-    (address,) = found(f"routers.a.rule=Host(`a.example`)\nrouters.a.{labels or 'priority=1'}").addresses
+def test_entrypoints_and_tls_labels_determine_tls_mode(labels: str, tls: str) -> None:
+    (address,) = parse_labels(f"routers.a.rule=Host(`a.example`)\nrouters.a.{labels or 'priority=1'}").addresses
     assert address.tls == tls
 
 
-def test_what_leads_over_http_and_https_stays_so() -> None:
+def test_separate_http_and_https_routers_serve_both_schemes() -> None:
     lines = "routers.{0}.rule=Host(`a.example`)\nrouters.{0}.entrypoints={1}\nrouters.{0}.service=s"
     labels = f"{lines.format('a', 'web')}\n{lines.format('b', 'websecure')}\nservices.s.loadbalancer.server.port=1"
-    assert found(labels).addresses == (WebAddress(host="a.example", port=1, tls="both"),)
+    assert parse_labels(labels).addresses == (WebRoute(host="a.example", port=1, tls="both"),)
 
 
 @pytest.mark.parametrize(
@@ -203,25 +203,25 @@ def test_what_leads_over_http_and_https_stays_so() -> None:
         ("middlewares=loop\nmiddlewares.loop.chain.middlewares=loop", "middleware loop is not in the labels of this service"),
     ],
 )  # fmt: skip
-def test_nothing_is_open_to_more_people_than_before(labels: str, why: str) -> None:
+def test_router_is_dropped_if_translation_could_widen_access(labels: str, why: str) -> None:
     """A router with a part that is not understood gives no address. Others do."""
-    made = found(f"routers.a.rule=Host(`a.example`)\nrouters.b.rule=Host(`b.example`)\nrouters.a.{labels}")
+    made = parse_labels(f"routers.a.rule=Host(`a.example`)\nrouters.b.rule=Host(`b.example`)\nrouters.a.{labels}")
     assert [address.host for address in made.addresses] == ["b.example"]
     assert made.notes == (f"traefik.http.routers.a gives no web address: {why}",)
 
 
-def test_different_people_at_one_address() -> None:
-    made = found("""
+def test_routers_with_conflicting_access_rules_yield_no_route() -> None:
+    made = parse_labels("""
         routers.a.rule=Host(`a.example`)
         routers.b.rule=Host(`a.example`) && Path(`/`)
         routers.b.middlewares=m
         middlewares.m.basicauth.users=ann:x
     """)
-    assert made == Found(notes=("a.example is no web address: its routers let different people in",))
+    assert made == TraefikRoutes(notes=("a.example is no web address: its routers let different people in",))
 
 
-def test_what_an_address_can_do_without_is_named() -> None:
-    made = found(r"""
+def test_unsupported_optional_labels_warn_but_keep_the_route() -> None:
+    made = parse_labels(r"""
         routers.a.rule=Host(`a.example`)
         routers.a.middlewares=cors,again,slash
         middlewares.cors.headers.accessControlAllowOriginList=*
@@ -244,5 +244,5 @@ def test_what_an_address_can_do_without_is_named() -> None:
     ))  # fmt: skip
 
 
-def test_not_enabled() -> None:
-    assert found("traefik.enable=false\nrouters.a.rule=Host(`a.example`)") == Found()
+def test_enable_false_yields_no_routes() -> None:
+    assert parse_labels("traefik.enable=false\nrouters.a.rule=Host(`a.example`)") == TraefikRoutes()

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.unit.common.test_traefik import found
+from tests.unit.common.test_traefik import parse_labels
 
 SITE = "routers.site.rule=Host(`a.example`)\nrouters.site.entrypoints=websecure"
 ADMIN = "routers.admin.rule=Host(`a.example`) && PathPrefix(`/admin`)"
@@ -10,7 +10,10 @@ SSO = "routers.admin.middlewares=sso@file"
 
 
 def read_routes(*labels: str) -> dict[str, str]:
-    return {route.at: "blocked" if route.maintenance else "open" for route in found("\n".join(labels)).addresses}
+    return {
+        route.host_path: "blocked" if route.maintenance else "open"
+        for route in parse_labels("\n".join(labels)).addresses
+    }
 
 
 @pytest.mark.parametrize(
@@ -34,7 +37,7 @@ def test_protected_path_is_blocked_if_another_service_has_the_host() -> None:
 
 
 def test_warning_names_the_blocked_route() -> None:
-    assert found(f"{SITE}\n{ADMIN}\n{SSO}").notes[-1].startswith("a.example/admin responds with status 503")
+    assert parse_labels(f"{SITE}\n{ADMIN}\n{SSO}").notes[-1].startswith("a.example/admin responds with status 503")
 
 
 @pytest.mark.parametrize(

@@ -3,11 +3,11 @@ from typing import Any
 import pytest
 import yaml
 
-from common.compose.names import AS_PROJECT, NAMESPACE
-from common.compose.project import translated
-from common.model import EndpointSpec, PortConfig, ServiceSpec, WebAddress
-from common.notation.web import from_labels, parse_web
-from common.webaddresses import addresses, certified
+from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
+from common.compose.project import translate_project
+from common.model import EndpointSpec, PortConfig, ServiceSpec, WebRoute
+from common.notation.web import parse_route_labels, parse_web_flag
+from common.webaddresses import all_routes, needs_acme_certificate
 from examples.lab.host import REPO
 
 SHOP = {"Host": "shop.example.com"}
@@ -42,8 +42,8 @@ SHOP = {"Host": "shop.example.com"}
         ),
     ],
 )
-def test_addresses_as_people_write_them(text: str, found: dict[str, Any]) -> None:
-    assert parse_web(text) == found
+def test_route_notation_is_parsed(text: str, found: dict[str, Any]) -> None:
+    assert parse_web_flag(text) == found
 
 
 @pytest.mark.parametrize(
@@ -61,12 +61,12 @@ def test_addresses_as_people_write_them(text: str, found: dict[str, Any]) -> Non
         ("address=shop.example.com,headers=DENY", "write NAME:VALUE"),
     ],
 )
-def test_what_is_no_address_is_refused_with_a_sentence(text: str, sentence: str) -> None:
+def test_invalid_route_is_rejected_with_reason(text: str, sentence: str) -> None:
     with pytest.raises(ValueError, match=sentence):
-        parse_web(text)
+        parse_web_flag(text)
 
 
-def test_labels_give_addresses_with_the_same_settings() -> None:
+def test_routes_from_labels_share_settings() -> None:
     labels = {
         "shoal.web": "shop.example.com, example.com/shop",
         "shoal.web.port": "8000",
@@ -74,38 +74,39 @@ def test_labels_give_addresses_with_the_same_settings() -> None:
         "shoal.website": "is another label",
     }
     common = {"Port": 8000, "Headers": {"X-Frame-Options": "DENY"}}
-    assert from_labels(labels) == [{**SHOP, **common}, {"Host": "example.com", "Path": "/shop", **common}]
+    assert parse_route_labels(labels) == [{**SHOP, **common}, {"Host": "example.com", "Path": "/shop", **common}]
     with pytest.raises(ValueError, match=r"unknown label shoal\.web\.colour: known are shoal\.web\.port"):
-        from_labels({"shoal.web": "a.example", "shoal.web.colour": "red"})
+        parse_route_labels({"shoal.web": "a.example", "shoal.web.colour": "red"})
 
 
-def published(*ports: int, **labels: str) -> ServiceSpec:
+def spec_with_ports(*ports: int, **labels: str) -> ServiceSpec:
     return ServiceSpec(
         name="shop_my_web",
-        labels={NAMESPACE: "shop", **labels},
+        labels={STACK_LABEL: "shop", **labels},
         endpoint_spec=EndpointSpec(ports=[PortConfig(target_port=port) for port in ports]),
     )
 
 
-def test_what_shoal_up_deploys_has_an_address_on_its_machine() -> None:
-    as_project = {AS_PROJECT: ""}
-    assert addresses(published(8000, **as_project)) == (WebAddress(host="my-web.shop.localhost", port=8000),)
-    assert addresses(published(8000)) == ()
-    assert addresses(published(5432, **as_project)) == ()  # no browser speaks to PostgreSQL
-    assert addresses(published(80, 81, **as_project)) == ()
+def test_project_service_with_one_http_port_gets_localhost_route() -> None:
+    as_project = {COMPOSE_MODE_LABEL: ""}
+    assert all_routes(spec_with_ports(8000, **as_project)) == (WebRoute(host="my-web.shop.localhost", port=8000),)
+    assert all_routes(spec_with_ports(8000)) == ()
+    assert all_routes(spec_with_ports(5432, **as_project)) == ()  # no browser speaks to PostgreSQL
+    assert all_routes(spec_with_ports(80, 81, **as_project)) == ()
 
 
-def test_no_authority_certifies_names_that_only_this_machine_knows() -> None:
+def test_acme_is_skipped_for_local_names_custom_certificates_and_plain_http() -> None:
     found = {
-        host: certified(WebAddress(host=host)) for host in ("shop.example.com", "web.shop.localhost", "shop.internal")
+        host: needs_acme_certificate(WebRoute(host=host))
+        for host in ("shop.example.com", "web.shop.localhost", "shop.internal")
     }
     assert found == {"shop.example.com": True, "web.shop.localhost": False, "shop.internal": False}
-    assert not certified(WebAddress(host="shop.example.com", certificate="mine"))
-    assert not certified(WebAddress(host="shop.example.com", tls="off"))
+    assert not needs_acme_certificate(WebRoute(host="shop.example.com", certificate="mine"))
+    assert not needs_acme_certificate(WebRoute(host="shop.example.com", tls="off"))
 
 
-def test_the_example_to_copy_has_an_address() -> None:
+def test_hello_example_has_a_route() -> None:
     project = yaml.safe_load((REPO / "examples/hello/compose.yaml").read_text())
     project["services"]["web"]["image"] = "hello"
-    (web,) = translated("hello", project).services.values()
+    (web,) = translate_project("hello", project).services.values()
     assert web["Web"] == [{"Host": "hello.localhost"}]

@@ -6,35 +6,35 @@ import time
 import pytest
 
 import common.within
-from common.within import until_due, within
+from common.within import wait_event, wait_wall_clock
 
 
-async def test_an_event_in_time_and_none() -> None:
+async def test_wait_returns_whether_event_was_set_in_time() -> None:
     event = asyncio.Event()
-    assert not await within(0, event)
+    assert not await wait_event(0, event)
     asyncio.get_running_loop().call_soon(event.set)
-    assert await within(None, event)
+    assert await wait_event(None, event)
 
 
-async def test_an_event_that_comes_as_the_time_ends_is_not_lost() -> None:
+async def test_event_set_at_the_deadline_is_not_lost() -> None:
     event = asyncio.Event()
     asyncio.get_running_loop().call_later(0.001, event.set)
-    waiting = asyncio.ensure_future(within(0.001, event))
+    waiting = asyncio.ensure_future(wait_event(0.001, event))
     await asyncio.sleep(0)  # the wait has begun
     time.sleep(0.01)  # noqa: ASYNC251 - both are due in one turn of the loop
     assert await waiting
 
 
-async def test_who_waits_for_a_time_of_day_looks_at_the_clock(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(common.within, "LOOK", 0.001)
+async def test_long_wait_returns_early_to_recheck_the_wall_clock(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(common.within, "CLOCK_POLL_INTERVAL", 0.001)
     async with asyncio.timeout(60):
-        await until_due(45 * 86400, asyncio.Event())
+        await wait_wall_clock(45 * 86400, asyncio.Event())
 
 
-async def test_who_asks_again_and_again_gives_way() -> None:
+async def test_wait_always_yields_to_the_event_loop() -> None:
     """Also where there is nothing to wait for."""
     event = asyncio.Event()
     event.set()
     asyncio.get_running_loop().call_soon((others := asyncio.Event()).set)
-    await within(None, event)
+    await wait_event(None, event)
     assert others.is_set()

@@ -15,7 +15,7 @@ _HOOK: Keys = {
     "environment": {"A": "1"},
 }
 _FILE: Keys = {"source": "spare", "target": "x", "uid": "1", "gid": "1", "mode": 0o400}
-_REQUEST: Keys = {
+_DEVICE_REQUEST: Keys = {
     "capabilities": ["utility"],
     "count": 1,
     "device_ids": ["0"],
@@ -33,7 +33,7 @@ _ROLLOUT: Keys = {
 _THROTTLE: Keys = {"path": "/dev/sda", "rate": 1000}
 
 # place → what has to stand beside its keys, and the keys. "NAME" in a place is any name, "[]" an entry of a list.
-PLACES: dict[str, tuple[Keys, Keys]] = {
+KEYS_BY_SECTION: dict[str, tuple[Keys, Keys]] = {
     "services.NAME": (
         {"image": "x"},
         {
@@ -180,7 +180,7 @@ PLACES: dict[str, tuple[Keys, Keys]] = {
             "devices": [{"capabilities": ["gpu"]}],
         },
     ),
-    "services.NAME.deploy.resources.reservations.devices.[]": ({}, _REQUEST),
+    "services.NAME.deploy.resources.reservations.devices.[]": ({}, _DEVICE_REQUEST),
     "services.NAME.deploy.restart_policy": (
         {},
         {"condition": "on-failure", "delay": "1s", "max_attempts": 2, "window": "1s"},
@@ -205,7 +205,7 @@ PLACES: dict[str, tuple[Keys, Keys]] = {
         {"source": "/dev/zero", "target": "/dev/x", "permissions": "r"},
     ),
     "services.NAME.env_file.[]": ({"path": "held"}, {"path": "spare", "required": False, "format": "raw"}),
-    "services.NAME.gpus.[]": ({}, _REQUEST),
+    "services.NAME.gpus.[]": ({}, _DEVICE_REQUEST),
     "services.NAME.healthcheck": (
         {},
         {

@@ -6,67 +6,65 @@ import pytest
 
 from common import limits
 from common.composefile import budget
-from common.composefile.dotenv import read_variables
-from common.composefile.load import load
+from common.composefile.dotenv import read_dotenv
+from common.composefile.load import load_compose
 from common.errors import InvalidArgument
 
 
-def written(folder: Path, **files: str) -> list[str]:
+def write_compose_files(folder: Path, **files: str) -> list[str]:
     for name, text in files.items():
         (folder / f"{name}.yaml").write_text(text)
     return [str(folder / "compose.yaml")]
 
 
-def test_variables_that_multiply_one_another_are_refused_with_their_line(tmp_path: Path) -> None:
+def test_exponential_variable_expansion_is_rejected_with_line_number(tmp_path: Path) -> None:
     lines = ["A0=xxxxxxxxxx", *(f"A{number}={f'${{A{number - 1}}}' * 10}" for number in range(1, 10))]
     (tmp_path / ".env").write_text("\n".join(lines))
     with pytest.raises(InvalidArgument, match=r"\.env, line 7: variables make more than 1 MiB of this text"):
-        read_variables(str(tmp_path / ".env"), {})
+        read_dotenv(str(tmp_path / ".env"), {})
 
 
-def test_one_variable_in_many_texts_is_refused_with_its_place(tmp_path: Path) -> None:
+def test_total_interpolated_size_is_limited(tmp_path: Path) -> None:
     labels = "\n".join(f"      l{number}: $A" for number in range(100))
-    path = written(tmp_path, compose=f"services:\n  web:\n    labels:\n{labels}")
+    path = write_compose_files(tmp_path, compose=f"services:\n  web:\n    labels:\n{labels}")
     with pytest.raises(InvalidArgument, match=r"compose\.yaml, line 68: .*l64: .* more than 64 MiB of the project"):
-        load(path, {"A": "x" * limits.MADE_TEXT})
+        load_compose(path, {"A": "x" * limits.MAX_EXPANSION})
 
 
-def test_files_that_include_the_next_one_twice_are_refused(tmp_path: Path) -> None:
+def test_number_of_included_files_is_limited(tmp_path: Path) -> None:
     files = {f"f{number}": f"include: [f{number + 1}.yaml, ./f{number + 1}.yaml]" for number in range(15)}
-    path = written(tmp_path, compose="include: [f0.yaml]", f15="services: {a: {image: x}}", **files)
+    path = write_compose_files(tmp_path, compose="include: [f0.yaml]", f15="services: {a: {image: x}}", **files)
     with pytest.raises(
         InvalidArgument, match=r"compose\.yaml, line 1: include\[0\]: more than 1000 files are included"
     ):
-        load(path, {})
+        load_compose(path, {})
 
 
-def test_files_that_include_one_another_without_end_are_refused(tmp_path: Path) -> None:
+def test_include_depth_is_limited(tmp_path: Path) -> None:
     files = {f"f{number}": f"include: [f{number + 1}.yaml]" for number in range(101)}
-    path = written(tmp_path, compose="include: [f0.yaml]", f101="services: {a: {image: x}}", **files)
+    path = write_compose_files(tmp_path, compose="include: [f0.yaml]", f101="services: {a: {image: x}}", **files)
     with pytest.raises(InvalidArgument, match="more than 100 deep"):
-        load(path, {})
+        load_compose(path, {})
 
 
-def test_services_that_grow_by_extending_one_another_are_refused(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(budget, "COMPOSE_VALUES_IN_ALL", 2000)
+def test_number_of_values_produced_by_extends_is_limited(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(budget, "MAX_PROJECT_VALUES", 2000)
     services = (f"  s{n}: {{image: x, environment: {{V{n}: 1}}, extends: s{n - 1}}}" for n in range(1, 100))
-    path = written(tmp_path, compose="\n".join(["services:", "  s0: {image: x}", *services]))
+    path = write_compose_files(tmp_path, compose="\n".join(["services:", "  s0: {image: x}", *services]))
     with pytest.raises(InvalidArgument, match=r"services\.s\d+\.extends: the project has more than 2000 values"):
-        load(path, {})
+        load_compose(path, {})
 
 
-def test_a_chain_of_services_is_no_recursion_without_end(tmp_path: Path) -> None:
+def test_extends_chain_length_is_limited(tmp_path: Path) -> None:
     services = (f"  s{number}: {{extends: s{number + 1}}}" for number in range(600))
-    path = written(tmp_path, compose="\n".join(["services:", *services, "  s600: {image: x}"]))
+    path = write_compose_files(tmp_path, compose="\n".join(["services:", *services, "  s600: {image: x}"]))
     with pytest.raises(InvalidArgument, match="more than 500 services extend one another in a row"):
-        load(path, {})
+        load_compose(path, {})
 
 
 def test_a_file_that_many_services_extend_is_read_once(tmp_path: Path) -> None:
     others = "\n".join(f"  x{number}: {{image: x}}" for number in range(1000))
     services = (f"  s{number}: {{extends: {{file: base.yaml, service: a}}}}" for number in range(900))
     base = f"services:\n  a: {{image: base}}\n{others}"
-    path = written(tmp_path, compose="\n".join(["services:", *services]), base=base)
-    assert load(path, {})["services"]["s899"] == {"image": "base"}
+    path = write_compose_files(tmp_path, compose="\n".join(["services:", *services]), base=base)
+    assert load_compose(path, {})["services"]["s899"] == {"image": "base"}

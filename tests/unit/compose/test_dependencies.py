@@ -5,25 +5,27 @@ from typing import Any
 
 import pytest
 
-from common.compose.project import translated
-from common.composefile.load import load
-from common.composefile.normalize import Here, active, normalized
+from common.compose.project import translate_project
+from common.composefile.load import load_compose
+from common.composefile.normalize import LocalNode, apply_profiles, normalize_project
 from common.errors import InvalidArgument
 
 
-def services(**given: dict[str, Any]) -> dict[str, Any]:
-    found = translated("shop", {"services": {name: {"image": "x", **service} for name, service in given.items()}})
+def translate_services(**given: dict[str, Any]) -> dict[str, Any]:
+    found = translate_project(
+        "shop", {"services": {name: {"image": "x", **service} for name, service in given.items()}}
+    )
     assert found.faults == []
     return found.services
 
 
-def test_conditions_by_the_managers_words() -> None:
+def test_depends_on_conditions_are_translated_to_api_values() -> None:
     needs = {
         "db": {"condition": "service_healthy", "restart": True},
         "cache": {"condition": "service_started", "required": False},
         "init": {"condition": "service_completed_successfully"},
     }
-    found = services(web={"depends_on": needs}, db={}, init={}, other={"depends_on": ["db"]})
+    found = translate_services(web={"depends_on": needs}, db={}, init={}, other={"depends_on": ["db"]})
     assert found["web"]["DependsOn"] == [
         {"Service": "cache", "Condition": "started", "Required": False},
         {"Service": "db", "Condition": "healthy", "Restart": True},
@@ -41,19 +43,21 @@ def test_conditions_by_the_managers_words() -> None:
         ({"deploy": {"restart_policy": {"condition": "any"}}}, {"Condition": "any"}),
     ],
 )
-def test_a_service_whose_end_is_awaited_can_end(given: dict[str, Any], policy: dict[str, str]) -> None:
+def test_service_awaited_for_completion_defaults_to_restart_on_failure(
+    given: dict[str, Any], policy: dict[str, str]
+) -> None:
     needs = {"init": {"condition": "service_completed_successfully"}}
-    found = services(web={"depends_on": needs}, init=given)
+    found = translate_services(web={"depends_on": needs}, init=given)
     assert found["init"]["TaskTemplate"]["RestartPolicy"] == policy
 
 
-def test_what_cannot_come_about_holds_nobody() -> None:
+def test_cyclic_and_unknown_dependencies_are_ignored_with_warning() -> None:
     given = {
         "a": {"image": "x", "depends_on": ["b"]},
         "b": {"image": "x", "depends_on": ["a", "c", "d"]},
         "d": {"image": "x"},
     }
-    found = translated("shop", {"services": given})
+    found = translate_project("shop", {"services": given})
     assert found.faults == []
     assert found.notes == [
         "Ignoring services.a.depends_on.b: a would wait for itself: a → b → a",
@@ -64,15 +68,15 @@ def test_what_cannot_come_about_holds_nobody() -> None:
     assert "DependsOn" not in found.services["a"]
 
 
-def test_nobody_waits_for_a_service_that_no_profile_wants(tmp_path: Path) -> None:
+def test_dependency_on_service_in_inactive_profile_is_not_an_error(tmp_path: Path) -> None:
     text = "services: {a: {image: x, depends_on: [b]}, b: {image: x, profiles: [dev]}}"
     (tmp_path / "compose.yaml").write_text(text)
-    compose, _ = active(load([str(tmp_path / "compose.yaml")], {}), "")
-    assert translated("shop", normalized(compose)).faults == []
+    compose, _ = apply_profiles(load_compose([str(tmp_path / "compose.yaml")], {}), "")
+    assert translate_project("shop", normalize_project(compose)).faults == []
 
 
 @pytest.mark.parametrize("key", ["depends_on", "links"])
-def test_a_project_waits_for_no_service_that_is_misspelt(tmp_path: Path, key: str) -> None:
+def test_misspelled_dependency_is_rejected_only_in_projects(tmp_path: Path, key: str) -> None:
     """docker compose refuses it, `docker stack deploy` does not."""
     (tmp_path / "compose.yaml").write_text(
         f"services: {{a: {{image: x, {key}: [bd]}}, db: {{image: x, profiles: [p]}}}}"
@@ -81,22 +85,22 @@ def test_a_project_waits_for_no_service_that_is_misspelt(tmp_path: Path, key: st
     with pytest.raises(
         InvalidArgument, match=rf"services.a.{key}: service 'bd' is not in this file: did you mean 'db'\?"
     ):
-        active(load(path, {}, as_project=True), "")
-    active(load(path, {}), "")
+        apply_profiles(load_compose(path, {}, as_project=True), "")
+    apply_profiles(load_compose(path, {}), "")
 
 
-def test_a_folder_beside_the_file_holds_its_service_there(tmp_path: Path) -> None:
+def test_relative_bind_mount_pins_service_to_local_node(tmp_path: Path) -> None:
     text = "services: {a: {image: x, volumes: ['./data:/d']}, b: {image: x, volumes: ['/srv:/d', 'v:/v']}}\nvolumes: {v: {}}"
     (tmp_path / "compose.yaml").write_text(text)
-    compose = load([str(tmp_path / "compose.yaml")], {})
-    found = translated("shop", normalized(compose, Here("n1", "laptop")))
+    compose = load_compose([str(tmp_path / "compose.yaml")], {})
+    found = translate_project("shop", normalize_project(compose, LocalNode("n1", "laptop")))
     reason = "./data is a folder of node laptop"
     assert found.services["a"]["TaskTemplate"]["Placement"] == {"Pinned": {"NodeID": "n1", "Reason": reason}}
     assert "Placement" not in found.services["b"]["TaskTemplate"]
-    assert "Placement" not in translated("shop", normalized(compose)).services["a"]["TaskTemplate"]
+    assert "Placement" not in translate_project("shop", normalize_project(compose)).services["a"]["TaskTemplate"]
 
 
-def test_a_large_project_is_read_once() -> None:
+def test_dependency_resolution_is_linear_in_project_size() -> None:
     class Counted(dict[str, Any]):
         reads = 0
 
@@ -105,13 +109,13 @@ def test_a_large_project_is_read_once() -> None:
             return super().get(key, default)
 
     given = {f"s{i}": Counted(image="x", depends_on=[f"s{j}" for j in range(max(0, i - 5), i)]) for i in range(200)}
-    found = translated("shop", {"services": given})
+    found = translate_project("shop", {"services": given})
     assert (found.faults, found.notes, len(found.services["s9"]["DependsOn"])) == ([], [], 5)
     assert Counted.reads <= 3 * len(given)
 
 
-def test_a_circle_that_is_too_large_to_tell_holds_nobody() -> None:
-    found = translated(
+def test_long_dependency_cycle_is_ignored_without_listing_it() -> None:
+    found = translate_project(
         "shop", {"services": {f"s{i}": {"image": "x", "depends_on": [f"s{(i + 1) % 200}"]} for i in range(200)}}
     )
     assert found.notes[0] == "Ignoring services.s0.depends_on.s1: s0 would wait for itself"

@@ -5,17 +5,17 @@ from typing import Any
 
 import pytest
 
-from common.composefile.load import load
+from common.composefile.load import load_compose
 from common.errors import InvalidArgument
 
 
-def services(tmp_path: Path, **files: str) -> dict[str, Any]:
+def load_services(tmp_path: Path, **files: str) -> dict[str, Any]:
     """Of `compose`, beside the other files. "__" in a name is a slash."""
     for name, text in files.items():
         path = tmp_path / f"{name.replace('__', '/')}.yaml"
         path.parent.mkdir(exist_ok=True)
         path.write_text(text)
-    return load([str(tmp_path / "compose.yaml")], {"TAG": "7"})["services"]
+    return load_compose([str(tmp_path / "compose.yaml")], {"TAG": "7"})["services"]
 
 
 BASE = """
@@ -33,7 +33,7 @@ services:
 
 def test_a_service_extends_one_of_another_file(tmp_path: Path) -> None:
     web = "services: {web: {extends: {file: common/base.yaml, service: app}, environment: {B: 2}}}"
-    assert services(tmp_path, compose=web, common__base=BASE)["web"] == {
+    assert load_services(tmp_path, compose=web, common__base=BASE)["web"] == {
         "image": "app:7",
         "user": "5",
         "environment": {"A": 1, "B": 2},
@@ -47,13 +47,13 @@ def test_a_file_is_included_with_its_own_variables_and_paths(tmp_path: Path) -> 
     (tmp_path / "db").mkdir()
     (tmp_path / "db/.env").write_text("TAG=1\nNAME='postgres' # said\n")
     db = "services: {db: {image: '${NAME}:${TAG}', volumes: ['../shared:/s']}}\nsecrets: {key: {file: key.txt}}"
-    found = services(tmp_path, compose="include: [db/db.yaml]\nservices: {web: {image: x}}", db__db=db)
+    found = load_services(tmp_path, compose="include: [db/db.yaml]\nservices: {web: {image: x}}", db__db=db)
     assert found == {"web": {"image": "x"}, "db": {"image": "postgres:7", "volumes": ["./shared:/s"]}}
 
 
-def test_places_of_a_build_are_relative_to_their_own_file(tmp_path: Path) -> None:
+def test_build_paths_are_relative_to_the_included_file(tmp_path: Path) -> None:
     build = "{additional_contexts: {a: ./x, b: 'service:web', c: 'docker-image://y'}, ssh: [default, own=key]}"
-    found = services(tmp_path, compose="include: [db/db.yaml]", db__db=f"services: {{db: {{build: {build}}}}}")
+    found = load_services(tmp_path, compose="include: [db/db.yaml]", db__db=f"services: {{db: {{build: {build}}}}}")
     assert found["db"]["build"] == {
         "context": "./db",
         "additional_contexts": {"a": "./db/x", "b": "service:web", "c": "docker-image://y"},
@@ -64,7 +64,7 @@ def test_places_of_a_build_are_relative_to_their_own_file(tmp_path: Path) -> Non
 def test_an_error_in_an_included_file_names_its_line(tmp_path: Path) -> None:
     (tmp_path / "more.yaml").write_text("services:\n  db:\n    image: x\n    tty: maybe\n")
     (tmp_path / "compose.yaml").write_text("include: [more.yaml]\nservices: {web: {image: x}}")
-    assert load([str(tmp_path / "compose.yaml")], {}).place("services.db.tty").endswith("more.yaml, line 4")
+    assert load_compose([str(tmp_path / "compose.yaml")], {}).location("services.db.tty").endswith("more.yaml, line 4")
 
 
 @pytest.mark.parametrize(
@@ -82,7 +82,7 @@ def test_an_error_in_an_included_file_names_its_line(tmp_path: Path) -> None:
         ("include: [none.yaml]\nservices: {a: {image: x}}", "cannot read"),
     ],
 )
-def test_what_cannot_be_put_together(tmp_path: Path, compose: str, sentence: str) -> None:
+def test_invalid_extends_or_include_is_rejected(tmp_path: Path, compose: str, sentence: str) -> None:
     with pytest.raises(InvalidArgument) as caught:
-        services(tmp_path, compose=compose, more="services: {m: {image: x}}")
+        load_services(tmp_path, compose=compose, more="services: {m: {image: x}}")
     assert sentence in str(caught.value)

@@ -4,19 +4,19 @@ from typing import Any
 
 import pytest
 
-from common.compose.names import AS_PROJECT
-from common.compose.project import translated
+from common.compose.names import COMPOSE_MODE_LABEL
+from common.compose.project import translate_project
 from common.model import SECOND, BackupPlan, VolumeHomeSpec
-from common.model.shared import ALLOWED, EMPTY
-from common.volumelabels import home_spec
+from common.model.shared import EMPTY_ALLOWED, EMPTY_LABEL
+from common.volumelabels import parse_placement_spec
 
 
-def wrong(**sections: Any) -> list[tuple[str, str]]:
+def translation_errors(**sections: Any) -> list[tuple[str, str]]:
     """(place, sentence)"""
-    return [(fault.where, fault.message) for fault in translated("shop", sections).faults]
+    return [(fault.where, fault.message) for fault in translate_project("shop", sections).faults]
 
 
-def test_every_fault_comes_at_once() -> None:
+def test_all_errors_are_reported_together() -> None:
     web = {
         "image": "web",
         "hostname": ["b"],
@@ -26,7 +26,9 @@ def test_every_fault_comes_at_once() -> None:
         "healthcheck": {"retries": "x"},
         "nonsense": 1,
     }
-    found = wrong(services={"web": web, "db": {"tty": "maybe"}}, networks={"default": {"driver": "macvlan"}})
+    found = translation_errors(
+        services={"web": web, "db": {"tty": "maybe"}}, networks={"default": {"driver": "macvlan"}}
+    )
     assert sorted(place for place, _ in found) == [
         "networks.default.driver",
         "services.db.image",
@@ -44,26 +46,26 @@ def test_every_fault_comes_at_once() -> None:
     assert "services.web: unsupported key 'nonsense'" in dict(found)["services.web.nonsense"]
 
 
-def test_what_follows_from_a_fault_is_none() -> None:
-    assert wrong(services={"a": {"image": ["x"]}}) == [
+def test_follow_on_errors_are_suppressed() -> None:
+    assert translation_errors(services={"a": {"image": ["x"]}}) == [
         ("services.a.image", "services.a.image: a text is needed, not a list")
     ]
 
 
-def test_what_several_services_stumble_over_is_told_once() -> None:
+def test_error_shared_by_several_services_is_reported_once() -> None:
     service = {"image": "x", "volumes": ["v:/v"]}
-    found = wrong(services={"a": service, "b": service}, volumes={"v": {"external": "maybe"}})
+    found = translation_errors(services={"a": service, "b": service}, volumes={"v": {"external": "maybe"}})
     assert found == [("volumes.v.external", "volumes.v.external: true or false is needed, not 'maybe'")]
 
 
 @pytest.mark.parametrize("name", ["a.b", "a[0]", "a"])
-def test_names_may_look_like_paths(name: str) -> None:
-    found = wrong(services={name: {"image": "x", "tty": "maybe", "labels": {"x.y": ["z"]}}})
+def test_error_paths_allow_dots_and_brackets_in_names(name: str) -> None:
+    found = translation_errors(services={name: {"image": "x", "tty": "maybe", "labels": {"x.y": ["z"]}}})
     assert {place for place, _ in found} == {f"services.{name}.tty", f"services.{name}.labels.x.y"}
 
 
-def test_a_sound_project_is_translated_whole() -> None:
-    found = translated("shop", {"services": {"web": {"image": "web"}}, "secrets": {"key": {}}})
+def test_valid_project_is_translated_without_errors() -> None:
+    found = translate_project("shop", {"services": {"web": {"image": "web"}}, "secrets": {"key": {}}})
     assert found.faults == found.notes == []
     assert found.services["web"]["Name"] == "shop_web"
     assert found.networks["default"]["Name"] == "shop_default"
@@ -73,7 +75,7 @@ def test_a_sound_project_is_translated_whole() -> None:
 def test_a_bridge_becomes_an_overlay() -> None:
     options = {"com.docker.network.bridge.name": "br-shop", "com.docker.network.driver.mtu": 1400}
     networks = {"default": {"driver": "bridge", "driver_opts": options}}
-    found = translated("shop", {"services": {"web": {"image": "web"}}, "networks": networks})
+    found = translate_project("shop", {"services": {"web": {"image": "web"}}, "networks": networks})
     network = found.networks["default"]
     assert (found.faults, network["Driver"]) == ([], "overlay")
     assert network["Options"] == {"com.docker.network.driver.mtu": "1400"}
@@ -83,29 +85,29 @@ def test_a_bridge_becomes_an_overlay() -> None:
 @pytest.mark.parametrize(
     ("labels", "mount", "note"),
     [
-        ({AS_PROJECT: "true"}, "/data", "share the anonymous volume at /data"),
-        ({AS_PROJECT: "true"}, "data:/data:ro", ""),
-        ({AS_PROJECT: "true"}, "cache:/data", ""),
+        ({COMPOSE_MODE_LABEL: "true"}, "/data", "share the anonymous volume at /data"),
+        ({COMPOSE_MODE_LABEL: "true"}, "data:/data:ro", ""),
+        ({COMPOSE_MODE_LABEL: "true"}, "cache:/data", ""),
         ({}, "data:/data", ""),
     ],
 )
-def test_tasks_that_cannot_share_a_volume_come_one_after_another(labels: dict[str, str], mount: str, note: str) -> None:
+def test_start_first_becomes_stop_first_with_anonymous_volume(labels: dict[str, str], mount: str, note: str) -> None:
     service = {
         "image": "db",
         "volumes": [mount],
         "deploy": {"labels": labels, "update_config": {"order": "start-first"}},
     }
     volumes = {"data": {}, "cache": {"x-shoal": {"empty": "allowed"}}}
-    found = translated("shop", {"services": {"db": service}, "volumes": volumes})
+    found = translate_project("shop", {"services": {"db": service}, "volumes": volumes})
     assert found.services["db"]["UpdateConfig"]["Order"] == ("stop-first" if note else "start-first")
     assert [one.partition("cannot ")[2] for one in found.notes] == ([note] if note else [])
 
 
 @pytest.mark.parametrize("key", ["update_config", "rollback_config"])
-def test_start_first_is_refused_where_two_would_write(key: str) -> None:
-    deploy = {"labels": {AS_PROJECT: "true"}, key: {"order": "start-first"}}
+def test_start_first_is_rejected_if_two_tasks_would_write_one_volume(key: str) -> None:
+    deploy = {"labels": {COMPOSE_MODE_LABEL: "true"}, key: {"order": "start-first"}}
     service = {"image": "db", "volumes": ["data:/data"], "deploy": deploy}
-    (fault,) = translated("shop", {"services": {"db": service}, "volumes": {"data": {}}}).faults
+    (fault,) = translate_project("shop", {"services": {"db": service}, "volumes": {"data": {}}}).faults
     assert f"services.db.deploy.{key}.order: with start-first, two tasks would write to volume shop_data" in str(fault)
 
 
@@ -115,32 +117,32 @@ def test_start_first_is_refused_where_two_would_write(key: str) -> None:
         ("replicated", {"name": "data-{{.Task.Slot}}"}, True),
         ("replicated", {"name": "data-{{.Task.ID}}"}, False),
         ("replicated", {"driver": "other"}, False),
-        ("replicated", {"labels": {EMPTY: "never"}}, True),
+        ("replicated", {"labels": {EMPTY_LABEL: "never"}}, True),
         ("global", {}, False),
     ],
 )
-def test_start_first_is_refused_by_the_managers_rule(mode: str, volume: dict[str, Any], refused: bool) -> None:
-    deploy = {"labels": {AS_PROJECT: "true"}, "mode": mode, "update_config": {"order": "start-first"}}
+def test_start_first_check_matches_the_manager_rule(mode: str, volume: dict[str, Any], refused: bool) -> None:
+    deploy = {"labels": {COMPOSE_MODE_LABEL: "true"}, "mode": mode, "update_config": {"order": "start-first"}}
     service = {"image": "db", "volumes": ["data:/data"], "deploy": deploy}
-    faults = translated("shop", {"services": {"db": service}, "volumes": {"data": volume}}).faults
+    faults = translate_project("shop", {"services": {"db": service}, "volumes": {"data": volume}}).faults
     assert ["two tasks would write" in str(fault) for fault in faults] == [True] * refused
 
 
-def with_volume(**entry: Any) -> dict[str, Any]:
+def project_with_volume(**entry: Any) -> dict[str, Any]:
     return {"services": {"db": {"image": "db", "volumes": ["data:/data"]}}, "volumes": {"data": entry}}
 
 
-def test_a_volume_may_begin_empty_at_once_or_after_some_time() -> None:
+def test_empty_allowed_becomes_labels_with_or_without_timeout() -> None:
     for own, wanted in (
-        ({"empty": "allowed"}, {EMPTY: ALLOWED}),
+        ({"empty": "allowed"}, {EMPTY_LABEL: EMPTY_ALLOWED}),
         ({"empty": "allowed", "after": "5m"}, {"shoal.after": "5m", "shoal.anew": "on"}),
     ):
-        found = translated("shop", with_volume(**{"x-shoal": own}))
+        found = translate_project("shop", project_with_volume(**{"x-shoal": own}))
         (mount,) = found.services["db"]["TaskTemplate"]["ContainerSpec"]["Mounts"]
         assert {name: value for name, value in mount["VolumeOptions"]["Labels"].items() if "shoal" in name} == wanted
 
 
-def test_what_is_wanted_of_a_volumes_data_becomes_labels() -> None:
+def test_volume_replication_and_backup_options_become_labels() -> None:
     own = {
         "copies": 2,
         "after": "90s",
@@ -149,11 +151,11 @@ def test_what_is_wanted_of_a_volumes_data_becomes_labels() -> None:
         "behind": ["rm", "/data/a dump"],
         "backup": {"to": "offsite", "every": "6h", "keep": {"daily": 7}},
     }
-    found = translated("shop", with_volume(**{"x-shoal": own}))
+    found = translate_project("shop", project_with_volume(**{"x-shoal": own}))
     (mount,) = found.services["db"]["TaskTemplate"]["ContainerSpec"]["Mounts"]
     labels = mount["VolumeOptions"]["Labels"]
     assert labels["shoal.pause"] == "off"
-    assert home_spec("shop_data", labels) == VolumeHomeSpec(
+    assert parse_placement_spec("shop_data", labels) == VolumeHomeSpec(
         name="shop_data",
         copies=2,
         after=90 * SECOND,
@@ -180,8 +182,8 @@ def test_what_is_wanted_of_a_volumes_data_becomes_labels() -> None:
         ({"copy": 1}, {}, "unsupported key 'copy': did you mean 'copies'"),
     ],
 )
-def test_what_cannot_be_wanted_of_a_volumes_data(own: dict[str, Any], entry: dict[str, Any], words: str) -> None:
-    ((place, sentence),) = wrong(**with_volume(**{**entry, "x-shoal": own}))
+def test_invalid_volume_options_are_rejected(own: dict[str, Any], entry: dict[str, Any], words: str) -> None:
+    ((place, sentence),) = translation_errors(**project_with_volume(**{**entry, "x-shoal": own}))
     assert place.startswith("volumes.data.x-shoal")
     assert words in sentence
 
@@ -201,17 +203,17 @@ def test_what_cannot_be_wanted_of_a_volumes_data(own: dict[str, Any], entry: dic
         ({"configs": [{"source": "c", "mode": 1 << 32}]}, "configs[0].mode"),
     ],
 )
-def test_a_number_that_no_client_could_read_has_its_place(service: dict[str, Any], place: str) -> None:
-    found = wrong(services={"web": {"image": "x", **service}}, configs={"c": {"external": True}})
+def test_out_of_range_number_is_reported_at_its_key(service: dict[str, Any], place: str) -> None:
+    found = translation_errors(services={"web": {"image": "x", **service}}, configs={"c": {"external": True}})
     assert [where for where, _ in found] == [f"services.web.{place}"]
 
 
-def test_the_largest_size_is_taken_as_it_is() -> None:
-    found = translated("shop", {"services": {"web": {"image": "x", "mem_limit": (1 << 63) - 1}}}).services["web"]
+def test_maximum_size_is_preserved_exactly() -> None:
+    found = translate_project("shop", {"services": {"web": {"image": "x", "mem_limit": (1 << 63) - 1}}}).services["web"]
     assert found["TaskTemplate"]["Resources"]["Limits"]["MemoryBytes"] == (1 << 63) - 1
 
 
-def test_web_addresses_are_texts_or_maps() -> None:
+def test_routes_accept_strings_and_mappings() -> None:
     settings = {
         "address": "shop.example.com/api",
         "port": "8080",
@@ -221,7 +223,7 @@ def test_web_addresses_are_texts_or_maps() -> None:
     }
     own = {"web": ["http://shop.example.com:80", {**settings, "errors": {503: "sorry"}}]}
     files = {"secrets": {"people": {"external": True}}, "configs": {"sorry": {"content": "Soon"}}}
-    found = translated("shop", {"services": {"web": {"image": "x", "x-shoal": own}}, **files})
+    found = translate_project("shop", {"services": {"web": {"image": "x", "x-shoal": own}}, **files})
     assert found.services["web"]["Web"] == [
         {"Host": "shop.example.com", "Port": 80, "TLS": "off"},
         {
@@ -234,19 +236,19 @@ def test_web_addresses_are_texts_or_maps() -> None:
             "Errors": {"503": "shop_sorry"},
         },
     ]
-    found = translated("shop", {"services": {"web": {"image": "x", "x-shoal": {"web": "a.example"}}}})
+    found = translate_project("shop", {"services": {"web": {"image": "x", "x-shoal": {"web": "a.example"}}}})
     assert found.services["web"]["Web"] == [{"Host": "a.example"}]
 
 
-def test_replicas_come_one_by_one_where_the_file_says_so() -> None:
+def test_one_by_one_option_is_translated() -> None:
     for wish, kept in (("true", True), (False, None), (None, None)):
-        found = translated("shop", {"services": {"db": {"image": "x", "x-shoal": {"one_by_one": wish}}}})
+        found = translate_project("shop", {"services": {"db": {"image": "x", "x-shoal": {"one_by_one": wish}}}})
         assert found.services["db"].get("OneByOne") is kept
-    said = dict(wrong(services={"db": {"image": "x", "x-shoal": {"one_by_one": 2}}}))
+    said = dict(translation_errors(services={"db": {"image": "x", "x-shoal": {"one_by_one": 2}}}))
     assert "true or false is needed" in said["services.db.x-shoal.one_by_one"]
 
 
-def test_an_update_begins_with_a_canary_where_the_file_says_so() -> None:
+def test_canary_options_are_translated() -> None:
     for wish, kept in (
         ({"canary": 1}, {"Tasks": 1}),
         ({"canary": "2", "then": "approve"}, {"Tasks": 2, "Quiet": 0}),
@@ -254,19 +256,19 @@ def test_an_update_begins_with_a_canary_where_the_file_says_so() -> None:
         ({"canary": 0, "then": "5m"}, None),
         ({"x-canary": 1, "x-then": "5m"}, {"Tasks": 1, "Quiet": 300 * 10**9}),
     ):
-        found = translated("shop", {"services": {"web": {"image": "x", "deploy": {"update_config": wish}}}})
+        found = translate_project("shop", {"services": {"web": {"image": "x", "deploy": {"update_config": wish}}}})
         assert found.services["web"].get("Canary") == kept
 
 
-def test_what_docker_compose_would_refuse_may_have_x_in_front() -> None:
+def test_autoscale_key_accepts_x_prefix() -> None:
     made = [
-        translated("shop", {"services": {"web": {"image": "x", "deploy": {key: {"max": 3, "cpu": "70%"}}}}})
+        translate_project("shop", {"services": {"web": {"image": "x", "deploy": {key: {"max": 3, "cpu": "70%"}}}}})
         for key in ("autoscale", "x-autoscale")
     ]
     assert made[0].services["web"]["Autoscale"] == made[1].services["web"]["Autoscale"] != {}
 
 
-def test_faults_of_canaries_have_their_places() -> None:
+def test_canary_errors_are_reported_at_their_keys() -> None:
     place = "services.web.deploy.update_config"
     for wish, where, reason in (
         ({"then": "5m"}, f"{place}.then", "canary is needed"),
@@ -274,9 +276,9 @@ def test_faults_of_canaries_have_their_places() -> None:
         ({"canary": 1, "then": "0s"}, f"{place}.then", "write approve"),
         ({"canary": -1}, f"{place}.canary", "-1"),
     ):
-        said = dict(wrong(services={"web": {"image": "x", "deploy": {"update_config": wish}}}))
+        said = dict(translation_errors(services={"web": {"image": "x", "deploy": {"update_config": wish}}}))
         assert reason in said[where]
-    said = dict(wrong(services={"web": {"image": "x", "deploy": {"rollback_config": {"canary": 1}}}}))
+    said = dict(translation_errors(services={"web": {"image": "x", "deploy": {"rollback_config": {"canary": 1}}}}))
     assert "unsupported key 'canary'" in said["services.web.deploy.rollback_config.canary"]
 
 
@@ -284,16 +286,18 @@ def test_a_service_with_a_schedule_is_a_job() -> None:
     whole = {"cron": "@daily", "timezone": "Europe/Berlin", "overlap": "forbid", "start_deadline": "1h"}
     made = {"Cron": "@daily", "Timezone": "Europe/Berlin", "Overlap": "forbid", "StartDeadline": 3600 * 10**9}
     for wish, kept in (("0 3 * * *", {"Cron": "0 3 * * *"}), (whole, made)):
-        service = translated("shop", {"services": {"db": {"image": "x", "x-shoal": {"schedule": wish}}}}).services["db"]
+        service = translate_project(
+            "shop", {"services": {"db": {"image": "x", "x-shoal": {"schedule": wish}}}}
+        ).services["db"]
         assert service["Schedule"] == kept
         assert service["Mode"] == {"ReplicatedJob": {"MaxConcurrent": 1, "TotalCompletions": 1}}
-    said = dict(wrong(services={"db": {"image": "x", "x-shoal": {"schedule": {"corn": "@daily"}}}}))
+    said = dict(translation_errors(services={"db": {"image": "x", "x-shoal": {"schedule": {"corn": "@daily"}}}}))
     assert "cron" in said["services.db.x-shoal.schedule.corn"]
 
 
-def test_the_number_of_tasks_follows_the_load_where_the_file_says_so() -> None:
+def test_autoscale_options_are_translated() -> None:
     rule = {"min": 0, "max": "8", "cpu": "70%", "url": "http://queue/length", "per_task": 20, "down_after": "1m"}
-    found = translated("shop", {"services": {"web": {"image": "x", "deploy": {"autoscale": rule}}}})
+    found = translate_project("shop", {"services": {"web": {"image": "x", "deploy": {"autoscale": rule}}}})
     assert found.services["web"]["Autoscale"] == {
         "Min": 0,
         "Max": 8,
@@ -302,11 +306,11 @@ def test_the_number_of_tasks_follows_the_load_where_the_file_says_so() -> None:
         "PerTask": 20.0,
         "DownAfter": 60 * 10**9,
     }
-    said = dict(wrong(services={"web": {"image": "x", "deploy": {"autoscale": {"cpu": "much"}}}}))
+    said = dict(translation_errors(services={"web": {"image": "x", "deploy": {"autoscale": {"cpu": "much"}}}}))
     assert "write a whole number of percent" in said["services.web.deploy.autoscale.cpu"]
 
 
-def test_faults_of_web_addresses_have_their_places() -> None:
+def test_route_errors_are_reported_at_their_keys() -> None:
     own = {
         "web": [
             {"port": 80},
@@ -316,6 +320,6 @@ def test_faults_of_web_addresses_have_their_places() -> None:
         ]
     }
     place = "services.web.x-shoal.web"
-    found = dict(wrong(services={"web": {"image": "x", "x-shoal": own}}))
+    found = dict(translation_errors(services={"web": {"image": "x", "x-shoal": own}}))
     assert found.keys() == {f"{place}[0]", f"{place}[1]", f"{place}[2].accounts", f"{place}[3].strp"}
     assert found[f"{place}[3].strp"].endswith("did you mean 'strip'?")

@@ -6,29 +6,29 @@ from typing import Any
 import pytest
 
 from cli.api.errors import CliError
-from cli.compose.find import Given, Project, find_project
-from common.compose.project import translated
-from common.composefile.contents import contents
-from common.composefile.load import load
-from common.composefile.normalize import as_before, normalized
+from cli.compose.find import Project, ProjectOptions, find_project
+from common.compose.project import translate_project
+from common.composefile.contents import read_contents
+from common.composefile.load import load_compose
+from common.composefile.normalize import legacy_services, normalize_project
 from common.errors import InvalidArgument
 
 
-def project(folder: Path, text: str, *services: str, name: str = "", **shell: str) -> Project:
+def load_project(folder: Path, text: str, *services: str, name: str = "", **shell: str) -> Project:
     (folder / "compose.yaml").write_text(text)
-    return find_project(Given([str(folder / "compose.yaml")], name, services=services), shell)
+    return find_project(ProjectOptions([str(folder / "compose.yaml")], name, services=services), shell)
 
 
-def service(folder: Path, lines: str, rest: str = "") -> dict[str, Any]:
+def service_spec(folder: Path, lines: str, rest: str = "") -> dict[str, Any]:
     """The ServiceSpec of one with these lines."""
-    found = project(folder, f"services: {{a: {{image: x, {lines}}}, db: {{image: x}}}}\n{rest}")
-    made = translated("shop", normalized(found.compose))
+    found = load_project(folder, f"services: {{a: {{image: x, {lines}}}, db: {{image: x}}}}\n{rest}")
+    made = translate_project("shop", normalize_project(found.compose))
     assert made.faults == []
     return made.services["a"]
 
 
-def container(folder: Path, lines: str, rest: str = "") -> dict[str, Any]:
-    found: dict[str, Any] = service(folder, lines, rest)["TaskTemplate"]["ContainerSpec"]
+def container_spec(folder: Path, lines: str, rest: str = "") -> dict[str, Any]:
+    found: dict[str, Any] = service_spec(folder, lines, rest)["TaskTemplate"]["ContainerSpec"]
     return found
 
 
@@ -47,18 +47,18 @@ def container(folder: Path, lines: str, rest: str = "") -> dict[str, Any]:
         ("a (b)", None, ["a", "(b)"]),
     ],
 )
-def test_commands_in_one_text(
+def test_string_command_is_split_like_the_docker_clients(
     tmp_path: Path, command: str, of_project: list[str] | None, of_stack: list[str] | None
 ) -> None:
     """What the real clients make of them: go-shellwords, and Google's shlex."""
     (tmp_path / "compose.yaml").write_text(f"services:\n  a:\n    image: x\n    command: |-\n      {command}\n")
     for as_project, expected in ((True, of_project), (False, of_stack)):
-        compose = load([str(tmp_path / "compose.yaml")], {}, as_project=as_project)
+        compose = load_compose([str(tmp_path / "compose.yaml")], {}, as_project=as_project)
         if expected is None:
             with pytest.raises(InvalidArgument, match=r"services.a.command: .* write the command as a list"):
-                normalized(compose)
+                normalize_project(compose)
         else:
-            made = translated("shop", normalized(compose)).services["a"]
+            made = translate_project("shop", normalize_project(compose)).services["a"]
             assert made["TaskTemplate"]["ContainerSpec"]["Args"] == expected
 
 
@@ -84,13 +84,15 @@ def test_commands_in_one_text(
         ("volumes: ['/v', '/v']", {"Mounts": [{"Type": "volume", "Target": "/v"}]}),
     ],
 )  # fmt: skip
-def test_of_a_container(tmp_path: Path, lines: str, expected: dict[str, Any]) -> None:
-    found = container(tmp_path, lines)
+def test_container_keys_are_translated_like_docker_compose(
+    tmp_path: Path, lines: str, expected: dict[str, Any]
+) -> None:
+    found = container_spec(tmp_path, lines)
     assert {key: value for key, value in found.items() if key not in ("Image", "Labels")} == expected
 
 
-def test_equal_ports_count_once(tmp_path: Path) -> None:
-    given = service(tmp_path, "ports: ['80:80', '80:80/tcp', {target: 80, published: 80}, '0:81', '82']")
+def test_duplicate_ports_are_merged(tmp_path: Path) -> None:
+    given = service_spec(tmp_path, "ports: ['80:80', '80:80/tcp', {target: 80, published: 80}, '0:81', '82']")
     assert [(port.get("PublishedPort"), port["TargetPort"]) for port in given["EndpointSpec"]["Ports"]] == [
         (None, 81),
         (None, 82),
@@ -98,99 +100,99 @@ def test_equal_ports_count_once(tmp_path: Path) -> None:
     ]
 
 
-def test_a_link_means_waiting(tmp_path: Path) -> None:
-    assert service(tmp_path, "links: ['db:base']")["DependsOn"] == [
+def test_link_implies_dependency(tmp_path: Path) -> None:
+    assert service_spec(tmp_path, "links: ['db:base']")["DependsOn"] == [
         {"Service": "db", "Condition": "started", "Restart": True}
     ]
-    healthy = service(tmp_path, "links: [db], depends_on: {db: {condition: service_healthy}}")
+    healthy = service_spec(tmp_path, "links: [db], depends_on: {db: {condition: service_healthy}}")
     assert healthy["DependsOn"] == [{"Service": "db", "Condition": "healthy"}]
 
 
 @pytest.mark.parametrize("mode", ["service:db", "container:x"])
-def test_nobody_gets_a_network_of_his_own_who_was_to_use_another_ones(tmp_path: Path, mode: str) -> None:
+def test_sharing_a_network_namespace_is_rejected(tmp_path: Path, mode: str) -> None:
     with pytest.raises(InvalidArgument, match=f"services.a.network_mode: {mode} cannot be kept"):
-        service(tmp_path, f"network_mode: '{mode}'")
+        service_spec(tmp_path, f"network_mode: '{mode}'")
 
 
-def test_the_folder_of_a_bound_volume_is_beside_the_file(tmp_path: Path) -> None:
+def test_bind_volume_device_is_relative_to_the_compose_file(tmp_path: Path) -> None:
     rest = "volumes: {v: {driver_opts: {type: none, o: bind, device: ./d}}, w: {driver_opts: {o: 'addr=h', device: ':/d'}}}"
-    mounts = container(tmp_path, "volumes: ['v:/v', 'w:/w']", rest)["Mounts"]
+    mounts = container_spec(tmp_path, "volumes: ['v:/v', 'w:/w']", rest)["Mounts"]
     devices = [mount["VolumeOptions"]["DriverConfig"]["Options"]["device"] for mount in mounts]
     assert devices == [f"{tmp_path}/d", ":/d"]
 
 
-FILES = """
+COMPOSE_WITH_MISSING_FILES = """
 services: {a: {image: x}, b: {image: x, secrets: [gone], configs: [{source: unset}]}}
 secrets: {gone: {file: ./gone}, idle: {file: ./idle}, there: {content: c}}
 configs: {unset: {environment: UNSET}}
 """
 
 
-def test_files_are_needed_by_those_who_use_them(tmp_path: Path) -> None:
-    found = project(tmp_path, FILES, "a")
-    assert contents(found.compose, found.only) == {"secrets": {"there": b"c"}, "configs": {}}
-    assert normalized(found.compose)["secrets"].keys() == {"gone", "there"}
+def test_missing_secret_file_fails_only_if_a_selected_service_uses_it(tmp_path: Path) -> None:
+    found = load_project(tmp_path, COMPOSE_WITH_MISSING_FILES, "a")
+    assert read_contents(found.compose, found.only) == {"secrets": {"there": b"c"}, "configs": {}}
+    assert normalize_project(found.compose)["secrets"].keys() == {"gone", "there"}
     with pytest.raises(InvalidArgument, match=r"cannot read ./gone"):
-        contents(found.compose)
+        read_contents(found.compose)
 
 
-def test_the_name_in_variables_is_the_project_s(tmp_path: Path) -> None:
+def test_compose_project_name_variable_holds_the_effective_name(tmp_path: Path) -> None:
     text = "name: '${A:-shop}'\nservices: {a: {image: '${COMPOSE_PROJECT_NAME}'}}"
     named = (
-        project(tmp_path, text),
-        project(tmp_path, text, A="b"),
-        project(tmp_path, text, name="p"),
-        project(tmp_path, text, COMPOSE_PROJECT_NAME="c"),
+        load_project(tmp_path, text),
+        load_project(tmp_path, text, A="b"),
+        load_project(tmp_path, text, name="p"),
+        load_project(tmp_path, text, COMPOSE_PROJECT_NAME="c"),
     )
     assert [(found.name, found.compose["services"]["a"]["image"]) for found in named] == [
         ("shop", "shop"), ("b", "b"), ("p", "p"), ("c", "c"),
     ]  # fmt: skip
 
 
-def test_of_several_files_docker_compose_s_first_one_counts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_file_discovery_order_matches_docker_compose(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     for name in ("docker-compose", "compose.override", "docker-compose.override"):
         for end in ("yaml", "yml"):
             (tmp_path / f"{name}.{end}").write_text(f"services: {{{name.replace('.', '-')}-{end}: {{image: x}}}}")
-    found = find_project(Given(), {})
+    found = find_project(ProjectOptions(), {})
     assert [*found.compose["services"]] == ["docker-compose-yml", "compose-override-yml"]
 
 
-def test_variables_that_say_where_others_are(tmp_path: Path) -> None:
+def test_compose_variables_select_or_disable_env_files(tmp_path: Path) -> None:
     for name in ("one", "two"):
         (tmp_path / name).write_text(f"A={name}\nCOMPOSE_PROFILES=x, y")
     (tmp_path / ".env").write_text("A=beside")
     text = "services: {a: {image: 'i${A}'}, b: {image: x, profiles: [y]}}"
-    both = project(tmp_path, text, COMPOSE_ENV_FILES=f"{tmp_path}/one, {tmp_path}/two").compose["services"]
+    both = load_project(tmp_path, text, COMPOSE_ENV_FILES=f"{tmp_path}/one, {tmp_path}/two").compose["services"]
     assert (both["a"]["image"], [*both]) == ("itwo", ["a", "b"])
     images = [
-        project(tmp_path, text, COMPOSE_DISABLE_ENV_FILE=switch).compose["services"]["a"]["image"]
+        load_project(tmp_path, text, COMPOSE_DISABLE_ENV_FILE=switch).compose["services"]["a"]["image"]
         for switch in ("", "1")
     ]
     assert images == ["ibeside", "i"]
     with pytest.raises(CliError, match="COMPOSE_DISABLE_ENV_FILE: true or false"):
-        project(tmp_path, text, COMPOSE_DISABLE_ENV_FILE="x")
+        load_project(tmp_path, text, COMPOSE_DISABLE_ENV_FILE="x")
 
 
-def test_a_name_with_a_dot_becomes_an_alias(tmp_path: Path) -> None:
+def test_service_name_with_dot_is_rejected_with_alias_hint(tmp_path: Path) -> None:
     with pytest.raises(InvalidArgument, match=r"^services.a.b: .* call it a-b, and give it the alias a.b"):
-        normalized(project(tmp_path, "services: {a.b: {image: x}}").compose)
+        normalize_project(load_project(tmp_path, "services: {a.b: {image: x}}").compose)
 
 
-def test_services_of_other_files_can_stay(tmp_path: Path) -> None:
+def test_ignore_orphans_limits_deployment_to_listed_services(tmp_path: Path) -> None:
     text = "services: {a: {image: x}, b: {image: x}}"
-    assert project(tmp_path, text).only == []
-    assert project(tmp_path, text, COMPOSE_IGNORE_ORPHANS="true").only == ["a", "b"]
+    assert load_project(tmp_path, text).only == []
+    assert load_project(tmp_path, text, COMPOSE_IGNORE_ORPHANS="true").only == ["a", "b"]
 
 
-def test_only_what_is_read_otherwise_now_is_sent_as_it_was(tmp_path: Path) -> None:
+def test_legacy_form_is_sent_only_for_services_that_now_parse_differently(tmp_path: Path) -> None:
     text = """services:
       same: {image: x, restart: always, command: 'sh -c "a b"', volumes: ['v:/v'], deploy: {labels: [a=b], replicas: 2}}
       once: {image: x}
       text: {image: x, restart: always, command: a && b}
     volumes: {v: }""".replace("\n    ", "\n")
-    found = project(tmp_path, text).compose
-    assert as_before(found, normalized(found)) == {
+    found = load_project(tmp_path, text).compose
+    assert legacy_services(found, normalize_project(found)) == {
         "once": {"image": "x"},
         "text": {"image": "x", "restart": "always", "command": "a && b"},
     }
@@ -199,7 +201,7 @@ def test_only_what_is_read_otherwise_now_is_sent_as_it_was(tmp_path: Path) -> No
 @pytest.mark.parametrize(
     ("bits", "entry", "mode"), [(0o700, "f", 0o555), (0o600, "f", 0o444), (0o755, "{source: f, mode: 0400}", 0o400)]
 )
-def test_a_config_that_is_a_program_stays_one(tmp_path: Path, bits: int, entry: str, mode: int) -> None:
+def test_executable_config_file_stays_executable(tmp_path: Path, bits: int, entry: str, mode: int) -> None:
     (tmp_path / "run").touch(mode=bits)
-    found = container(tmp_path, f"configs: [{entry}]", "configs: {f: {file: ./run}}")
+    found = container_spec(tmp_path, f"configs: [{entry}]", "configs: {f: {file: ./run}}")
     assert [config["File"]["Mode"] for config in found["Configs"]] == [mode]

@@ -8,20 +8,25 @@ from typing import Any
 
 import pytest
 
-from common.compose.project import Translated, translated
-from common.composefile.contents import contents
-from common.composefile.load import load
-from common.composefile.normalize import active, normalized
+from common.compose.project import TranslatedProject, translate_project
+from common.composefile.contents import read_contents
+from common.composefile.load import load_compose
+from common.composefile.normalize import apply_profiles, normalize_project
 from common.errors import InvalidArgument
-from tests.unit.compose.specification import PLACES
+from tests.unit.compose.specification import KEYS_BY_SECTION
 
 MANUAL = Path(__file__).parents[3] / "docs/reference/compose.md"
 KEPT, NO_DIFFERENCE, LEFT_OUT, REFUSED = "kept", "no difference", "left out", "refused"
-CASES = [(place, key) for place, (_, keys) in PLACES.items() for key in keys]
-ALONE = {"device_ids": "count", "content": "file", "environment": "file", "external": "file"}  # key → what it replaces
+CASES = [(place, key) for place, (_, keys) in KEYS_BY_SECTION.items() for key in keys]
+REPLACED_KEYS = {
+    "device_ids": "count",
+    "content": "file",
+    "environment": "file",
+    "external": "file",
+}  # key → what it replaces
 
 
-def project() -> dict[str, Any]:
+def base_project() -> dict[str, Any]:
     files = {"held": {"file": "held"}, "spare": {"file": "spare"}}
     return {
         "services": {
@@ -35,7 +40,7 @@ def project() -> dict[str, Any]:
     }
 
 
-def put(found: dict[str, Any], place: str, entry: dict[str, Any]) -> None:
+def merge_at_path(found: dict[str, Any], place: str, entry: dict[str, Any]) -> None:
     """`entry` at its place in the project, with what is around it."""
     parts = place.replace("NAME", "a").split(".") if place else []
     target: Any = found
@@ -49,12 +54,16 @@ def put(found: dict[str, Any], place: str, entry: dict[str, Any]) -> None:
         target[key] = target.get(key, {}) | value if isinstance(value, dict) else value
 
 
-def sample(place: str, key: str = "") -> dict[str, Any]:
+def sample_project(place: str, key: str = "") -> dict[str, Any]:
     """A project with what has to be there, and with the key."""
-    beside, keys = PLACES[place]
-    found = project()
+    beside, keys = KEYS_BY_SECTION[place]
+    found = base_project()
     inner = place.startswith("services.NAME.volumes.[].")
-    put(found, place.rpartition(".")[0] if inner else place, {n: v for n, v in beside.items() if n != ALONE.get(key)})
+    merge_at_path(
+        found,
+        place.rpartition(".")[0] if inner else place,
+        {n: v for n, v in beside.items() if n != REPLACED_KEYS.get(key)},
+    )
     if inner:
         found["services"]["a"]["volumes"][0][place.rpartition(".")[2]] = {key: keys[key]} if key else {}
     elif key:
@@ -66,31 +75,31 @@ def sample(place: str, key: str = "") -> dict[str, Any]:
     return found
 
 
-def outcome(folder: Path, given: dict[str, Any]) -> tuple[Any, Translated]:
+def outcome(folder: Path, given: dict[str, Any]) -> tuple[Any, TranslatedProject]:
     """What the file comes to. Raises what a deploy says."""
     (folder / "compose.yaml").write_text(json.dumps(given))
-    compose, _ = active(load([str(folder / "compose.yaml")], {"HELD": "x"}, as_project=True), "")
-    found = translated("shop", normalized(compose))
-    return (found.services, found.networks, found.secrets, found.configs, contents(compose)), found
+    compose, _ = apply_profiles(load_compose([str(folder / "compose.yaml")], {"HELD": "x"}, as_project=True), "")
+    found = translate_project("shop", normalize_project(compose))
+    return (found.services, found.networks, found.secrets, found.configs, read_contents(compose)), found
 
 
-def verdict(folder: Path, place: str, key: str) -> tuple[str, str]:
+def classify_key(folder: Path, place: str, key: str) -> tuple[str, str]:
     """What becomes of a key, and what is said of it."""
     (folder / "held").write_text("A='1'\n")
     (folder / "spare").write_text("B=1\n")
     (folder / "more.yaml").write_text("services: {included: {image: x}}")
     try:
-        made, found = outcome(folder, sample(place, key))
+        made, found = outcome(folder, sample_project(place, key))
     except InvalidArgument as error:
         return REFUSED, error.message.partition(", line 1: ")[2]
     if found.faults:
         return REFUSED, found.faults[0].message
     if notes := [note for note in found.notes if f".{key}" in note]:
         return LEFT_OUT, notes[0]
-    return NO_DIFFERENCE if made == outcome(folder, sample(place))[0] else KEPT, ""
+    return NO_DIFFERENCE if made == outcome(folder, sample_project(place))[0] else KEPT, ""
 
 
-def manual() -> dict[tuple[str, str], str]:
+def read_manual_table() -> dict[tuple[str, str], str]:
     """(place, key) → what the table says of it."""
     table = MANUAL.read_text()
     rows = re.findall(r"^\| (.*?) \| (`.*?) \| (.*?) \|$", table, re.MULTILINE)
@@ -102,20 +111,20 @@ def manual() -> dict[tuple[str, str], str]:
     }
 
 
-def shown(place: str) -> str:
+def section_as_documented(place: str) -> str:
     return re.sub(r"\b(net|data|held|other|nofile)\b", "NAME", place)
 
 
 @pytest.mark.parametrize(("place", "key"), CASES)
-def test_a_key_becomes_what_the_manual_says(place: str, key: str, tmp_path: Path) -> None:
-    found, said = verdict(tmp_path, place, key)
-    promised = manual()[shown(place), key]
+def test_key_is_handled_as_documented(place: str, key: str, tmp_path: Path) -> None:
+    found, said = classify_key(tmp_path, place, key)
+    promised = read_manual_table()[section_as_documented(place), key]
     assert promised.startswith(found), said
     if said:
         assert said.partition(": ")[2].removeprefix("cannot be kept: ") in promised
 
 
-def test_the_manual_names_no_other_keys() -> None:
+def test_manual_lists_exactly_the_known_keys() -> None:
     own = {("services.NAME.ports.[]", key) for key in ("health_port", "policy", "proxy_protocol")}
     own |= {("services.NAME.deploy.update_config", key) for key in ("canary", "then")}
     own |= {("services.NAME.x-shoal", key) for key in ("on_change", "on_unhealthy", "one_by_one", "schedule", "web")}
@@ -123,4 +132,4 @@ def test_the_manual_names_no_other_keys() -> None:
     own |= {
         ("volumes.NAME.x-shoal", key) for key in ("after", "backup", "before", "behind", "copies", "empty", "pause")
     }
-    assert manual().keys() == {(shown(place), key) for place, key in CASES} | own
+    assert read_manual_table().keys() == {(section_as_documented(place), key) for place, key in CASES} | own

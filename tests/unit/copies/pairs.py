@@ -5,16 +5,16 @@ import stat
 from collections.abc import Callable
 from pathlib import Path
 
-from worker.copies.applying import Applier
-from worker.copies.clones import Clones
-from worker.copies.steps import Spool
-from worker.copies.survey import Seen, Survey
-from worker.copies.walk import Live, Source
+from worker.copies.applying import StepApplier
+from worker.copies.clones import ReflinkSnapshot
+from worker.copies.steps import SegmentWriter
+from worker.copies.survey import ScanResult, VolumeScanner
+from worker.copies.walk import LiveTree, ScanSource
 
-KEY = bytes(16)
+HASH_KEY = bytes(16)
 
 
-class Pair:
+class ReplicaPair:
     """A folder and its copy. A run is some passes, whose steps are then applied."""
 
     def __init__(self, room: Path, *, timeless: bool = False, meanwhile: Callable[[], None] | None = None) -> None:
@@ -34,23 +34,30 @@ class Pair:
         self.runs += 1
         spool = self.room / f"spool{self.runs}"
         spool.mkdir()
-        self._survey(folder, None, [], Spool(spool, lambda _: None), self.room / f"list{self.runs}")
+        self._survey(folder, None, [], SegmentWriter(spool, lambda _: None), self.room / f"list{self.runs}")
         return self.room / f"list{self.runs}"
 
     def _survey(
-        self, folder: Path, known: Path | None, others: list[Path], spool: Spool, new: Path, *, cloned: bool = False
-    ) -> Seen:
+        self,
+        folder: Path,
+        known: Path | None,
+        others: list[Path],
+        spool: SegmentWriter,
+        new: Path,
+        *,
+        cloned: bool = False,
+    ) -> ScanResult:
         top = os.open(folder, os.O_RDONLY)
         try:
-            source: Source = Live(top)
+            source: ScanSource = LiveTree(top)
             if cloned and known and self.meanwhile:
                 clones = new.with_suffix(".clones")
                 clones.mkdir()
-                source = Clones(top, known, clones)
-                self.was = described(self.source)
+                source = ReflinkSnapshot(top, known, clones)
+                self.was = describe_tree(self.source)
                 self.meanwhile()
-            look = Survey(source, known, others, spool)
-            seen = look.run(new, KEY, sync=top if isinstance(source, Live) else None, timeless=self.timeless)
+            look = VolumeScanner(source, known, others, spool)
+            seen = look.run(new, HASH_KEY, sync=top if isinstance(source, LiveTree) else None, timeless=self.timeless)
             look.close()
             return seen
         finally:
@@ -61,36 +68,36 @@ class Pair:
         self.runs += 1
         folder = self.room / f"spool{self.runs}"
         folder.mkdir()
-        spool = Spool(folder, lambda _: None)
-        spool.patient = False
+        spool = SegmentWriter(folder, lambda _: None)
+        spool.backpressure = False
         found, others = [], [self.their]
         for number, change in enumerate((None, *changes)):
             if callable(change):
                 change()
-            new, before = self.room / f"list{self.runs}.{number}", spool.number
-            self.was = described(self.source)
+            new, before = self.room / f"list{self.runs}.{number}", spool.segment_count
+            self.was = describe_tree(self.source)
             last = bool(changes) and number == len(changes)
             self.seen = self._survey(self.source, self.known, others, spool, new, cloned=last)
-            found.append([folder / str(part) for part in range(before + 1, spool.number + 1)])
+            found.append([folder / str(part) for part in range(before + 1, spool.segment_count + 1)])
             self.known, others = new, [new]
         self.their = others[0]
         return found
 
     def apply(self, passes: list[list[Path]]) -> None:
         for parts in passes:
-            apply(self.copy, parts)
+            apply_spool_files(self.copy, parts)
 
 
-def apply(folder: Path, parts: list[Path]) -> None:
+def apply_spool_files(folder: Path, parts: list[Path]) -> None:
     top = os.open(folder, os.O_RDONLY)
     try:
-        with Applier(top) as applier:
+        with StepApplier(top) as applier:
             applier.apply(parts)
     finally:
         os.close(top)
 
 
-def described(folder: Path) -> dict[bytes, object]:
+def describe_tree(folder: Path) -> dict[bytes, object]:
     """All that is there, as far as a copy has to have it."""
     found: dict[bytes, object] = {}
     names: dict[int, list[bytes]] = {}

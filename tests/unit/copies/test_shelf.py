@@ -8,53 +8,55 @@ from typing import Any
 import pytest
 
 from common.errors import Conflict, NoSpace, ShoalError, Unavailable
-from tests.unit.copies.pairs import Pair, described
+from tests.unit.copies.pairs import ReplicaPair, describe_tree
 from worker.copies import shelf, steps
-from worker.copies.shelf import Commit, Kept, Shelf
+from worker.copies.shelf import ReplicaMetadata, ReplicaStore, SyncCommit
 
-OLD, NEW = (Kept(id=id, number=1, taken=datetime(2026, 1, day, tzinfo=UTC)) for id, day in (("old", 1), ("new", 2)))
+OLD, NEW = (
+    ReplicaMetadata(id=id, number=1, taken=datetime(2026, 1, day, tzinfo=UTC)) for id, day in (("old", 1), ("new", 2))
+)
 
 
-async def bytes_of(part: Path) -> AsyncIterator[bytes]:
+async def stream_file(part: Path) -> AsyncIterator[bytes]:
     yield part.read_bytes()
 
 
-async def send(copies: Shelf, passes: list[list[Path]], kept: Kept) -> None:
-    await copies.opened("data")
+async def send_snapshot(copies: ReplicaStore, passes: list[list[Path]], kept: ReplicaMetadata) -> None:
+    await copies.prepare_for_sync("data")
     parts = [part for parts in passes for part in parts]
     for number, part in enumerate(parts, 1):
-        await copies.add("data", kept.id, number, part.stat().st_size, bytes_of(part))
+        await copies.add_segment("data", kept.id, number, part.stat().st_size, stream_file(part))
     ends = [sum(map(len, passes[: end + 1])) for end in range(len(passes))]
-    await copies.commit("data", kept.id, Commit(kept=kept, passes=ends))
+    await copies.commit("data", kept.id, SyncCommit(kept=kept, passes=ends))
 
 
-class Killed(Exception):
+class SimulatedCrash(Exception):
     pass
 
 
-def before(work: Callable[..., Any]) -> Callable[..., Any]:
+def crash_before(work: Callable[..., Any]) -> Callable[..., Any]:
     async def call(*_: Any, **__: Any) -> None:
-        raise Killed
+        raise SimulatedCrash
 
     return call
 
 
-def after(work: Callable[..., Any]) -> Callable[..., Any]:
+def crash_after(work: Callable[..., Any]) -> Callable[..., Any]:
     async def call(*arguments: Any, **options: Any) -> None:
         await work(*arguments, **options)
-        raise Killed
+        raise SimulatedCrash
 
     return call
 
 
 @pytest.fixture
-def pair(tmp_path: Path) -> Pair:
-    made = Pair(tmp_path)
+def pair(tmp_path: Path) -> ReplicaPair:
+    made = ReplicaPair(tmp_path)
     (made.source / "file").write_bytes(b"old")
     return made
 
 
-def change(pair: Pair) -> Callable[[], None]:
+def replace_file_with_directory(pair: ReplicaPair) -> Callable[[], None]:
     def write() -> None:
         (pair.source / "file").unlink()
         (pair.source / "file").mkdir()
@@ -63,91 +65,95 @@ def change(pair: Pair) -> Callable[[], None]:
     return write
 
 
-@pytest.mark.parametrize("kill", [before, after])
-async def test_a_run_that_is_there_is_done_after_a_crash(
-    pair: Pair, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kill: Callable[..., Any]
+@pytest.mark.parametrize("kill", [crash_before, crash_after])
+async def test_committed_run_is_applied_after_a_crash(
+    pair: ReplicaPair, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kill: Callable[..., Any]
 ) -> None:
-    copies = Shelf(tmp_path / "copies")
-    await send(copies, pair.passes(), OLD)
-    assert (described(copies.data("data")), copies.get("data")) == (described(pair.source), OLD)
+    copies = ReplicaStore(tmp_path / "copies")
+    await send_snapshot(copies, pair.passes(), OLD)
+    assert (describe_tree(copies.data_dir("data")), copies.get("data")) == (describe_tree(pair.source), OLD)
     with monkeypatch.context() as patch:
-        patch.setattr(shelf, "work", kill(shelf.work))
-        with pytest.raises(Killed):
-            await send(copies, pair.passes(change(pair)), NEW)
+        patch.setattr(shelf, "run_child_job", kill(shelf.run_child_job))
+        with pytest.raises(SimulatedCrash):
+            await send_snapshot(copies, pair.passes(replace_file_with_directory(pair)), NEW)
 
-    again = Shelf(tmp_path / "copies")
+    again = ReplicaStore(tmp_path / "copies")
     await again.load()
-    assert await again.settled("data") == NEW
-    assert described(again.data("data")) == described(pair.source)
+    assert await again.recover("data") == NEW
+    assert describe_tree(again.data_dir("data")) == describe_tree(pair.source)
     assert {one.name for one in (tmp_path / "copies" / "data").iterdir()} == {"data", "copy.json"}
 
 
-async def test_a_run_that_is_not_complete_changes_nothing(pair: Pair, tmp_path: Path) -> None:
-    copies = Shelf(tmp_path / "copies")
-    await send(copies, pair.passes(), OLD)
-    was = described(copies.data("data"))
-    (part,) = pair.passes(change(pair))[1]
+async def test_incomplete_run_leaves_replica_unchanged(pair: ReplicaPair, tmp_path: Path) -> None:
+    copies = ReplicaStore(tmp_path / "copies")
+    await send_snapshot(copies, pair.passes(), OLD)
+    was = describe_tree(copies.data_dir("data"))
+    (part,) = pair.passes(replace_file_with_directory(pair))[1]
 
-    async def half() -> AsyncIterator[bytes]:
+    async def truncated_stream() -> AsyncIterator[bytes]:
         yield part.read_bytes()[:10]
 
     with pytest.raises(Unavailable, match="broke off"):
-        await copies.add("data", "new", 1, part.stat().st_size, half())
-    await copies.add("data", "new", 1, part.stat().st_size, bytes_of(part))
-    assert await copies.settled("data") == OLD
-    assert described(copies.data("data")) == was
+        await copies.add_segment("data", "new", 1, part.stat().st_size, truncated_stream())
+    await copies.add_segment("data", "new", 1, part.stat().st_size, stream_file(part))
+    assert await copies.recover("data") == OLD
+    assert describe_tree(copies.data_dir("data")) == was
 
 
-async def test_a_full_disk_changes_nothing(pair: Pair, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    copies = Shelf(tmp_path / "copies")
-    await send(copies, pair.passes(), OLD)
-    was, passes = described(copies.data("data")), pair.passes(change(pair))
-    monkeypatch.setattr(shelf, "check_space", lambda place, size=0: steps.check_space(place, size + (1 << 60)))
+async def test_full_disk_leaves_replica_unchanged(
+    pair: ReplicaPair, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    copies = ReplicaStore(tmp_path / "copies")
+    await send_snapshot(copies, pair.passes(), OLD)
+    was, passes = describe_tree(copies.data_dir("data")), pair.passes(replace_file_with_directory(pair))
+    monkeypatch.setattr(
+        shelf, "require_free_space", lambda place, size=0: steps.require_free_space(place, size + (1 << 60))
+    )
     with pytest.raises(NoSpace, match="free some space"):
-        await send(copies, passes, NEW)
-    assert await copies.settled("data") == OLD
-    assert described(copies.data("data")) == was
+        await send_snapshot(copies, passes, NEW)
+    assert await copies.recover("data") == OLD
+    assert describe_tree(copies.data_dir("data")) == was
 
 
-async def test_a_first_copy_counts_once_all_of_it_is_there(pair: Pair, tmp_path: Path) -> None:
-    copies = Shelf(tmp_path / "copies")
+async def test_initial_replica_is_valid_only_after_commit(pair: ReplicaPair, tmp_path: Path) -> None:
+    copies = ReplicaStore(tmp_path / "copies")
     (part,) = pair.passes()[0]
-    await copies.opened("data")
-    await copies.add("data", "old", 1, part.stat().st_size, bytes_of(part))
-    assert (copies.get("data"), [*copies.all()]) == (None, ["data"])
-    assert (copies.data("data") / "file").read_bytes() == b"old"
-    await copies.commit("data", "old", Commit(kept=OLD, passes=[1]))
+    await copies.prepare_for_sync("data")
+    await copies.add_segment("data", "old", 1, part.stat().st_size, stream_file(part))
+    assert (copies.get("data"), [*copies.get_all()]) == (None, ["data"])
+    assert (copies.data_dir("data") / "file").read_bytes() == b"old"
+    await copies.commit("data", "old", SyncCommit(kept=OLD, passes=[1]))
     assert copies.get("data") == OLD
-    await copies.drop("data")
-    assert (copies.all(), [*(tmp_path / "copies").iterdir()]) == ({}, [])
+    await copies.delete("data")
+    assert (copies.get_all(), [*(tmp_path / "copies").iterdir()]) == ({}, [])
 
 
-async def test_a_run_does_not_go_on_after_the_copy_changed_otherwise(pair: Pair, tmp_path: Path) -> None:
+async def test_run_cannot_continue_after_replica_is_dropped(pair: ReplicaPair, tmp_path: Path) -> None:
     """Its steps are those from a state that is not there any more, or were not on disk."""
-    copies = Shelf(tmp_path / "copies")
-    await send(copies, pair.passes(), OLD)
-    (part,) = pair.passes(change(pair))[1]
-    await copies.opened("data")
-    await copies.add("data", "new", 1, part.stat().st_size, bytes_of(part))
-    again = Shelf(tmp_path / "copies")  # the machine was off for a moment
+    copies = ReplicaStore(tmp_path / "copies")
+    await send_snapshot(copies, pair.passes(), OLD)
+    (part,) = pair.passes(replace_file_with_directory(pair))[1]
+    await copies.prepare_for_sync("data")
+    await copies.add_segment("data", "new", 1, part.stat().st_size, stream_file(part))
+    again = ReplicaStore(tmp_path / "copies")  # the machine was off for a moment
     await again.load()
     for shelf_ in (copies, again):
-        await shelf_.drop("data")
+        await shelf_.delete("data")
         for number in (1, 2):
             with pytest.raises(Conflict, match="begins anew"):
-                await shelf_.add("data", "new", number, part.stat().st_size, bytes_of(part))
+                await shelf_.add_segment("data", "new", number, part.stat().st_size, stream_file(part))
         with pytest.raises(Conflict, match="begins anew"):
-            await shelf_.commit("data", "new", Commit(kept=NEW, passes=[]))
+            await shelf_.commit("data", "new", SyncCommit(kept=NEW, passes=[]))
 
 
-async def test_a_run_that_cannot_be_done_does_not_keep_the_home_away(pair: Pair, tmp_path: Path) -> None:
-    copies = Shelf(tmp_path / "copies")
-    await send(copies, pair.passes(), OLD)
-    (part,) = pair.passes(change(pair))[1]
+async def test_corrupt_run_does_not_block_the_next_run_from_the_primary(pair: ReplicaPair, tmp_path: Path) -> None:
+    copies = ReplicaStore(tmp_path / "copies")
+    await send_snapshot(copies, pair.passes(), OLD)
+    (part,) = pair.passes(replace_file_with_directory(pair))[1]
     part.write_bytes(part.read_bytes()[:-1])
     with pytest.raises(ShoalError):
-        await send(copies, [[part]], NEW)
+        await send_snapshot(copies, [[part]], NEW)
     with pytest.raises(ShoalError):
-        await copies.settled("data")
-    assert (await copies.opened("data"), [*copies.all()]) == (None, ["data"])
-    assert await copies.settled("data") is None
+        await copies.recover("data")
+    assert (await copies.prepare_for_sync("data"), [*copies.get_all()]) == (None, ["data"])
+    assert await copies.recover("data") is None

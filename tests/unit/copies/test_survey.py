@@ -14,22 +14,22 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from tests.unit.copies.pairs import Pair, apply, described
+from tests.unit.copies.pairs import ReplicaPair, apply_spool_files, describe_tree
 from worker.copies import survey
-from worker.copies.clones import can_clone
-from worker.copies.entries import BLOCK, Listing
-from worker.node.host import file_system
+from worker.copies.clones import supports_reflink
+from worker.copies.entries import BLOCK_SIZE, ManifestReader
+from worker.node.host import filesystem_type
 from worker.runtime import syscalls
 
 
 @pytest.fixture
-def pair(tmp_path: Path) -> Pair:
-    return Pair(tmp_path)
+def pair(tmp_path: Path) -> ReplicaPair:
+    return ReplicaPair(tmp_path)
 
 
-def test_everything_that_a_folder_may_have_is_copied(pair: Pair) -> None:
+def test_all_file_types_and_metadata_are_replicated(pair: ReplicaPair) -> None:
     top = pair.source
-    (top / "file").write_bytes(os.urandom(BLOCK * 70 + 5))
+    (top / "file").write_bytes(os.urandom(BLOCK_SIZE * 70 + 5))
     os.setxattr(top / "file", "user.colour", b"blue")
     os.chown(top / "file", 999, 998)
     (top / "file").chmod(0o4755)
@@ -41,15 +41,15 @@ def test_everything_that_a_folder_may_have_is_copied(pair: Pair) -> None:
     (top / os.fsdecode(b"\xff\n name")).write_bytes(b"bytes")
     with (top / "sparse").open("wb") as file:
         file.truncate(1 << 30)
-        file.seek(BLOCK * 1000 + 7)
+        file.seek(BLOCK_SIZE * 1000 + 7)
         file.write(b"here")
     pair.apply(pair.passes())
-    assert described(pair.copy) == described(pair.source)
+    assert describe_tree(pair.copy) == describe_tree(pair.source)
     assert (pair.copy / "sparse").stat().st_blocks * 512 < 1 << 20
     assert pair.passes() == [[]]
 
 
-def test_a_link_in_the_copy_leads_nowhere(pair: Pair, tmp_path: Path) -> None:
+def test_symlink_in_replica_is_not_followed(pair: ReplicaPair, tmp_path: Path) -> None:
     outside = tmp_path / "outside"
     outside.mkdir()
     (pair.source / "folder").symlink_to(outside)
@@ -65,9 +65,9 @@ def test_a_link_in_the_copy_leads_nowhere(pair: Pair, tmp_path: Path) -> None:
     assert (pair.copy / "folder" / "file").read_bytes() == b"inside"
 
 
-def test_a_write_that_leaves_a_files_times_alone_is_copied(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
-    (pair.source / "file").write_bytes(b"0" * BLOCK)
-    with (pair.source / "file").open("r+b") as file, mmap.mmap(file.fileno(), BLOCK) as memory:
+def test_mmap_write_without_timestamp_change_is_replicated(pair: ReplicaPair, monkeypatch: pytest.MonkeyPatch) -> None:
+    (pair.source / "file").write_bytes(b"0" * BLOCK_SIZE)
+    with (pair.source / "file").open("r+b") as file, mmap.mmap(file.fileno(), BLOCK_SIZE) as memory:
         times: list[int] = []
 
         def sync(folder: int) -> None:
@@ -86,21 +86,21 @@ def test_a_write_that_leaves_a_files_times_alone_is_copied(pair: Pair, monkeypat
         assert (pair.copy / "file").read_bytes()[0] == 2
 
 
-def test_a_clock_that_is_set_makes_times_worthless(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_clock_step_invalidates_timestamps(pair: ReplicaPair, monkeypatch: pytest.MonkeyPatch) -> None:
     (pair.source / "file").write_bytes(b"old")
     os.utime(pair.source / "file", ns=(0, 0))
     ahead = iter((0, -(10**12)))
-    monkeypatch.setattr(survey, "_ahead", lambda: next(ahead, 0))
+    monkeypatch.setattr(survey, "_wall_clock_offset", lambda: next(ahead, 0))
     pair.apply(pair.passes())
     assert pair.known is not None
-    assert (Listing(pair.known).since, pair.seen.still) == (0, False)
+    assert (ManifestReader(pair.known).since, pair.seen.still) == (0, False)
 
 
-ROOM = "/dev/shm"
+TEMP_ROOT = "/dev/shm"
 NAMES = ["a", "b", "a/x", "a/y", "b/x", "b/c", "b/c/z", "d"]
 
 
-def change(top: Path, dice: random.Random) -> None:
+def mutate_randomly(top: Path, dice: random.Random) -> None:
     """Something that a program might do, if it is possible."""
     top = top.resolve()
     one, other = top / dice.choice(NAMES), top / dice.choice(NAMES)
@@ -111,13 +111,13 @@ def change(top: Path, dice: random.Random) -> None:
             case 0:
                 one.mkdir()
             case 1 | 2:
-                one.write_bytes(dice.randbytes(dice.randrange(5 * BLOCK)))
+                one.write_bytes(dice.randbytes(dice.randrange(5 * BLOCK_SIZE)))
             case 3 | 4:
                 with one.open("r+b") as file:
-                    file.seek(dice.randrange(6 * BLOCK))
-                    file.write(dice.choice([bytes(BLOCK), dice.randbytes(10)]))
+                    file.seek(dice.randrange(6 * BLOCK_SIZE))
+                    file.write(dice.choice([bytes(BLOCK_SIZE), dice.randbytes(10)]))
             case 5:
-                os.truncate(one, dice.randrange(6 * BLOCK))
+                os.truncate(one, dice.randrange(6 * BLOCK_SIZE))
             case 6:
                 os.link(one, other)
             case 7:
@@ -130,36 +130,38 @@ def change(top: Path, dice: random.Random) -> None:
                 one.unlink()
 
 
-class Killed(Exception):
+class SimulatedCrash(Exception):
     pass
 
 
 @settings(deadline=None, max_examples=50, suppress_health_check=[HealthCheck.too_slow])
 @given(st.integers(0, 2**32), st.booleans())
-def test_whatever_changes_the_copy_is_equal_also_when_killed_on_the_way(seed: int, clones: bool) -> None:
+def test_replica_matches_source_after_random_changes_and_crashes(seed: int, clones: bool) -> None:
     dice = random.Random(seed)
 
-    def work() -> None:
+    def mutate_source() -> None:
         for _ in range(dice.randrange(12)):
-            change(pair.source, dice)
+            mutate_randomly(pair.source, dice)
 
-    with tempfile.TemporaryDirectory(dir=ROOM) as room, pytest.MonkeyPatch.context() as patch:
-        if not can_clone(Path(room)):
-            patch.setattr("worker.copies.clones.clone", lambda file, path: path.write_bytes(content(file)))
-        timeless = file_system(Path(room)) == "tmpfs"
-        pair = Pair(Path(room), timeless=timeless, meanwhile=work if clones else None)
+    with tempfile.TemporaryDirectory(dir=TEMP_ROOT) as room, pytest.MonkeyPatch.context() as patch:
+        if not supports_reflink(Path(room)):
+            patch.setattr(
+                "worker.copies.clones.reflink_file", lambda file, path: path.write_bytes(read_descriptor(file))
+            )
+        timeless = filesystem_type(Path(room)) == "tmpfs"
+        pair = ReplicaPair(Path(room), timeless=timeless, meanwhile=mutate_source if clones else None)
         for _ in range(3):
-            work()
-            passes = pair.passes(*[work] * dice.randrange(3))
+            mutate_source()
+            passes = pair.passes(*[mutate_source] * dice.randrange(3))
             for parts in passes:
                 for _ in range(dice.randrange(3)):
-                    with suppress(Killed):
+                    with suppress(SimulatedCrash):
                         apply_until_killed(pair.copy, parts, dice)
-                apply(pair.copy, parts)
-            assert described(pair.copy) == pair.was
+                apply_spool_files(pair.copy, parts)
+            assert describe_tree(pair.copy) == pair.was
 
 
-def content(file: int) -> bytes:
+def read_descriptor(file: int) -> bytes:
     return os.pread(file, os.fstat(file).st_size, 0)
 
 
@@ -167,22 +169,22 @@ def apply_until_killed(folder: Path, parts: list[Path], dice: random.Random) -> 
     """Stop after some calls that change files."""
     left = dice.randrange(30)
 
-    def count(name: str) -> object:
+    def wrap_with_countdown(name: str) -> object:
         real = getattr(os, name)
 
         def call(*arguments: object, **options: object) -> object:
             nonlocal left
             left -= 1
             if left < 0:
-                raise Killed
+                raise SimulatedCrash
             return real(*arguments, **options)
 
         return call
 
     with pytest.MonkeyPatch.context() as patch:
         for name in ("unlink", "link", "mkdir", "symlink", "pwrite", "ftruncate", "chown", "chmod", "utime", "rmdir"):
-            patch.setattr(os, name, count(name))
-        apply(folder, parts)
+            patch.setattr(os, name, wrap_with_countdown(name))
+        apply_spool_files(folder, parts)
 
 
 @pytest.fixture(autouse=True)

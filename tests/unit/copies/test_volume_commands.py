@@ -9,7 +9,7 @@ from common.errors import Unavailable
 from common.model import ContainerSpec, Task, TaskSpec, VolumeHomeSpec
 from common.model.shared import Mount, VolumeOptions
 from worker.copies import pause
-from worker.engine.bundle.execspec import ExecWish
+from worker.engine.bundle.execspec import ExecRequest
 from worker.engine.container.container import TASK_LABEL
 
 SPEC = VolumeHomeSpec(name="data-1", before=["dump"], behind=["clean"])
@@ -34,7 +34,7 @@ class FakeNode:
         self.tasks[name] = Task(id=name, slot=1, spec=TaskSpec(container_spec=ContainerSpec(mounts=mounts)))
         self.add_container(name)
 
-    async def execute(self, execs: object, container: Any, request: ExecWish) -> str:
+    async def execute(self, execs: object, container: Any, request: ExecRequest) -> str:
         self.executed.append((container.name, " ".join(request.cmd or ())))
         return ""
 
@@ -44,14 +44,14 @@ class FakeNode:
             volumes=SimpleNamespace(get=lambda name: SimpleNamespace(mountpoint="/volumes/data")),
             containers=SimpleNamespace(list=lambda: self.containers),
         )
-        async with pause.prepared(engine, SPEC, self.tasks):
+        async with pause.copy_hooks(engine, SPEC, self.tasks):
             self.executed.append(("", "copy"))
 
 
 @pytest.fixture
 def node(monkeypatch: pytest.MonkeyPatch) -> FakeNode:
     node = FakeNode()
-    monkeypatch.setattr(pause, "outcome", node.execute)
+    monkeypatch.setattr(pause, "run_container_command", node.execute)
     return node
 
 

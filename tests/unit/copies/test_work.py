@@ -9,7 +9,7 @@ async def test_child_process_is_reaped_when_the_task_is_cancelled_during_cleanup
     processes = []
 
     async def run_job() -> None:
-        async with work._process({"do": "nothing"}) as process:
+        async with work._spawn_child({"do": "nothing"}) as process:
             processes.append(process)
             asyncio.current_task().cancel()  # delivered at the next await, which is in the cleanup
 

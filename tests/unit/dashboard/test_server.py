@@ -12,22 +12,22 @@ from aiohttp.test_utils import TestServer
 from yarl import URL
 
 from cli.api.errors import CliError
-from cli.dashboard.daemon import connected
-from cli.dashboard.entrance import GOOD_FOR, Entrance
-from cli.dashboard.server import Server
-from cli.endpoint import parse
+from cli.dashboard.daemon import open_daemon_proxy
+from cli.dashboard.entrance import TICKET_LIFETIME, BrowserAuth
+from cli.dashboard.server import DashboardServer
+from cli.endpoint import parse_daemon_address
 
 FILES = {"index.html": b"<title>Shoal</title>", "assets/main-1a2b.js": b"go()"}
 
 
-def daemon() -> web.Application:
-    async def told(request: web.Request) -> web.Response:
+def make_fake_daemon() -> web.Application:
+    async def echo_request(request: web.Request) -> web.Response:
         body = (await request.read()).decode()
         headers = {name.lower(): text for name, text in request.headers.items()}
         found = {"method": request.method, "path": request.raw_path, "headers": headers, "body": body}
         return web.json_response(found, status=int(request.query.get("status", 200)))
 
-    async def lines(request: web.Request) -> web.StreamResponse:
+    async def stream_lines(request: web.Request) -> web.StreamResponse:
         response = web.StreamResponse()
         await response.prepare(request)
         await response.write(b"first\n")
@@ -44,13 +44,13 @@ def daemon() -> web.Application:
         return socket
 
     app = web.Application()
-    app.router.add_get("/lines", lines)
+    app.router.add_get("/lines", stream_lines)
     app.router.add_get("/dashboard/exec/one", echo)
-    app.router.add_route("*", "/{path:.*}", told)
+    app.router.add_route("*", "/{path:.*}", echo_request)
     return app
 
 
-def completed(name: str, body: dict[str, Any]) -> tuple[dict[str, Any], dict[str, str]]:
+def complete_deploy_request(name: str, body: dict[str, Any]) -> tuple[dict[str, Any], dict[str, str]]:
     return {**body, "By": name}, {"X-Registry-Config": "secret"}
 
 
@@ -78,11 +78,11 @@ class Page:
 
 
 @asynccontextmanager
-async def opened(daemon: int) -> AsyncIterator[Page]:
+async def open_dashboard(daemon: int) -> AsyncIterator[Page]:
     """`daemon` is its port."""
     async with (
-        connected(parse(f"tcp://127.0.0.1:{daemon}")) as found,
-        Server(found, Entrance(), FILES, {"server": "lab"}, completed).open() as address,
+        open_daemon_proxy(parse_daemon_address(f"tcp://127.0.0.1:{daemon}")) as found,
+        DashboardServer(found, BrowserAuth(), FILES, {"server": "lab"}, complete_deploy_request).open() as address,
         ClientSession() as session,
     ):
         yield Page(address, session)
@@ -90,17 +90,17 @@ async def opened(daemon: int) -> AsyncIterator[Page]:
 
 @pytest.fixture
 async def page() -> AsyncIterator[Page]:
-    async with TestServer(daemon()) as there, opened(there.port) as found:
+    async with TestServer(make_fake_daemon()) as there, open_dashboard(there.port) as found:
         yield found
 
 
-async def message(answer: Any) -> tuple[int, str]:
+async def read_error(answer: Any) -> tuple[int, str]:
     async with answer as found:
         return found.status, (await found.json())["message"]
 
 
-async def test_the_address_lets_one_browser_in(page: Page) -> None:
-    status, sentence = await message(page.ask("/services"))
+async def test_login_url_authenticates_a_browser(page: Page) -> None:
+    status, sentence = await read_error(page.ask("/services"))
     assert status == 401
     assert "`shoal dashboard`" in sentence
     await page.enter()
@@ -111,23 +111,23 @@ async def test_the_address_lets_one_browser_in(page: Page) -> None:
         assert (await answer.json())["server"] == "lab"
 
 
-async def test_who_comes_second_is_refused_and_ends_what_the_first_one_has(page: Page) -> None:
+async def test_ticket_reuse_is_rejected_and_revokes_the_first_session(page: Page) -> None:
     await page.enter()
     async with ClientSession() as other:
         with pytest.raises(AssertionError, match="good once"):
             await Page(str(page.address), other).enter()
-    assert (await message(page.ask("/services")))[0] == 401
+    assert (await read_error(page.ask("/services")))[0] == 401
 
 
-def test_an_address_is_good_for_a_short_time() -> None:
+def test_ticket_expires() -> None:
     now = 0.0
-    entrance = Entrance(lambda: now)
-    now = GOOD_FOR + 1
-    assert entrance.enter(entrance.ticket) == ""
-    assert not entrance.knows("")
+    entrance = BrowserAuth(lambda: now)
+    now = TICKET_LIFETIME + 1
+    assert entrance.redeem_ticket(entrance.ticket) == ""
+    assert not entrance.is_valid_session("")
 
 
-async def test_files_have_headers_that_keep_the_page_to_itself(page: Page) -> None:
+async def test_static_files_have_security_and_cache_headers(page: Page) -> None:
     async with page.ask("/dashboard") as answer:
         assert str(answer.url.path) == "/dashboard/"
         assert await answer.read() == FILES["index.html"]
@@ -139,25 +139,25 @@ async def test_files_have_headers_that_keep_the_page_to_itself(page: Page) -> No
 
 
 @pytest.mark.parametrize("path", ["..%2f..%2fetc/passwd", "%2e%2e/x", "/etc/passwd", "assets", "assets/"])
-async def test_no_path_leads_out_of_the_files(page: Page, path: str) -> None:
+async def test_path_traversal_returns_404(page: Page, path: str) -> None:
     await page.enter()
     async with page.ask(f"/dashboard/{path}") as answer:
         assert answer.status == 404
 
 
 @pytest.mark.parametrize("host", ["rebound.example", "127.0.0.1.rebound.example", "192.0.2.1"])
-async def test_other_names_of_this_address_are_refused(page: Page, host: str) -> None:
+async def test_foreign_host_header_is_rejected(page: Page, host: str) -> None:
     for path in ("/dashboard/", "/services", str(page.address)):
-        assert (await message(page.ask(path, headers={"Host": host})))[0] == 403
+        assert (await read_error(page.ask(path, headers={"Host": host})))[0] == 403
 
 
-async def test_pages_of_other_sites_are_refused(page: Page) -> None:
+async def test_cross_origin_requests_are_rejected(page: Page) -> None:
     await page.enter()
     for headers in ({"Origin": "http://127.0.0.1:1"}, {"Sec-Fetch-Site": "same-site"}, {"Origin": "null"}):
-        assert (await message(page.ask("/services", headers=headers)))[0] == 403
+        assert (await read_error(page.ask("/services", headers=headers)))[0] == 403
 
 
-async def test_requests_go_to_the_daemon_as_they_are(page: Page) -> None:
+async def test_requests_are_proxied_without_browser_credentials(page: Page) -> None:
     await page.enter()
     path = "/v1.51/images/a%2Fb%20c/json?filters=%7B%22a%22%3A1%7D&status=409"
     given = {"X-Registry-Auth": "abc", "Origin": str(page.address.origin())}
@@ -170,24 +170,24 @@ async def test_requests_go_to_the_daemon_as_they_are(page: Page) -> None:
     assert not {"cookie", "origin", "authorization"} & told["headers"].keys()
 
 
-async def test_a_deployment_gets_the_accounts_of_this_machine(page: Page) -> None:
+async def test_deployment_gets_local_registry_credentials(page: Page) -> None:
     await page.enter()
     async with page.ask("/shoal/v1/cluster/stacks/shop?dry-run=1", "POST", json={"Project": {}}) as answer:
         told = await answer.json()
     assert told["path"].endswith("/shop?dry-run=1")
     assert json.loads(told["body"]) == {"Project": {}, "By": "shop"}
     assert told["headers"]["x-registry-config"] == "secret"
-    status, _ = await message(page.ask("/shoal/v1/cluster/stacks/shop", "POST", data=b"["))
+    status, _ = await read_error(page.ask("/shoal/v1/cluster/stacks/shop", "POST", data=b"["))
     assert status == 400
 
 
-async def test_streams_come_line_by_line(page: Page) -> None:
+async def test_streaming_responses_are_not_buffered(page: Page) -> None:
     await page.enter()
     async with page.ask("/lines") as answer:
         assert await answer.content.readline() == b"first\n"
 
 
-async def test_a_terminal_is_a_web_socket_through_to_the_daemon(page: Page) -> None:
+async def test_terminal_websocket_is_proxied_to_the_daemon(page: Page) -> None:
     with pytest.raises(WSServerHandshakeError):
         await page.session.ws_connect(page.address.join(URL("/dashboard/exec/one")))
     await page.enter()
@@ -201,18 +201,20 @@ async def test_a_terminal_is_a_web_socket_through_to_the_daemon(page: Page) -> N
         await (await page.socket("/dashboard/exec/none"))
 
 
-async def test_a_daemon_that_is_gone_is_a_sentence() -> None:
-    async with TestServer(daemon()) as there:
+async def test_unreachable_daemon_returns_503_with_its_address() -> None:
+    async with TestServer(make_fake_daemon()) as there:
         port = there.port
-    async with opened(port) as page:
+    async with open_dashboard(port) as page:
         await page.enter()
-        status, sentence = await message(page.ask("/services"))
+        status, sentence = await read_error(page.ask("/services"))
     assert status == 503
     assert f"tcp://127.0.0.1:{port}" in sentence
 
 
-async def test_a_taken_port_is_a_sentence(page: Page) -> None:
-    async with connected(parse("unix:///nowhere")) as found:
+async def test_port_in_use_error_suggests_another_port(page: Page) -> None:
+    async with open_daemon_proxy(parse_daemon_address("unix:///nowhere")) as found:
         with pytest.raises(CliError, match="Choose another --port"):
-            async with Server(found, Entrance(), FILES, {"server": "lab"}, completed).open(page.address.port or 0):
+            async with DashboardServer(found, BrowserAuth(), FILES, {"server": "lab"}, complete_deploy_request).open(
+                page.address.port or 0
+            ):
                 pass

@@ -47,14 +47,14 @@ WEB = Service(
 )
 
 
-def node(id: str, data_path: str) -> Node:
+def make_node(id: str, data_path: str) -> Node:
     return Node(id=id, description=NodeDescription(data_path=data_path))
 
 
-CLUSTER = [Put(o) for o in (FRONT, INGRESS, HOST, KEY, WEB, node("n1", "192.0.2.1"), node("n2", "192.0.2.2"))]
+CLUSTER = [Put(o) for o in (FRONT, INGRESS, HOST, KEY, WEB, make_node("n1", "192.0.2.1"), make_node("n2", "192.0.2.2"))]
 
 
-def task(number: int = 1, node: str = "n1", state: TaskState = TaskState.ASSIGNED, **fields: object) -> Task:
+def make_web_task(number: int = 1, node: str = "n1", state: TaskState = TaskState.ASSIGNED, **fields: object) -> Task:
     """Task t<number> of the service, on both networks."""
     attachments = (
         NetworkAttachment(network_id="front", addresses=[f"10.0.1.{10 + number}/24"], aliases=["me"]),

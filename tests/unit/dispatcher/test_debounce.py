@@ -4,31 +4,39 @@ import asyncio
 
 import pytest
 
-from manager.dispatcher.debounce import GAP, LONGEST, RATE, SERIES, SHORTEST, Debounce, pause
+from manager.dispatcher.debounce import (
+    MAX_ROUND_INTERVAL,
+    MAX_SERIES_WAIT,
+    MIN_ROUND_INTERVAL,
+    SERIES_GAP,
+    TARGET_MESSAGE_RATE,
+    AssignmentDebouncer,
+    round_interval,
+)
 from tests.harness import clockwork
 
 
-def test_the_more_messages_the_longer_the_next_round_waits() -> None:
-    assert pause(1) == SHORTEST
-    assert pause(RATE // 2) == 0.5
-    assert pause(RATE * 100) == LONGEST
+def test_delay_grows_with_message_count() -> None:
+    assert round_interval(1) == MIN_ROUND_INTERVAL
+    assert round_interval(TARGET_MESSAGE_RATE // 2) == 0.5
+    assert round_interval(TARGET_MESSAGE_RATE * 100) == MAX_ROUND_INTERVAL
 
 
-async def test_who_asks_twice_gets_one_turn_and_who_asks_meanwhile_the_next() -> None:
-    debounce, turns = Debounce(), list[str]()
+async def test_duplicate_requests_coalesce_and_late_ones_run_in_the_next_round() -> None:
+    debounce, turns = AssignmentDebouncer(), list[str]()
     second = asyncio.Event()
 
     def one() -> None:
         turns.append("one")
-        debounce.ask(two)
+        debounce.schedule(two)
 
     def two() -> None:
         turns.append("two")
         second.set()
 
     running = asyncio.create_task(debounce.run())
-    debounce.ask(one)
-    debounce.ask(one)
+    debounce.schedule(one)
+    debounce.schedule(one)
     await asyncio.sleep(0)
     await asyncio.sleep(0)
     assert turns == ["one"]
@@ -38,23 +46,23 @@ async def test_who_asks_twice_gets_one_turn_and_who_asks_meanwhile_the_next() ->
     running.cancel()
 
 
-@pytest.mark.parametrize(("changes", "rounds"), [(1, 1), (20, 1), (int(1.5 * SERIES / (GAP / 2)), 2)])
-def test_a_series_is_told_at_its_end_and_a_long_one_in_between(changes: int, rounds: int) -> None:
-    async def work(loop: clockwork.Clockwork) -> None:
-        debounce, told = Debounce(), list[float]()
+@pytest.mark.parametrize(("changes", "rounds"), [(1, 1), (20, 1), (int(1.5 * MAX_SERIES_WAIT / (SERIES_GAP / 2)), 2)])
+def test_burst_is_flushed_at_its_end_and_periodically_if_long(changes: int, rounds: int) -> None:
+    async def run_scenario(loop: clockwork.VirtualTimeLoop) -> None:
+        debounce, told = AssignmentDebouncer(), list[float]()
         running = asyncio.create_task(debounce.run())
 
-        def turn() -> None:
+        def record_flush() -> None:
             told.append(loop.time())
 
         for _ in range(changes):
-            debounce.ask(turn)
-            debounce.more_may_follow()
+            debounce.schedule(record_flush)
+            debounce.expect_series()
             last = loop.time()
-            await asyncio.sleep(GAP / 2)
-        await asyncio.sleep(SERIES)
+            await asyncio.sleep(SERIES_GAP / 2)
+        await asyncio.sleep(MAX_SERIES_WAIT)
         running.cancel()
         assert len(told) == rounds
-        assert told[-1] - last == pytest.approx(GAP, abs=GAP / 4)
+        assert told[-1] - last == pytest.approx(SERIES_GAP, abs=SERIES_GAP / 4)
 
-    clockwork.run(work)
+    clockwork.run(run_scenario)

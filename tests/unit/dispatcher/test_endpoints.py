@@ -3,18 +3,23 @@
 import msgspec
 import pytest
 
-from common.compose.names import AS_PROJECT
+from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import EPOCH, Network, Node, NodeStatus, Service, Task, TaskState, TaskStatus
 from common.wire import Backend
-from manager.dispatcher.endpoints import backend, endpoint, touched, touched_by_node
+from manager.dispatcher.endpoints import (
+    build_backend,
+    build_endpoint,
+    endpoints_affected_by_node,
+    endpoints_affected_by_task,
+)
 from manager.store.tables import Tables
 from manager.store.view import LiveView
-from tests.unit.dispatcher.objects import CLUSTER, FRONT, PORT, WEB, node, task
+from tests.unit.dispatcher.objects import CLUSTER, FRONT, PORT, WEB, make_node, make_web_task
 
 replace = msgspec.structs.replace
 
 
-def view(*objects: Task | Service | Network | Node) -> LiveView:
+def cluster_view(*objects: Task | Service | Network | Node) -> LiveView:
     tables = Tables()
     for object in (*(put.object for put in CLUSTER), *objects):
         tables.set(tables[type(object)].objects.get(object.id), object)
@@ -22,7 +27,7 @@ def view(*objects: Task | Service | Network | Node) -> LiveView:
 
 
 def test_an_endpoint_has_the_names_the_vip_and_the_tasks() -> None:
-    found = endpoint(view(task(1), task(2, "n2", TaskState.RUNNING)), "web/front")
+    found = build_endpoint(cluster_view(make_web_task(1), make_web_task(2, "n2", TaskState.RUNNING)), "web/front")
     assert found is not None
     assert (found.service_name, found.vip, found.aliases, found.ports) == ("web", "10.0.1.2", ["www"], [])
     assert found.backends == [
@@ -31,20 +36,20 @@ def test_an_endpoint_has_the_names_the_vip_and_the_tasks() -> None:
     ]  # fmt: skip
 
 
-def test_on_ingress_it_has_the_ports_that_are_published_there() -> None:
-    found = endpoint(view(task()), "web/ing")
+def test_ingress_endpoint_has_the_ingress_ports() -> None:
+    found = build_endpoint(cluster_view(make_web_task()), "web/ing")
     assert found is not None
     assert (found.vip, found.ports, found.backends[0].address) == ("10.0.0.2", [PORT], "10.0.0.11")
 
 
 def test_a_service_that_publishes_nothing_is_not_on_ingress() -> None:
     quiet = replace(WEB, endpoint=replace(WEB.endpoint, ports=[]))
-    assert endpoint(view(quiet), "web/ing") is None
+    assert build_endpoint(cluster_view(quiet), "web/ing") is None
 
 
 @pytest.mark.parametrize("id", ["gone/front", "web/gone", "web/host"])
-def test_there_is_no_endpoint_of_what_does_not_meet(id: str) -> None:
-    assert endpoint(view(), id) is None
+def test_no_endpoint_unless_service_is_attached_to_network(id: str) -> None:
+    assert build_endpoint(cluster_view(), id) is None
 
 
 @pytest.mark.parametrize(
@@ -56,53 +61,53 @@ def test_there_is_no_endpoint_of_what_does_not_meet(id: str) -> None:
         ({"status": TaskStatus(state=TaskState.RUNNING), "desired_state": TaskState.SHUTDOWN}, False),
     ],
 )
-def test_new_connections_go_to_healthy_tasks_that_shall_run(fields: dict[str, object], ready: bool) -> None:
-    found = backend(task(**fields), "front")  # type: ignore[arg-type]
+def test_backend_is_ready_only_if_healthy_and_desired_running(fields: dict[str, object], ready: bool) -> None:
+    found = build_backend(make_web_task(**fields), "front")  # type: ignore[arg-type]
     assert found is not None
     assert found.ready is ready
 
 
-@pytest.mark.parametrize(("labels", "led"), [({}, [False, False]), ({AS_PROJECT: "true"}, [True, False])])
-def test_without_a_healthy_task_those_that_have_started_may_do(labels: dict[str, str], led: list[bool]) -> None:
+@pytest.mark.parametrize(("labels", "led"), [({}, [False, False]), ({COMPOSE_MODE_LABEL: "true"}, [True, False])])
+def test_project_falls_back_to_started_tasks_if_none_is_healthy(labels: dict[str, str], led: list[bool]) -> None:
     web = replace(WEB, spec=replace(WEB.spec, labels=labels))
-    created, second = task(1, state=TaskState.STARTING), task(2, state=TaskState.STARTING)
+    created, second = make_web_task(1, state=TaskState.STARTING), make_web_task(2, state=TaskState.STARTING)
     sick = replace(created, status=replace(created.status, healthy=False))
-    found = endpoint(view(web, sick, second), "web/front")
+    found = build_endpoint(cluster_view(web, sick, second), "web/front")
     assert found is not None
     assert [backend.ready for backend in found.backends] == led
     assert [backend.aliases for backend in found.backends] == ([["-web-1"], ["-web-2"]] if labels else [[], []])
-    assert [*touched(created, sick)] == ["web/front", "web/ing"]
-    healthy = task(2, state=TaskState.RUNNING)
-    found = endpoint(view(web, sick, healthy), "web/front")
+    assert [*endpoints_affected_by_task(created, sick)] == ["web/front", "web/ing"]
+    healthy = make_web_task(2, state=TaskState.RUNNING)
+    found = build_endpoint(cluster_view(web, sick, healthy), "web/front")
     assert found is not None
     assert [backend.ready for backend in found.backends] == [False, True]
 
 
-def test_nobody_is_led_to_a_node_that_is_down() -> None:
-    up = node("n1", "192.0.2.1")
+def test_backend_on_down_node_is_not_ready() -> None:
+    up = make_node("n1", "192.0.2.1")
     down = replace(up, status=NodeStatus(state="down"))
-    found = endpoint(seen := view(task(state=TaskState.RUNNING), down), "web/front")
+    found = build_endpoint(seen := cluster_view(make_web_task(state=TaskState.RUNNING), down), "web/front")
     assert found is not None
     assert [backend.ready for backend in found.backends] == [False]
-    assert [*touched_by_node(seen, up, down)] == ["web/front", "web/ing"]
-    assert [*touched_by_node(seen, down, down)] == []
+    assert [*endpoints_affected_by_node(seen, up, down)] == ["web/front", "web/ing"]
+    assert [*endpoints_affected_by_node(seen, down, down)] == []
 
 
 @pytest.mark.parametrize("state", [TaskState.NEW, TaskState.PENDING, TaskState.COMPLETE, TaskState.FAILED])
-def test_only_tasks_between_assignment_and_end_are_seen(state: TaskState) -> None:
-    assert backend(task(state=state), "front") is None
+def test_unassigned_and_terminal_tasks_are_not_backends(state: TaskState) -> None:
+    assert build_backend(make_web_task(state=state), "front") is None
 
 
-def test_a_task_without_an_address_is_not_seen() -> None:
-    assert backend(task(networks_attachments=()), "front") is None
+def test_task_without_address_is_not_a_backend() -> None:
+    assert build_backend(make_web_task(networks_attachments=()), "front") is None
 
 
-def test_a_change_touches_only_endpoints_that_look_different() -> None:
+def test_task_change_invalidates_only_affected_endpoints() -> None:
     preparing, starting, running = (
-        task(state=state) for state in (TaskState.PREPARING, TaskState.STARTING, TaskState.RUNNING)
+        make_web_task(state=state) for state in (TaskState.PREPARING, TaskState.STARTING, TaskState.RUNNING)
     )
-    assert list(touched(preparing, starting)) == []
-    assert list(touched(starting, running)) == ["web/front", "web/ing"]
-    assert list(touched(running, None)) == ["web/front", "web/ing"]
-    assert list(touched(None, task(state=TaskState.NEW))) == []
-    assert FRONT.id in next(iter(touched(None, running)))
+    assert list(endpoints_affected_by_task(preparing, starting)) == []
+    assert list(endpoints_affected_by_task(starting, running)) == ["web/front", "web/ing"]
+    assert list(endpoints_affected_by_task(running, None)) == ["web/front", "web/ing"]
+    assert list(endpoints_affected_by_task(None, make_web_task(state=TaskState.NEW))) == []
+    assert FRONT.id in next(iter(endpoints_affected_by_task(None, running)))

@@ -6,10 +6,15 @@ import pytest
 
 from common import wire
 from common.errors import NotFound, Unavailable
-from common.model import Guest, Node, NodeDescription, NodeStatus
+from common.model import AttachedContainer, Node, NodeDescription, NodeStatus
 from common.wire import Hello
-from manager.dispatcher.liveness import LOOKS, Liveness, rhythm, rhythm_of
-from manager.dispatcher.readiness import PATIENCE, Readiness
+from manager.dispatcher.liveness import (
+    CHECKS_PER_GRACE_PERIOD,
+    NodeLiveness,
+    compute_heartbeat_timing,
+    current_heartbeat_timing,
+)
+from manager.dispatcher.readiness import FAILURE_TOLERANCE, ManagerReadiness
 from manager.store.base import Put
 from manager.store.memory_log import MemoryLog
 from manager.store.store import StateStore, open_store
@@ -18,14 +23,14 @@ from tests.unit.dispatcher.objects import CLUSTER
 GRACE = 5.0
 
 
-class Clock:
+class FakeClock:
     now = 1000.0
 
     def __call__(self) -> float:
         return self.now
 
 
-class FakeOthers:
+class FakePeerManagers:
     """Another manager leads; it can be cut off."""
 
     def __init__(self) -> None:
@@ -48,30 +53,30 @@ class FakeOthers:
         raise NotFound("none")
 
 
-class World:
+class LivenessHarness:
     """A judge with a clock of its own; `look` lets time pass as the judge's loop does, `freeze` as a stopped process."""
 
     def __init__(self, store: StateStore) -> None:
         self.store = store
-        self.clock = Clock()
-        self.others = FakeOthers()
-        self.readiness = Readiness(store, self.clock)
-        self.liveness = Liveness(store, self.clock, self.others, self.readiness)
+        self.clock = FakeClock()
+        self.others = FakePeerManagers()
+        self.readiness = ManagerReadiness(store, self.clock)
+        self.liveness = NodeLiveness(store, self.clock, self.others, self.readiness)
 
     def look(self, seconds: float, *heard: str) -> dict[str, NodeStatus]:
         found: dict[str, NodeStatus] = {}
-        for _ in range(round(seconds / GRACE * LOOKS)):
-            self.clock.now += GRACE / LOOKS
+        for _ in range(round(seconds / GRACE * CHECKS_PER_GRACE_PERIOD)):
+            self.clock.now += GRACE / CHECKS_PER_GRACE_PERIOD
             for node in heard:
-                self.liveness.beat(node)
-            self.liveness.wake(GRACE)
-            found |= self.liveness.judge(self.store.view(), GRACE)
+                self.liveness.record_local_heartbeat(node)
+            self.liveness.account_for_stalls(GRACE)
+            found |= self.liveness.find_status_changes(self.store.view(), GRACE)
         return found
 
     def freeze(self, seconds: float) -> dict[str, NodeStatus]:
         self.clock.now += seconds
-        self.liveness.wake(GRACE)
-        return self.liveness.judge(self.store.view(), GRACE)
+        self.liveness.account_for_stalls(GRACE)
+        return self.liveness.find_status_changes(self.store.view(), GRACE)
 
     async def put(self, **status: str) -> None:
         node = self.store.view().get(Node, "n")
@@ -83,127 +88,127 @@ DOWN = {"n": NodeStatus(state="down", message="heartbeat failure", addr="10.0.0.
 
 
 @pytest.fixture
-async def world() -> AsyncIterator[World]:
+async def world() -> AsyncIterator[LivenessHarness]:
     async with open_store(MemoryLog()) as opened:
-        made = World(opened)
+        made = LivenessHarness(opened)
         await made.put(state="ready", addr="10.0.0.9")
-        assert made.liveness.judge(opened.view(), GRACE) == {}
+        assert made.liveness.find_status_changes(opened.view(), GRACE) == {}
         yield made
 
 
-async def test_silence_since_the_start_counts_from_the_start(world: World) -> None:
+async def test_grace_period_of_unseen_node_counts_from_startup(world: LivenessHarness) -> None:
     assert world.look(GRACE - 0.25) == {}
     assert world.look(0.25) == DOWN
 
 
-async def test_a_beat_keeps_a_node_up_and_its_end_is_found_within_the_grace(world: World) -> None:
+async def test_node_is_down_one_grace_period_after_its_last_heartbeat(world: LivenessHarness) -> None:
     assert world.look(100, "n") == {}
     assert world.look(GRACE - 0.25) == {}
     assert world.look(0.25) == DOWN
 
 
-async def test_what_another_manager_heard_counts_as_much(world: World) -> None:
+async def test_heartbeats_relayed_by_other_managers_keep_node_up(world: LivenessHarness) -> None:
     for _ in range(20):
-        world.liveness.hear(["n"])
+        world.liveness.record_heartbeats(["n"])
         assert world.look(2.5) == {}
 
 
-async def test_a_node_that_is_heard_again_is_ready_again(world: World) -> None:
+async def test_down_node_becomes_ready_on_heartbeat(world: LivenessHarness) -> None:
     await world.put(state="down", message="x")
     assert world.look(1) == {}
     assert world.look(0.25, "n") == {"n": NodeStatus(state="ready")}
 
 
-async def test_a_new_leader_gives_every_node_a_full_grace(world: World) -> None:
+async def test_grace_period_restarts_after_leader_change(world: LivenessHarness) -> None:
     world.look(4.75)
-    world.liveness.give_all()
+    world.liveness.restart_grace_period()
     assert world.look(GRACE - 0.25) == {}
     assert world.look(0.25) == DOWN
 
 
-async def test_a_node_that_was_down_does_not_rise_with_a_new_leader(world: World) -> None:
+async def test_down_node_stays_down_after_leader_change(world: LivenessHarness) -> None:
     await world.put(state="down")
-    world.liveness.give_all()
+    world.liveness.restart_grace_period()
     assert world.look(20) == {}
 
 
-async def test_a_judge_that_was_frozen_gives_every_node_a_full_grace(world: World) -> None:
+async def test_grace_period_restarts_after_leader_was_suspended(world: LivenessHarness) -> None:
     world.look(3, "n")
     assert world.freeze(60) == {}
     assert world.look(GRACE - 0.25) == {}
     assert world.look(0.25) == DOWN
 
 
-async def test_a_manager_that_could_not_serve_gives_every_node_a_full_grace(world: World) -> None:
+async def test_grace_period_restarts_after_manager_was_not_ready(world: LivenessHarness) -> None:
     world.look(1, "n")
-    world.readiness.bad("the disk stalls")
-    assert world.look(PATIENCE + 10) == {}
-    world.readiness.good("the disk stalls")
+    world.readiness.report_failure("the disk stalls")
+    assert world.look(FAILURE_TOLERANCE + 10) == {}
+    world.readiness.clear_failure("the disk stalls")
     assert world.look(GRACE - 0.25) == {}
     assert world.look(0.25) == DOWN
 
 
-async def test_a_node_that_joined_just_now_is_not_down_at_once(world: World) -> None:
+async def test_newly_joined_node_gets_a_full_grace_period(world: LivenessHarness) -> None:
     world.look(100, "n")
     await world.store.commit([Put(Node(id="new"))])
     assert world.look(GRACE - 0.25, "n") == {}
     assert list(world.look(0.5, "n")) == ["new"]
 
 
-async def test_a_follower_passes_on_each_sign_of_life_once(world: World) -> None:
-    world.liveness.beat("b")
-    world.liveness.beat("a")
-    await world.liveness.pass_on()
-    await world.liveness.pass_on()
+async def test_follower_relays_each_heartbeat_once(world: LivenessHarness) -> None:
+    world.liveness.record_local_heartbeat("b")
+    world.liveness.record_local_heartbeat("a")
+    await world.liveness.forward_heartbeats()
+    await world.liveness.forward_heartbeats()
     assert world.others.told == [["a", "b"]]
 
 
-async def test_what_the_leader_could_not_be_told_is_told_later(world: World) -> None:
+async def test_failed_heartbeat_relay_is_retried(world: LivenessHarness) -> None:
     world.others.cut = True
-    world.liveness.beat("a")
+    world.liveness.record_local_heartbeat("a")
     with pytest.raises(Unavailable):
-        await world.liveness.pass_on()
-    assert world.readiness.reason == ""
+        await world.liveness.forward_heartbeats()
+    assert world.readiness.unready_reason == ""
     world.clock.now += GRACE * 0.5
-    assert world.readiness.reason == "the leader does not hear of this manager's nodes"
+    assert world.readiness.unready_reason == "the leader does not hear of this manager's nodes"
     world.others.cut = False
-    world.liveness.beat("b")
-    await world.liveness.pass_on()
-    assert (world.others.told, world.readiness.reason) == ([["a", "b"]], "")
+    world.liveness.record_local_heartbeat("b")
+    await world.liveness.forward_heartbeats()
+    assert (world.others.told, world.readiness.unready_reason) == ([["a", "b"]], "")
 
 
-async def test_without_a_leader_news_wait_for_one_but_not_for_long(world: World) -> None:
+async def test_without_leader_heartbeats_are_buffered_and_readiness_times_out(world: LivenessHarness) -> None:
     world.others.leading = None
-    world.liveness.beat("a")
-    await world.liveness.pass_on()
-    assert world.readiness.reason == ""
-    world.clock.now += PATIENCE
-    assert world.readiness.reason
+    world.liveness.record_local_heartbeat("a")
+    await world.liveness.forward_heartbeats()
+    assert world.readiness.unready_reason == ""
+    world.clock.now += FAILURE_TOLERANCE
+    assert world.readiness.unready_reason
     world.others.leading = "10.0.0.1:2377"
-    await world.liveness.pass_on()
-    assert (world.others.told, world.readiness.reason) == ([["a"]], "")
+    await world.liveness.forward_heartbeats()
+    assert (world.others.told, world.readiness.unready_reason) == ([["a"]], "")
 
 
-async def test_a_leader_has_nobody_to_tell(world: World) -> None:
+async def test_leader_does_not_relay_heartbeats(world: LivenessHarness) -> None:
     world.others.leading = ""
-    world.liveness.beat("a")
-    await world.liveness.pass_on()
+    world.liveness.record_local_heartbeat("a")
+    await world.liveness.forward_heartbeats()
     world.others.leading = "10.0.0.1:2377"
-    await world.liveness.pass_on()
+    await world.liveness.forward_heartbeats()
     assert world.others.told == []
 
 
-async def test_a_session_is_told_of_before_the_node_counts_as_ready(world: World) -> None:
+async def test_leader_is_notified_of_session_before_node_becomes_ready(world: LivenessHarness) -> None:
     world.others.cut = True
     await world.put(state="down")
     hello = Hello(node_id="n", description=NodeDescription(hostname="box"), instance="i")
     with pytest.raises(Unavailable):
-        await world.liveness.arrived("n", hello, "")
+        await world.liveness.register_node("n", hello, "")
     node = world.store.view().get(Node, "n")
     assert node is not None
     assert node.status.state == "down"
     world.others.cut = False
-    await world.liveness.arrived("n", hello, "10.0.0.9")
+    await world.liveness.register_node("n", hello, "10.0.0.9")
     node = world.store.view().get(Node, "n")
     assert node is not None
     assert (node.description.hostname, node.status, node.instance) == (
@@ -212,78 +217,80 @@ async def test_a_session_is_told_of_before_the_node_counts_as_ready(world: World
         "i",
     )
     revision = world.store.view().revision
-    await world.liveness.describe("n", NodeDescription(hostname="box"))
-    await world.liveness.describe("gone", NodeDescription(hostname="box"))
+    await world.liveness.update_description("n", NodeDescription(hostname="box"))
+    await world.liveness.update_description("gone", NodeDescription(hostname="box"))
     assert world.store.view().revision == revision
 
 
-async def test_guests_that_a_worker_no_longer_has_lose_their_places(world: World) -> None:
+async def test_stale_attached_containers_are_removed_on_new_session(world: LivenessHarness) -> None:
     node = world.store.view().get(Node, "n")
     assert node is not None
-    here, gone = (Guest(container_id=name, network_id="mesh", addresses=["10.0.9.5/24"]) for name in ("here", "gone"))
+    here, gone = (
+        AttachedContainer(container_id=name, network_id="mesh", addresses=["10.0.9.5/24"]) for name in ("here", "gone")
+    )
     await world.store.commit([Put(Node(id="n", version=node.version, guests=[here, gone]))])
     hello = Hello(node_id="n", description=NodeDescription(), guests=["here", "new"])
-    await world.liveness.arrived("n", hello, "")
+    await world.liveness.register_node("n", hello, "")
     node = world.store.view().get(Node, "n")
     assert node is not None
     assert node.guests == [here]
 
 
-async def test_workers_of_a_busy_manager_beat_less_often_but_often_enough(world: World) -> None:
+async def test_heartbeat_interval_grows_with_sessions_but_fits_grace_period(world: LivenessHarness) -> None:
     await world.store.commit(CLUSTER)
-    assert rhythm(world.store.view(), 10) == (0.3, 2.0)
-    beat, silence = rhythm(world.store.view(), 10_000)
+    assert current_heartbeat_timing(world.store.view(), 10) == (0.3, 2.0)
+    beat, silence = current_heartbeat_timing(world.store.view(), 10_000)
     assert beat == pytest.approx(2.0)
     assert silence < GRACE
 
 
-def test_a_long_grace_period_spares_the_managers_of_many_workers() -> None:
-    assert rhythm_of(50.0, nodes=1000, sessions=1000).heartbeat == 1.0
-    assert rhythm_of(50.0, nodes=10_000, sessions=0).heartbeat == 10.0
-    assert rhythm_of(50.0, nodes=60_000, sessions=60_000).heartbeat == 15.0
-    assert rhythm_of(5.0, nodes=10_000, sessions=3000).heartbeat == 1.0
+def test_long_grace_period_allows_slower_heartbeats_in_large_clusters() -> None:
+    assert compute_heartbeat_timing(50.0, nodes=1000, sessions=1000).heartbeat == 1.0
+    assert compute_heartbeat_timing(50.0, nodes=10_000, sessions=0).heartbeat == 10.0
+    assert compute_heartbeat_timing(50.0, nodes=60_000, sessions=60_000).heartbeat == 15.0
+    assert compute_heartbeat_timing(5.0, nodes=10_000, sessions=3000).heartbeat == 1.0
 
 
-async def test_a_grace_period_that_becomes_shorter_begins_anew(world: World) -> None:
+async def test_grace_period_restarts_when_it_is_shortened(world: LivenessHarness) -> None:
     """Workers beat as the longer one allowed until they have heard of it."""
     world.clock.now += 1
-    world.liveness.wake(50.0)
+    world.liveness.account_for_stalls(50.0)
     world.clock.now += 2.5
-    world.liveness.wake(50.0)
+    world.liveness.account_for_stalls(50.0)
     assert world.look(GRACE) == {}
     assert world.look(0.25) == DOWN
 
 
-async def test_silence_counts_from_what_any_manager_heard_last(world: World) -> None:
+async def test_heartbeat_age_counts_from_last_heartbeat_at_any_manager(world: LivenessHarness) -> None:
     world.look(2)
-    world.liveness.hear(["n"])
+    world.liveness.record_heartbeats(["n"])
     world.look(30, "other")
-    assert (world.liveness.silence("n"), world.liveness.silence("other")) == (30.0, 0.0)
+    assert (world.liveness.heartbeat_age("n"), world.liveness.heartbeat_age("other")) == (30.0, 0.0)
 
 
-async def test_silence_of_a_node_that_was_never_heard_counts_from_the_leaders_beginning(world: World) -> None:
-    before = world.liveness.silence("n")
+async def test_heartbeat_age_of_unseen_node_counts_from_start_of_leadership(world: LivenessHarness) -> None:
+    before = world.liveness.heartbeat_age("n")
     world.look(30)
-    assert world.liveness.silence("n") - before == 30.0
+    assert world.liveness.heartbeat_age("n") - before == 30.0
 
 
-async def test_a_new_leader_counts_silence_anew(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    world.liveness.beat("n")
+async def test_heartbeat_age_resets_in_a_new_term(world: LivenessHarness, monkeypatch: pytest.MonkeyPatch) -> None:
+    world.liveness.record_local_heartbeat("n")
     world.look(30)
     for term, silence in ((0, 0.0), (7, 0.0)):
         monkeypatch.setattr(world.store, "term", lambda term=term: term)
-        assert world.liveness.silence("n") == silence
+        assert world.liveness.heartbeat_age("n") == silence
         world.look(10)
-    assert world.liveness.silence("n") == 10.0
+    assert world.liveness.heartbeat_age("n") == 10.0
 
 
-async def test_a_leader_that_slept_heard_no_silence_meanwhile(world: World) -> None:
+async def test_heartbeat_age_excludes_time_that_leader_was_suspended(world: LivenessHarness) -> None:
     world.look(1, "n")
     world.look(10)
     world.clock.now += 3600
-    assert world.liveness.silence("n") == 10.0
+    assert world.liveness.heartbeat_age("n") == 10.0
     world.look(10)
-    assert world.liveness.silence("n") == 20.0
-    world.liveness.beat("n")
+    assert world.liveness.heartbeat_age("n") == 20.0
+    world.liveness.record_local_heartbeat("n")
     world.look(5)
-    assert world.liveness.silence("n") == 5.0
+    assert world.liveness.heartbeat_age("n") == 5.0

@@ -8,28 +8,28 @@ from typing import Any
 import pytest
 
 from manager.dispatcher import readiness
-from manager.dispatcher.readiness import Readiness
+from manager.dispatcher.readiness import ManagerReadiness
 from tests.harness.wait import eventually
 
 
 @pytest.fixture(autouse=True)
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(readiness, "PROBE", 0.02)
-    monkeypatch.setattr(readiness, "PATIENCE", 0.03)
+    monkeypatch.setattr(readiness, "PROBE_INTERVAL", 0.02)
+    monkeypatch.setattr(readiness, "FAILURE_TOLERANCE", 0.03)
 
 
-async def test_a_store_that_does_not_answer_is_found() -> None:
+async def test_unresponsive_store_is_detected() -> None:
     async def barrier() -> None:
         await asyncio.get_running_loop().create_future()
 
     store: Any = SimpleNamespace(barrier=barrier)
-    found = Readiness(store, time.monotonic)
+    found = ManagerReadiness(store, time.monotonic)
     watching = asyncio.ensure_future(found.run())
-    await eventually(lambda: "lost the others" in found.reason)
+    await eventually(lambda: "lost the others" in found.unready_reason)
     watching.cancel()
 
 
-async def test_a_busy_manager_is_given_its_turns() -> None:
+async def test_busy_event_loop_does_not_fail_readiness() -> None:
     """Each turn of the loop takes longer than the store may take to answer, and the answer takes several turns."""
     answered = 0
 
@@ -42,17 +42,17 @@ async def test_a_busy_manager_is_given_its_turns() -> None:
     def block() -> None:
         time.sleep(0.03)
 
-    async def work() -> None:
+    async def keep_loop_busy() -> None:
         while answered < 3:
             block()
             await asyncio.sleep(0)
 
     store: Any = SimpleNamespace(barrier=barrier)
-    found = Readiness(store, time.monotonic)
-    watching, working = asyncio.ensure_future(found.run()), asyncio.ensure_future(work())
+    found = ManagerReadiness(store, time.monotonic)
+    watching, working = asyncio.ensure_future(found.run()), asyncio.ensure_future(keep_loop_busy())
     reasons = set()
     while not working.done():
-        reasons.add(found.reason)
+        reasons.add(found.unready_reason)
         await asyncio.sleep(0)
     watching.cancel()
     assert reasons == {""}

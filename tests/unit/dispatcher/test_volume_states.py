@@ -4,38 +4,43 @@ from collections.abc import Sequence
 from datetime import UTC, datetime
 
 from common.model import Node, NodeDescription, VolumeHome, VolumeHomeSpec, VolumeState
-from manager.dispatcher.volume_states import ASIDE, TEXT, VolumeStates, changes
+from manager.dispatcher.volume_states import MAX_ERROR_LENGTH, MAX_SET_ASIDE_NAMES, VolumeStateWriter, placement_changes
 from manager.store.base import Change, Put, View
 from manager.store.memory_log import MemoryLog
 from manager.store.store import StateStore, open_store
-from tests.harness.serving import working
+from tests.harness.serving import background_tasks
 from tests.harness.wait import eventually
 
-NOTHING = VolumeState()
-HOME = VolumeState(number=1, size=5)
-COPY = VolumeState(number=1, taken=datetime(2026, 1, 1, tzinfo=UTC))
+EMPTY_STATE = VolumeState()
+PRIMARY_STATE = VolumeState(number=1, size=5)
+REPLICA_STATE = VolumeState(number=1, taken=datetime(2026, 1, 1, tzinfo=UTC))
 
 
-def home(name: str, **states: VolumeState) -> VolumeHome:
+def make_placement(name: str, **states: VolumeState) -> VolumeHome:
     return VolumeHome(id=name, spec=VolumeHomeSpec(name=name), node_id="n1", states=states)
 
 
-def states(view: View, name: str) -> dict[str, VolumeState]:
+def stored_states(view: View, name: str) -> dict[str, VolumeState]:
     (found,) = view.find(VolumeHome, "name", name)
     return found.states
 
 
-async def test_the_home_is_mentioned_in_any_case_and_others_with_what_they_have() -> None:
+async def test_empty_state_is_stored_only_for_the_primary() -> None:
     async with open_store(MemoryLog()) as store:
-        await store.commit([Put(home("a", n2=COPY))])
-        batch = {("n1", "a"): NOTHING, ("n2", "a"): NOTHING, ("n3", "a"): COPY, ("n3", "other"): COPY}
-        (put,) = changes(store.view(), batch)
+        await store.commit([Put(make_placement("a", n2=REPLICA_STATE))])
+        batch = {
+            ("n1", "a"): EMPTY_STATE,
+            ("n2", "a"): EMPTY_STATE,
+            ("n3", "a"): REPLICA_STATE,
+            ("n3", "other"): REPLICA_STATE,
+        }
+        (put,) = placement_changes(store.view(), batch)
         assert isinstance(put.object, VolumeHome)
-        assert put.object.states == {"n1": NOTHING, "n3": COPY}
-        assert changes(store.view(), {("n2", "a"): COPY}) == []
+        assert put.object.states == {"n1": EMPTY_STATE, "n3": REPLICA_STATE}
+        assert placement_changes(store.view(), {("n2", "a"): REPLICA_STATE}) == []
 
 
-class Meddling(StateStore):
+class ConflictingStore(StateStore):
     """Somebody else changes a home right before the first commits."""
 
     meddle = 2
@@ -47,22 +52,30 @@ class Meddling(StateStore):
         return await super().commit(wanted)
 
 
-async def test_a_first_word_is_all_that_a_node_has() -> None:
+async def test_full_report_replaces_all_states_of_the_node() -> None:
     async with open_store(MemoryLog()) as opened:
-        await opened.commit([Put(home("a", n2=COPY)), Put(home("b", n2=COPY)), Put(home("c", n3=COPY))])
-        store = Meddling(opened._log, opened._machine, opened._clock)
-        made = VolumeStates(store)
-        async with working(made.run()):
-            made.put("n2", {"b": HOME, "unknown": HOME}, whole=True)
-            await eventually(lambda: states(opened.view(), "b") == {"n2": HOME})
-            await eventually(lambda: states(opened.view(), "a") == {})
+        await opened.commit(
+            [
+                Put(make_placement("a", n2=REPLICA_STATE)),
+                Put(make_placement("b", n2=REPLICA_STATE)),
+                Put(make_placement("c", n3=REPLICA_STATE)),
+            ]
+        )
+        store = ConflictingStore(opened._log, opened._machine, opened._clock)
+        made = VolumeStateWriter(store)
+        async with background_tasks(made.run()):
+            made.put("n2", {"b": PRIMARY_STATE, "unknown": PRIMARY_STATE}, whole=True)
+            await eventually(lambda: stored_states(opened.view(), "b") == {"n2": PRIMARY_STATE})
+            await eventually(lambda: stored_states(opened.view(), "a") == {})
             made.put("n2", {"a": VolumeState(trouble="x" * 9999, aside=["y"] * 999)}, whole=False)
-            await eventually(lambda: "n2" in states(opened.view(), "a"))
+            await eventually(lambda: "n2" in stored_states(opened.view(), "a"))
             node = Node(id="5tb3dj8p4j2hh2kq9yeyp5a1w", description=NodeDescription(hostname="db2"))
             await opened.commit([Put(node)])
             made.put("n2", {"b": VolumeState(trouble=f"no copy on node {node.id}: it is off")}, whole=False)
-            await eventually(lambda: states(opened.view(), "b")["n2"].trouble == "no copy on node db2: it is off")
-        told = states(opened.view(), "a")["n2"]
-        assert (len(told.trouble), len(told.aside)) == (TEXT, ASIDE)
-        assert states(opened.view(), "c") == {"n3": COPY}
+            await eventually(
+                lambda: stored_states(opened.view(), "b")["n2"].trouble == "no copy on node db2: it is off"
+            )
+        told = stored_states(opened.view(), "a")["n2"]
+        assert (len(told.trouble), len(told.aside)) == (MAX_ERROR_LENGTH, MAX_SET_ASIDE_NAMES)
+        assert stored_states(opened.view(), "c") == {"n3": REPLICA_STATE}
         assert store.meddle == 0

@@ -16,18 +16,18 @@ from common.model import (
     Secret,
     SecretSpec,
     Service,
-    WebAddress,
     WebCertificate,
     WebCertificateSpec,
     WebConfig,
+    WebRoute,
 )
 from manager.store.base import Delete, Put
-from tests.unit.dispatcher.test_node_assignments import World, world  # noqa: F401
+from tests.unit.dispatcher.test_node_assignments import AssignmentsHarness, world  # noqa: F401
 
-OWN = WebAddress(host="shop.example.com", certificate="pem", accounts="people", errors={"503": "sorry"})
+CUSTOM_ROUTE = WebRoute(host="shop.example.com", certificate="pem", accounts="people", errors={"503": "sorry"})
 
 
-def pem(name: str) -> bytes:
+def make_pem_bundle(name: str) -> bytes:
     """A key and a certificate, as people keep them in one file."""
     key, subject = ec.generate_private_key(ec.SECP256R1()), x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
     builder = x509.CertificateBuilder(subject, subject, key.public_key(), 1, EPOCH, datetime.max - timedelta(days=900))
@@ -38,10 +38,10 @@ def pem(name: str) -> bytes:
     return key.private_bytes(*form) + made.public_bytes(serialization.Encoding.PEM)
 
 
-async def test_nodes_get_what_addresses_name_and_nothing_else(world: World) -> None:  # noqa: F811
+async def test_nodes_receive_only_secrets_and_configs_that_routes_reference(world: AssignmentsHarness) -> None:  # noqa: F811
     worker = world.worker()
     await world.commit(
-        Put(Secret(id="pem", spec=SecretSpec(name="pem", data=pem("shop.example.com")))),
+        Put(Secret(id="pem", spec=SecretSpec(name="pem", data=make_pem_bundle("shop.example.com")))),
         Put(Secret(id="people", spec=SecretSpec(name="people", data=b"ann:$2y$05$x"))),
         Put(Secret(id="other", spec=SecretSpec(name="other", data=b"x"))),
         Put(Config(id="sorry", spec=ConfigSpec(name="sorry", data=b"<h1>Soon</h1>"))),
@@ -51,14 +51,14 @@ async def test_nodes_get_what_addresses_name_and_nothing_else(world: World) -> N
 
     service = world.store.view().get(Service, "web")
     assert service is not None
-    await world.commit(Put(replace(service, spec=replace(service.spec, web=[OWN]))))
+    await world.commit(Put(replace(service, spec=replace(service.spec, web=[CUSTOM_ROUTE]))))
     changed, _ = worker.hear()
     assert changed.web["cluster"].accounts == {"people": b"ann:$2y$05$x"}
     assert changed.web["cluster"].pages == {"sorry": b"<h1>Soon</h1>"}
     assert changed.certificates["pem"].names == ["shop.example.com"]
     assert changed.certificates["pem"].chain.startswith("-----BEGIN CERTIFICATE")
     assert changed.certificates["pem"].key.startswith("-----BEGIN PRIVATE KEY")
-    assert changed.endpoints["web/ing"].web == [OWN]
+    assert changed.endpoints["web/ing"].web == [CUSTOM_ROUTE]
 
     late = world.worker("n2")
     assert late.assignments.certificates == worker.assignments.certificates
@@ -69,7 +69,7 @@ async def test_nodes_get_what_addresses_name_and_nothing_else(world: World) -> N
     assert removed == {"certificates": ["pem"], "web": ["cluster"]}
 
 
-async def test_certificates_of_the_cluster_come_once_they_are_there(world: World) -> None:  # noqa: F811
+async def test_cluster_certificate_is_sent_once_issued(world: AssignmentsHarness) -> None:  # noqa: F811
     worker = world.worker()
     wanted = WebCertificate(id="c1", spec=WebCertificateSpec(name="a.example", names=["a.example"]))
     await world.commit(Put(wanted))
@@ -86,10 +86,10 @@ async def test_certificates_of_the_cluster_come_once_they_are_there(world: World
     assert worker.hear()[1] == {"certificates": ["c1"]}
 
 
-async def test_other_trusted_proxies_are_told(world: World) -> None:  # noqa: F811
+async def test_trusted_proxy_change_is_sent(world: AssignmentsHarness) -> None:  # noqa: F811
     service = world.store.view().get(Service, "web")
     assert service is not None
-    await world.commit(Put(replace(service, spec=replace(service.spec, web=[WebAddress(host="a.example")]))))
+    await world.commit(Put(replace(service, spec=replace(service.spec, web=[WebRoute(host="a.example")]))))
     worker = world.worker()
     await world.commit(Put(Cluster(id="cluster", web=WebConfig(trusted=["10.0.0.0/8"], thumbprint="x"))))
     assert worker.hear()[0].web["cluster"].trusted == ["10.0.0.0/8"]

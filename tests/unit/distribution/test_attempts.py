@@ -7,12 +7,12 @@ import pytest
 
 from common.errors import Unavailable
 from worker.distribution import repository
-from worker.distribution.repository import Attempts
-from worker.distribution.retry import ATTEMPTS
+from worker.distribution.repository import RetryState
+from worker.distribution.retry import MAX_ATTEMPTS
 
 
-@pytest.mark.parametrize(("reached", "tries"), [(False, 2), (True, ATTEMPTS)])
-async def test_a_registry_that_was_there_is_given_more_time_than_one_that_never_was(
+@pytest.mark.parametrize(("reached", "tries"), [(False, 2), (True, MAX_ATTEMPTS)])
+async def test_previously_reachable_registry_gets_more_retries(
     monkeypatch: pytest.MonkeyPatch, reached: bool, tries: int
 ) -> None:
     pauses = list[float]()
@@ -23,9 +23,9 @@ async def test_a_registry_that_was_there_is_given_more_time_than_one_that_never_
     monkeypatch.setattr(repository.asyncio, "sleep", sleep)  # type: ignore[attr-defined]
     refused = aiohttp.ClientConnectorError(cast(Any, None), ConnectionRefusedError("nobody listens"))
     monkeypatch.setattr(aiohttp.ClientConnectorError, "__str__", lambda error: "nobody listens")
-    attempts = Attempts("example.com", reached=reached)
+    attempts = RetryState("example.com", reached=reached)
     for _ in range(tries - 1):
-        await attempts.failed(refused)
+        await attempts.wait_or_raise(refused)
     with pytest.raises(Unavailable, match="cannot be reached"):
-        await attempts.failed(refused)
+        await attempts.wait_or_raise(refused)
     assert len(pauses) == tries - 1

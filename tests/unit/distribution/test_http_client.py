@@ -13,23 +13,23 @@ from common.reference import parse_reference
 from common.settings import Settings
 from tests.harness.serving import chunked_response, serving
 from worker.distribution.credentials import Credentials
-from worker.distribution.endpoints import Endpoint
-from worker.distribution.repository import Repository
-from worker.distribution.transport import Transport, Wire
-from worker.node.refusal import Refusal
+from worker.distribution.endpoints import RegistryEndpoint
+from worker.distribution.repository import RepositoryClient
+from worker.distribution.transport import EndpointClient, RegistryTransport
+from worker.node.refusal import RegistryError
 
 TOKEN = "t" * 100
 
 
 @asynccontextmanager
-async def serve_repository(handler: Handler) -> AsyncIterator[Repository]:
+async def serve_repository(handler: Handler) -> AsyncIterator[RepositoryClient]:
     app = web.Application()
     app.router.add_route("*", "/{path:.*}", handler)
-    transport = Transport(Settings())
+    transport = RegistryTransport(Settings())
     async with serving(app) as address, transport.use():
         host = address.replace("127.0.0.1", "localhost")  # aiohttp ignores cookies from IP addresses
-        wire = Wire(transport, Endpoint(f"http://{host}", False))
-        yield Repository(wire, parse_reference(f"{host}/app"), Credentials())
+        wire = EndpointClient(transport, RegistryEndpoint(f"http://{host}", False))
+        yield RepositoryClient(wire, parse_reference(f"{host}/app"), Credentials())
 
 
 def require_token(token_response: bytes) -> Handler:
@@ -45,14 +45,14 @@ def require_token(token_response: bytes) -> Handler:
 
 async def test_token_response_is_read_completely() -> None:
     async with serve_repository(require_token(json.dumps({"token": TOKEN}).encode())) as repository:
-        assert (await repository.manifest("latest")).data == b"manifest"
+        assert (await repository.fetch_manifest("latest")).data == b"manifest"
 
 
 @pytest.mark.parametrize("body", [b"{}", b'{"token": ""}', b"<html>"])
 async def test_token_response_without_token_is_reported(body: bytes) -> None:
     async with serve_repository(require_token(body)) as repository:
         with pytest.raises(Unavailable, match="server localhost did not include a token in the response"):
-            await repository.manifest("latest")
+            await repository.fetch_manifest("latest")
 
 
 async def test_error_response_is_read_completely() -> None:
@@ -60,8 +60,8 @@ async def test_error_response_is_read_completely() -> None:
         return chunked_response(b'{"errors": [{"code": "DENIED", "message": "quota exceeded"}]}', status=403)
 
     async with serve_repository(handle) as repository:
-        with pytest.raises(Refusal, match="denied: quota exceeded"):
-            await repository.manifest("latest")
+        with pytest.raises(RegistryError, match="denied: quota exceeded"):
+            await repository.fetch_manifest("latest")
 
 
 async def test_cookies_are_not_sent_back() -> None:
@@ -72,6 +72,6 @@ async def test_cookies_are_not_sent_back() -> None:
         return web.Response(headers={"Set-Cookie": "sid=0123abcd; Path=/"})
 
     async with serve_repository(handle) as repository:
-        await repository.manifest("latest")
-        await repository.ask("POST", f"{repository.base}/blobs/uploads/")
+        await repository.fetch_manifest("latest")
+        await repository.request_with_retry("POST", f"{repository.base_url}/blobs/uploads/")
     assert received == [None, None]

@@ -8,25 +8,25 @@ import pytest
 from common.errors import Unsupported
 from worker.distribution.media import DOCKER_MANIFEST
 from worker.distribution.platforms import Platform
-from worker.distribution.pull import read_index, read_manifest
-from worker.distribution.repository import Found
+from worker.distribution.pull import parse_image_index, parse_image_manifest
+from worker.distribution.repository import FetchedManifest
 from worker.images.config import INDEX_TYPE, MANIFEST_TYPE
-from worker.registry.manifest import read
+from worker.registry.manifest import parse_manifest_info
 
 DIGEST = "sha256:" + "0" * 64
 
 
-def found(kind: str, **fields: Any) -> Found:
+def make_manifest(kind: str, **fields: Any) -> FetchedManifest:
     manifest = {"schemaVersion": 2, "config": {"mediaType": kind, "digest": DIGEST, "size": 2}, **fields}
-    return Found(data=json.dumps(manifest).encode(), digest=DIGEST, media_type=DOCKER_MANIFEST)
+    return FetchedManifest(data=json.dumps(manifest).encode(), digest=DIGEST, media_type=DOCKER_MANIFEST)
 
 
 @pytest.mark.parametrize("kind", ["application/vnd.oci.image.config.v1+json", "application/octet-stream", ""])
-def test_configs_of_old_tools_are_configs(kind: str) -> None:
-    assert read_manifest(found(kind, layers=None)).layers == []
+def test_legacy_config_media_types_are_accepted(kind: str) -> None:
+    assert parse_image_manifest(make_manifest(kind, layers=None)).layers == []
 
 
-def test_null_is_as_good_as_nothing() -> None:
+def test_null_fields_are_treated_as_absent() -> None:
     """So Go's programs read it, and some write it."""
     entry = {"mediaType": MANIFEST_TYPE, "digest": DIGEST, "size": 2, "annotations": None}
     entries = [
@@ -34,11 +34,14 @@ def test_null_is_as_good_as_nothing() -> None:
         entry | {"platform": {"os": "linux", "architecture": "arm64", "variant": None}},
     ]
     data = json.dumps({"schemaVersion": 2, "mediaType": None, "manifests": entries, "annotations": None}).encode()
-    offered = [entry.platform for entry in read_index(Found(data=data, digest=DIGEST, media_type=INDEX_TYPE)).manifests]
+    offered = [
+        entry.platform
+        for entry in parse_image_index(FetchedManifest(data=data, digest=DIGEST, media_type=INDEX_TYPE)).manifests
+    ]
     assert offered == [Platform(), Platform(os="linux", architecture="arm64")]
-    assert read(data, INDEX_TYPE).children == [DIGEST]
+    assert parse_manifest_info(data, INDEX_TYPE).children == [DIGEST]
 
 
-def test_what_is_no_image_is_refused() -> None:
+def test_non_image_artifact_is_rejected() -> None:
     with pytest.raises(Unsupported, match="is no container image"):
-        read_manifest(found("application/vnd.cncf.helm.config.v1+json", layers=[]))
+        parse_image_manifest(make_manifest("application/vnd.cncf.helm.config.v1+json", layers=[]))

@@ -9,44 +9,46 @@ from worker.distribution import challenge, platforms, retry
 from worker.distribution.platforms import Platform
 
 
-def test_challenges_are_taken_apart() -> None:
+def test_auth_challenges_are_parsed() -> None:
     text = 'Bearer realm="https://a/token?x=1,2",service="s", scope="repository:a/b:pull,push", Basic realm="a \\"b\\""'
-    bearer, basic = challenge.parse([text])
+    bearer, basic = challenge.parse_challenges([text])
     assert bearer.scheme == "bearer"
     assert bearer.fields["realm"] == "https://a/token?x=1,2"
     assert bearer.fields["scope"] == "repository:a/b:pull,push"
     assert (basic.scheme, basic.fields["realm"]) == ("basic", 'a "b"')
-    assert challenge.choose([basic, bearer]) == bearer
-    assert challenge.choose(challenge.parse(["Basic"])) == ("basic", {})
-    assert challenge.choose(challenge.parse(["Negotiate", "Bearer"])) is None
-    assert challenge.parse(["", "=,=", " " * 300_000]) == []
+    assert challenge.choose_challenge([basic, bearer]) == bearer
+    assert challenge.choose_challenge(challenge.parse_challenges(["Basic"])) == ("basic", {})
+    assert challenge.choose_challenge(challenge.parse_challenges(["Negotiate", "Bearer"])) is None
+    assert challenge.parse_challenges(["", "=,=", " " * 300_000]) == []
 
 
 def test_the_best_platform_is_chosen() -> None:
     arms = [Platform(os="linux", architecture="arm", variant=v) for v in ("v6", "v7", "v5")]
-    assert platforms.choose(platforms.parse("linux/arm/v7"), arms) == 1
-    assert platforms.choose(platforms.parse("linux/arm/v6"), arms) == 0
-    assert platforms.choose(platforms.parse("linux/arm/v6"), [Platform(), *arms]) == 1
-    assert platforms.choose(platforms.parse("linux/amd64"), [*arms, Platform()]) == 3
+    assert platforms.best_platform_index(platforms.parse_platform("linux/arm/v7"), arms) == 1
+    assert platforms.best_platform_index(platforms.parse_platform("linux/arm/v6"), arms) == 0
+    assert platforms.best_platform_index(platforms.parse_platform("linux/arm/v6"), [Platform(), *arms]) == 1
+    assert platforms.best_platform_index(platforms.parse_platform("linux/amd64"), [*arms, Platform()]) == 3
     others = [Platform(os="windows", architecture="amd64"), Platform(os="linux", architecture="amd64")]
-    assert platforms.choose(platforms.parse("x86_64"), others) == 1
+    assert platforms.best_platform_index(platforms.parse_platform("x86_64"), others) == 1
     assert (
-        platforms.choose(platforms.parse("linux/arm64"), [Platform(os="linux", architecture="arm64", variant="v8")])
+        platforms.best_platform_index(
+            platforms.parse_platform("linux/arm64"), [Platform(os="linux", architecture="arm64", variant="v8")]
+        )
         == 0
     )
     arm64 = Platform(os="linux", architecture="arm64", variant="v8")
-    assert platforms.choose(platforms.parse("linux/arm64"), arms) == 1
-    assert platforms.choose(platforms.parse("linux/arm64"), [*arms, arm64]) == 3
+    assert platforms.best_platform_index(platforms.parse_platform("linux/arm64"), arms) == 1
+    assert platforms.best_platform_index(platforms.parse_platform("linux/arm64"), [*arms, arm64]) == 3
     i386 = Platform(os="linux", architecture="386")
-    assert platforms.choose(platforms.parse("linux/amd64"), [*others[:1], i386]) == 1
-    assert platforms.choose(platforms.parse("linux/amd64"), [i386, *others]) == 2
+    assert platforms.best_platform_index(platforms.parse_platform("linux/amd64"), [*others[:1], i386]) == 1
+    assert platforms.best_platform_index(platforms.parse_platform("linux/amd64"), [i386, *others]) == 2
     with pytest.raises(NotFound):
-        platforms.choose(platforms.parse("linux/386"), others)
+        platforms.best_platform_index(platforms.parse_platform("linux/386"), others)
     with pytest.raises(NotFound, match=r"no matching manifest for linux/arm64/v9 .* it has linux/amd64"):
-        platforms.choose(platforms.parse("linux/aarch64/v9"), others[1:])
+        platforms.best_platform_index(platforms.parse_platform("linux/aarch64/v9"), others[1:])
     for text in ("", "a/b/c/d", "linux/%"):
         with pytest.raises(InvalidArgument, match="invalid platform"):
-            platforms.parse(text)
+            platforms.parse_platform(text)
 
 
 @pytest.mark.parametrize(
@@ -65,24 +67,24 @@ def test_the_best_platform_is_chosen() -> None:
         ("linux/arm64/v99999999", "arm64", None),
     ],
 )
-def test_a_processor_gets_no_programs_for_newer_ones(wanted: str, offered: str, chosen: int | None) -> None:
-    offers = [platforms.parse(f"linux/{text}") for text in offered.split()]
+def test_newer_cpu_variant_is_never_selected(wanted: str, offered: str, chosen: int | None) -> None:
+    offers = [platforms.parse_platform(f"linux/{text}") for text in offered.split()]
     if chosen is None:
         with pytest.raises(NotFound, match=f"no matching manifest for {wanted}"):
-            platforms.choose(platforms.parse(wanted), offers)
+            platforms.best_platform_index(platforms.parse_platform(wanted), offers)
     else:
-        assert platforms.choose(platforms.parse(wanted), offers) == chosen
+        assert platforms.best_platform_index(platforms.parse_platform(wanted), offers) == chosen
 
 
-def test_pauses_grow_and_heed_the_registry() -> None:
-    waits = [retry.pause(n) for n in range(8)]
+def test_backoff_grows_and_honors_retry_after() -> None:
+    waits = [retry.retry_delay(n) for n in range(8)]
     assert waits == sorted(waits)
     assert waits[0] == 0.25
     assert waits[-1] == 8.0
-    assert retry.pause(0, "7") == 7.0
-    assert retry.pause(0, "100000") > retry.PATIENCE
+    assert retry.retry_delay(0, "7") == 7.0
+    assert retry.retry_delay(0, "100000") > retry.MAX_RETRY_AFTER
     now = datetime(2024, 1, 1, tzinfo=UTC)
-    assert retry.pause(0, "Mon, 01 Jan 2024 00:00:30 GMT", now=now) == 30.0
-    assert retry.pause(0, "soon", now=now) == 0.25
-    assert retry.passes(429)
-    assert not retry.passes(404)
+    assert retry.retry_delay(0, "Mon, 01 Jan 2024 00:00:30 GMT", now=now) == 30.0
+    assert retry.retry_delay(0, "soon", now=now) == 0.25
+    assert retry.is_transient(429)
+    assert not retry.is_transient(404)

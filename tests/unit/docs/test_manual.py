@@ -10,27 +10,27 @@ from urllib.parse import unquote
 
 import pytest
 
-from cli.catalog import ROOT, Entry, load
+from cli.catalog import ROOT, CommandEntry, load_command
 from cli.flags.grammar import Command
 from cli.main import options
-from shoal.settings import parser
+from shoal.settings import build_parser
 
 REPO = Path(__file__).parents[3]
 PAGES = [*REPO.glob("*.md"), *REPO.glob("docs/**/*.md")]
 SOURCES = ("shoal", "manager", "worker", "common", "cli")
 LINK = re.compile(r"\]\((?!https?://)([^)#\s]*)(#[^)\s]*)?\)")
-_CODE = re.compile(r"^```.*?^```", re.MULTILINE | re.DOTALL)
+_CODE_BLOCK = re.compile(r"^```.*?^```", re.MULTILINE | re.DOTALL)
 
 
-def _text(page: Path) -> str:
-    return _CODE.sub("", page.read_text())
+def _text_without_code(page: Path) -> str:
+    return _CODE_BLOCK.sub("", page.read_text())
 
 
 @cache
 def _anchors(page: Path) -> set[str]:
     """Of a page's headings, as the usual renderers of Markdown make them."""
     anchors: set[str] = set()
-    for heading in re.findall(r"^#+ (.+)$", _text(page), re.MULTILINE):
+    for heading in re.findall(r"^#+ (.+)$", _text_without_code(page), re.MULTILINE):
         words = unicodedata.normalize("NFC", re.sub(r"[^\w\- ]", "", heading.lower())).replace(" ", "-")
         anchors.add(f"#{words}")
     return anchors
@@ -38,19 +38,19 @@ def _anchors(page: Path) -> set[str]:
 
 def _links(page: Path) -> list[tuple[Path, str]]:
     """(file, anchor) of each link to another place of the project."""
-    found = LINK.findall(_text(page))
+    found = LINK.findall(_text_without_code(page))
     return [((page.parent / unquote(path)).resolve() if path else page, anchor) for path, anchor in found]
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(REPO)))
-def test_every_link_leads_somewhere(page: Path) -> None:
+def test_every_link_resolves(page: Path) -> None:
     for target, anchor in _links(page):
         assert target.exists(), f"{target} does not exist"
         if anchor:
             assert anchor in _anchors(target), f"{target.name} has no {anchor}"
 
 
-def test_every_page_can_be_found_from_the_readme() -> None:
+def test_every_page_is_reachable_from_the_readme() -> None:
     found, rest = set(), [REPO / "README.md"]
     while rest:
         page = rest.pop()
@@ -60,12 +60,12 @@ def test_every_page_can_be_found_from_the_readme() -> None:
     assert set(PAGES) - found == set()
 
 
-def test_pages_made_from_the_code_are_up_to_date() -> None:
+def test_generated_pages_are_up_to_date() -> None:
     for name, text in runpy.run_path(str(REPO / "docs" / "generate.py"))["pages"]().items():
         assert (REPO / "docs" / "reference" / name).read_text() == text, f"{name}: run python docs/generate.py"
 
 
-def test_messages_in_troubleshooting_are_those_of_the_code() -> None:
+def test_troubleshooting_messages_exist_in_the_code() -> None:
     """… stands for what the code puts in."""
     page = (REPO / "docs" / "troubleshooting.md").read_text()
     files = [path.read_text() for folder in SOURCES for path in (REPO / folder).rglob("*.py")]
@@ -76,9 +76,9 @@ def test_messages_in_troubleshooting_are_those_of_the_code() -> None:
     assert [text for text, pattern in patterns.items() if not re.search(pattern, code)] == []
 
 
-def test_every_flag_and_setting_is_on_a_page() -> None:
+def test_every_flag_and_setting_is_documented() -> None:
     commands, settings = ((REPO / "docs" / "reference" / name).read_text() for name in ("commands.md", "settings.md"))
-    assert [flag for flag in re.findall(r"--[a-z0-9-]+", parser().format_help()) if flag not in settings] == []
+    assert [flag for flag in re.findall(r"--[a-z0-9-]+", build_parser().format_help()) if flag not in settings] == []
     sections = dict(re.findall(r"^### (.+)\n((?:(?!^##).*\n)*)", commands, re.MULTILINE))
     for path, command in [("shoal", options), *_commands(ROOT, "shoal")]:
         section = sections.get(path) or next(text for text in sections.values() if f"Short: `{path}`." in text)
@@ -88,10 +88,10 @@ def test_every_flag_and_setting_is_on_a_page() -> None:
         assert [flag for flag in flags if flag not in section] == [], path
 
 
-def _commands(table: Mapping[str, Entry], path: str) -> Iterator[tuple[str, Command]]:
+def _commands(table: Mapping[str, CommandEntry], path: str) -> Iterator[tuple[str, Command]]:
     """All but aliases."""
     for name, entry in table.items():
         if isinstance(entry.target, dict):
             yield from _commands(entry.target, f"{path} {name}")
         elif entry.section:
-            yield f"{path} {name}", load(entry)
+            yield f"{path} {name}", load_command(entry)

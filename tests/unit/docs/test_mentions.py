@@ -8,7 +8,7 @@ SOURCES = ("shoal", "manager", "worker", "common", "cli", "examples", "bench")
 MENTION = re.compile(r"(?<![\w./{-])(?:[a-z_0-9]+/)*[a-z_0-9]+\.py\b")
 
 
-def test_every_module_that_is_named_exists() -> None:
+def test_every_mentioned_module_exists() -> None:
     modules = [path for folder in SOURCES for path in (REPO / folder).rglob("*.py")]
     known = {f"/{path.relative_to(REPO)}" for path in [*modules, *(REPO / "tests").rglob("*.py")]}
     gone = [

@@ -5,11 +5,11 @@ import gc
 import pytest
 
 from manager import collector
-from tests.harness.serving import working
+from tests.harness.serving import background_tasks
 from tests.harness.wait import eventually
 
 
-class Ring:
+class ReferenceCycle:
     """Garbage that only the collector finds."""
 
     dead = 0
@@ -18,17 +18,17 @@ class Ring:
         self.self = self
 
     def __del__(self) -> None:
-        Ring.dead += 1
+        ReferenceCycle.dead += 1
 
 
-async def test_it_looks_at_everything_now_and_then(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(collector, "SELDOM", 0.01)
-    monkeypatch.setattr(collector, "SHARE", 0)
+async def test_full_collection_runs_periodically_and_thresholds_are_restored(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(collector, "MIN_FULL_GC_INTERVAL", 0.01)
+    monkeypatch.setattr(collector, "FULL_GC_INTERVAL_FACTOR", 0)
     before = gc.get_threshold()
-    async with working(collector.collect()):
-        await eventually(lambda: gc.get_threshold() == collector.YOUNG)
-        dead = Ring.dead
-        Ring()
-        await eventually(lambda: Ring.dead > dead)
+    async with background_tasks(collector.run_periodic_gc()):
+        await eventually(lambda: gc.get_threshold() == collector.GC_THRESHOLDS)
+        dead = ReferenceCycle.dead
+        ReferenceCycle()
+        await eventually(lambda: ReferenceCycle.dead > dead)
     gc.unfreeze()
     assert gc.get_threshold() == before

@@ -6,120 +6,124 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from common.model import Config, ConfigSpec, Version
-from manager.loops.base import Wake
-from manager.loops.workqueue import CHANGES, KEYS, LoopError, WorkQueue
-from manager.store.base import Change, Changed, Event, Put, View
+from manager.loops.base import Requeue
+from manager.loops.workqueue import MAX_BATCH_CHANGES, MAX_BATCH_KEYS, LoopError, WorkQueue
+from manager.store.base import Change, Event, ObjectChange, Put, View
 from manager.store.tables import Tables
 from manager.store.view import LiveView
 
 START = datetime(2026, 1, 1, tzinfo=UTC)
 
 
-class Scripted:
+class ScriptedLoop:
     """A loop whose keys are the ids of configs and whose answers come from a function."""
 
     name = "scripted"
     kinds = (Config,)
 
-    def __init__(self, answer: Callable[[View, str], list[Change | Wake]], *, serial: bool = False) -> None:
+    def __init__(self, answer: Callable[[View, str], list[Change | Requeue]], *, serial: bool = False) -> None:
         self.serial = serial
         self.asked: list[str] = []
         self._answer = answer
 
-    def keys(self, change: Changed) -> Iterable[str]:
+    def keys(self, change: ObjectChange) -> Iterable[str]:
         return (change.object.id,)
 
     def start(self, view: View) -> Iterable[str]:
         return ("start",)
 
-    def reconcile(self, view: View, key: str) -> list[Change | Wake]:
+    def reconcile(self, view: View, key: str) -> list[Change | Requeue]:
         self.asked.append(key)
         return self._answer(view, key)
 
 
-def put(id: str) -> Put:
+def put_config(id: str) -> Put:
     return Put(Config(id=id, spec=ConfigSpec(name=id)))
 
 
-def event(*ids: str) -> Event:
-    return Event(1, tuple(Changed(None, put(id).object) for id in ids))
+def make_event(*ids: str) -> Event:
+    return Event(1, tuple(ObjectChange(None, put_config(id).object) for id in ids))
 
 
-def view(seconds: float = 0) -> View:
+def view_at(seconds: float = 0) -> View:
     return LiveView(Tables(), START + timedelta(seconds=seconds))
 
 
-def queue(loop: Scripted, *keys: str) -> WorkQueue:
+def make_queue(loop: ScriptedLoop, *keys: str) -> WorkQueue:
     made = WorkQueue([loop])
-    made.observe(event(*keys))
+    made.observe(make_event(*keys))
     return made
 
 
-def test_each_key_is_looked_at_once_however_often_it_was_concerned() -> None:
-    loop = Scripted(lambda view, key: [])
-    made = queue(loop, "a", "b", "a")
-    made.observe(event("b"))
-    assert made.next(view()) is None
+def test_duplicate_keys_are_reconciled_once() -> None:
+    loop = ScriptedLoop(lambda view, key: [])
+    made = make_queue(loop, "a", "b", "a")
+    made.observe(make_event("b"))
+    assert made.next_batch(view_at()) is None
     assert loop.asked == ["a", "b"]
 
 
-def test_leadership_begins_with_what_the_loop_wants_to_see() -> None:
-    loop = Scripted(lambda view, key: [put(key)])
+def test_start_enqueues_the_initial_keys_of_the_loop() -> None:
+    loop = ScriptedLoop(lambda view, key: [put_config(key)])
     made = WorkQueue([loop])
-    made.start(view())
-    batch = made.next(view())
+    made.start(view_at())
+    batch = made.next_batch(view_at())
     assert batch is not None
     assert batch.keys == ["start"]
 
 
-def test_keys_that_change_the_same_object_come_one_after_the_other() -> None:
-    loop = Scripted(lambda view, key: [put("shared" if key in "ac" else key)])
-    made = queue(loop, "a", "b", "c", "d")
-    batches = [batch.keys for batch in iter(lambda: made.next(view()), None)]
+def test_keys_that_change_the_same_object_go_in_separate_batches() -> None:
+    loop = ScriptedLoop(lambda view, key: [put_config("shared" if key in "ac" else key)])
+    made = make_queue(loop, "a", "b", "c", "d")
+    batches = [batch.keys for batch in iter(lambda: made.next_batch(view_at()), None)]
     assert batches == [["a", "b"], ["d", "c"]]
 
 
-def test_a_serial_loop_is_asked_for_one_key_at_a_time() -> None:
-    made = queue(Scripted(lambda view, key: [put(key)], serial=True), "a", "b")
-    assert [batch.keys for batch in iter(lambda: made.next(view()), None)] == [["a"], ["b"]]
+def test_serial_loop_gets_one_key_per_batch() -> None:
+    made = make_queue(ScriptedLoop(lambda view, key: [put_config(key)], serial=True), "a", "b")
+    assert [batch.keys for batch in iter(lambda: made.next_batch(view_at()), None)] == [["a"], ["b"]]
 
 
-def test_batches_have_a_size() -> None:
-    names = [f"k{number}" for number in range(KEYS + 1)]
-    made = queue(Scripted(lambda view, key: [put(key)]), *names)
-    assert [len(batch.keys) for batch in iter(lambda: made.next(view()), None)] == [KEYS, 1]
-    large = queue(Scripted(lambda view, key: [put(f"{key}{n}") for n in range(CHANGES)]), "a", "b")
-    assert [batch.keys for batch in iter(lambda: large.next(view()), None)] == [["a"], ["b"]]
+def test_batch_size_is_limited() -> None:
+    names = [f"k{number}" for number in range(MAX_BATCH_KEYS + 1)]
+    made = make_queue(ScriptedLoop(lambda view, key: [put_config(key)]), *names)
+    assert [len(batch.keys) for batch in iter(lambda: made.next_batch(view_at()), None)] == [MAX_BATCH_KEYS, 1]
+    large = make_queue(
+        ScriptedLoop(lambda view, key: [put_config(f"{key}{n}") for n in range(MAX_BATCH_CHANGES)]), "a", "b"
+    )
+    assert [batch.keys for batch in iter(lambda: large.next_batch(view_at()), None)] == [["a"], ["b"]]
 
 
-def test_a_batch_that_was_not_committed_is_tried_again() -> None:
-    loop = Scripted(lambda view, key: [put(key)])
-    made = queue(loop, "a", "b")
-    batch = made.next(view())
+def test_uncommitted_batch_is_retried() -> None:
+    loop = ScriptedLoop(lambda view, key: [put_config(key)])
+    made = make_queue(loop, "a", "b")
+    batch = made.next_batch(view_at())
     assert batch is not None
     made.retry(batch)
-    assert made.next(view()) == batch
+    assert made.next_batch(view_at()) == batch
 
 
-def test_a_key_comes_back_at_its_earliest_moment_and_only_once() -> None:
+def test_key_is_requeued_once_at_its_earliest_wake_time() -> None:
     moments = iter([5.0, 3.0])
-    loop = Scripted(lambda view, key: [Wake(key, START + timedelta(seconds=at))] if (at := next(moments, 0)) else [])
-    made = queue(loop, "a")
-    assert made.next(view()) is None
-    made.observe(event("a"))
-    assert made.next(view()) is None
+    loop = ScriptedLoop(
+        lambda view, key: [Requeue(key, START + timedelta(seconds=at))] if (at := next(moments, 0)) else []
+    )
+    made = make_queue(loop, "a")
+    assert made.next_batch(view_at()) is None
+    made.observe(make_event("a"))
+    assert made.next_batch(view_at()) is None
     assert made.wake_at == START + timedelta(seconds=3)
-    assert made.next(view(2)) is None
+    assert made.next_batch(view_at(2)) is None
     assert loop.asked == ["a", "a"]
-    made.next(view(3))
-    made.next(view(6))
+    made.next_batch(view_at(3))
+    made.next_batch(view_at(6))
     assert loop.asked == ["a", "a", "a"]
     assert made.wake_at is None
 
 
-def test_a_loop_that_fails_names_itself_and_its_key() -> None:
-    def fail(view: View, key: str) -> list[Change | Wake]:
+def test_loop_error_names_the_loop_and_key() -> None:
+    def fail(view: View, key: str) -> list[Change | Requeue]:
         raise KeyError(Version().index)
 
     with pytest.raises(LoopError, match="the scripted loop failed on 'a': KeyError"):
-        queue(Scripted(fail), "a").next(view())
+        make_queue(ScriptedLoop(fail), "a").next_batch(view_at())

@@ -9,52 +9,52 @@ from worker.engine.container import signals
 from worker.runtime.base import Runtime
 
 
-class Attached:
+class FakeStreams:
     closed = False
 
     def close(self) -> None:
         self.closed = True
 
 
-class OnlyAttach:
+class AttachOnlyRuntime:
     """A runtime that can attach; `leaves` is cancelled while it does."""
 
     def __init__(self, leaves: Any = None) -> None:
-        self.given: list[Attached] = []
+        self.given: list[FakeStreams] = []
         self._leaves = leaves
 
-    async def attach(self, id: str) -> Attached:
-        self.given.append(Attached())
+    async def attach(self, id: str) -> FakeStreams:
+        self.given.append(FakeStreams())
         if self._leaves is not None:
             self._leaves.cancel()
         return self.given[-1]
 
 
-async def test_all_who_wait_are_connected_once() -> None:
-    waiters, runtime = signals.Attached(), OnlyAttach()
-    first, second = waiters.future(), waiters.future()
-    await waiters.connect(cast(Runtime, runtime), "c")
-    await waiters.connect(cast(Runtime, runtime), "c")
+async def test_each_waiter_is_connected_once() -> None:
+    waiters, runtime = signals.AttachWaiters(), AttachOnlyRuntime()
+    first, second = waiters.next_occurrence(), waiters.next_occurrence()
+    await waiters.attach_all(cast(Runtime, runtime), "c")
+    await waiters.attach_all(cast(Runtime, runtime), "c")
     assert [first.result(), second.result()] == runtime.given
 
 
-async def test_who_left_is_not_connected() -> None:
-    waiters, runtime = signals.Attached(), OnlyAttach()
-    waiters.future().cancel()
-    await waiters.connect(cast(Runtime, runtime), "c")
+async def test_canceled_waiter_is_not_connected() -> None:
+    waiters, runtime = signals.AttachWaiters(), AttachOnlyRuntime()
+    waiters.next_occurrence().cancel()
+    await waiters.attach_all(cast(Runtime, runtime), "c")
     assert runtime.given == []
 
 
-async def test_streams_of_one_who_leaves_meanwhile_are_closed() -> None:
-    waiters = signals.Attached()
-    runtime = OnlyAttach(waiters.future())
-    await waiters.connect(cast(Runtime, runtime), "c")
+async def test_streams_are_closed_if_waiter_cancels_during_attach() -> None:
+    waiters = signals.AttachWaiters()
+    runtime = AttachOnlyRuntime(waiters.next_occurrence())
+    await waiters.attach_all(cast(Runtime, runtime), "c")
     assert [streams.closed for streams in runtime.given] == [True]
 
 
-async def test_a_failed_start_reaches_all() -> None:
-    waiters = signals.Attached()
-    future = waiters.future()
+async def test_start_failure_is_raised_to_waiters() -> None:
+    waiters = signals.AttachWaiters()
+    future = waiters.next_occurrence()
     waiters.fail(Conflict("no"))
     with pytest.raises(Conflict, match="no"):
         future.result()

@@ -9,8 +9,8 @@ import pytest
 
 from common.errors import InvalidArgument, Unsupported
 from common.model.container import DeviceRequest
-from worker.engine.spec.devicerequests import apply, check
-from worker.node.cdi import discovered
+from worker.engine.spec.devicerequests import check_device_requests, inject_devices
+from worker.node.cdi import discover_cdi_devices
 
 GPUS = {
     "cdiVersion": "0.6.0",
@@ -47,14 +47,14 @@ def folders(tmp_path: Path) -> list[str]:
     return [str(tmp_path / "none"), str(tmp_path)]
 
 
-def spec() -> dict[str, Any]:
+def minimal_oci_config() -> dict[str, Any]:
     linux = {"devices": [], "resources": {"devices": []}}
     return {"process": {"env": ["CAMERA=none", "A=b"], "user": {"uid": 0, "gid": 0}}, "linux": linux, "mounts": []}
 
 
-def test_a_device_by_its_name(folders: list[str]) -> None:
-    made = spec()
-    apply(made, [DeviceRequest(driver="cdi", device_ids=["vendor.com/camera=front"])], folders)
+def test_cdi_device_is_applied_by_name(folders: list[str]) -> None:
+    made = minimal_oci_config()
+    inject_devices(made, [DeviceRequest(driver="cdi", device_ids=["vendor.com/camera=front"])], folders)
     assert made["process"]["env"] == ["A=b", "CAMERA=front"]
     assert made["mounts"] == [
         {"destination": "/camera", "source": "/usr/share", "type": "bind", "options": ["ro", "bind"]}
@@ -69,29 +69,29 @@ def test_a_device_by_its_name(folders: list[str]) -> None:
         (DeviceRequest(driver="nvidia", device_ids=["0", "all"], capabilities=[["gpu"]]), ["/dev/gpu0", "/dev/gpus"]),
     ],
 )
-def test_gpus(folders: list[str], request_: DeviceRequest, nodes: list[str]) -> None:
-    check([request_])
-    made = spec()
-    apply(made, [request_], folders)
+def test_gpu_requests_resolve_to_cdi_devices(folders: list[str], request_: DeviceRequest, nodes: list[str]) -> None:
+    check_device_requests([request_])
+    made = minimal_oci_config()
+    inject_devices(made, [request_], folders)
     assert [device["path"] for device in made["linux"]["devices"]] == nodes
     assert len(made["linux"]["resources"]["devices"]) == len(nodes)
     assert made["hooks"] == {"createContainer": [{"path": "/bin/true", "args": ["true"]}]}  # once, however many devices
 
 
-def edited(tmp_path: Path, **edits: Any) -> dict[str, Any]:
+def config_with_edits(tmp_path: Path, **edits: Any) -> dict[str, Any]:
     """The OCI config of a user's container with one device that asks for `edits`."""
     devices = [{"name": "x", "containerEdits": edits}]
     (tmp_path / "x.json").write_text(json.dumps({"cdiVersion": "1.1.0", "kind": "vendor.com/x", "devices": devices}))
-    made = spec()
+    made = minimal_oci_config()
     made["process"]["user"] = {"uid": 1000, "gid": 100, "additionalGids": [7]}
     made["mounts"] = [{"destination": "/x/inner"}, {"destination": "/x/lib"}]
-    apply(made, [DeviceRequest(driver="cdi", device_ids=["vendor.com/x=x"])], [str(tmp_path)])
+    inject_devices(made, [DeviceRequest(driver="cdi", device_ids=["vendor.com/x=x"])], [str(tmp_path)])
     return made
 
 
 @pytest.mark.parametrize("name", ["additionalGids", "additionalGIDs"])
-def test_groups(tmp_path: Path, name: str) -> None:
-    assert edited(tmp_path, **{name: [44, 0, 7]})["process"]["user"]["additionalGids"] == [7, 44]
+def test_additional_gids_are_merged(tmp_path: Path, name: str) -> None:
+    assert config_with_edits(tmp_path, **{name: [44, 0, 7]})["process"]["user"]["additionalGids"] == [7, 44]
 
 
 def test_device_nodes(tmp_path: Path) -> None:
@@ -103,7 +103,7 @@ def test_device_nodes(tmp_path: Path) -> None:
         {"path": "/dev/pipe", "hostPath": str(tmp_path / "pipe")},
         {"path": "/dev/other-pipe", "type": "p"},
     ]
-    linux = edited(tmp_path, deviceNodes=nodes)["linux"]
+    linux = config_with_edits(tmp_path, deviceNodes=nodes)["linux"]
     shown = [
         [made.get(name) for name in ("type", "major", "minor", "fileMode", "uid", "gid")] for made in linux["devices"]
     ]
@@ -112,9 +112,9 @@ def test_device_nodes(tmp_path: Path) -> None:
     assert [(rule["major"], rule["access"]) for rule in linux["resources"]["devices"]] == [(1, "rwm"), (240, "r")]
 
 
-def test_mounts_replace_others_and_hide_none(tmp_path: Path) -> None:
+def test_cdi_mounts_replace_same_target_and_do_not_shadow_nested_mounts(tmp_path: Path) -> None:
     mounts = [{"hostPath": "/usr/lib", "containerPath": "/x/lib/"}, {"hostPath": "/usr", "containerPath": "/x"}]
-    found = edited(tmp_path, mounts=mounts)["mounts"]
+    found = config_with_edits(tmp_path, mounts=mounts)["mounts"]
     assert [(mount["destination"], mount.get("source")) for mount in found] == [
         ("/x", "/usr"),
         ("/x/inner", None),
@@ -122,7 +122,7 @@ def test_mounts_replace_others_and_hide_none(tmp_path: Path) -> None:
     ]
 
 
-def test_what_does_not_count_is_named(tmp_path: Path) -> None:
+def test_ignored_cdi_entries_are_reported(tmp_path: Path) -> None:
     devices = {"kind": "vendor.com/x", "devices": [{"name": "a"}, {"name": "b"}]}
     (tmp_path / "one.json").write_text(json.dumps(devices))
     (tmp_path / "two.json").write_text(json.dumps({"kind": "vendor.com/x", "devices": [{"name": "a"}]}))
@@ -131,20 +131,24 @@ def test_what_does_not_count_is_named(tmp_path: Path) -> None:
     )
     hooks = {"hooks": [{"hookName": "atNoon", "path": "/bin/true"}]}
     (tmp_path / "torn.yaml").write_text(json.dumps({"kind": "v.com/z", "containerEdits": hooks}))
-    found = discovered([str(tmp_path)])
+    found = discover_cdi_devices([str(tmp_path)])
     assert list(found.devices) == ["vendor.com/x=b", "v.com/y=c"]
     words = ["devices[0].containerEdits.netDevices", "Invalid enum value 'atNoon'", "one.json and in "]
     assert all(any(word in note for note in found.notes) for word in words)
     with pytest.raises(InvalidArgument, match="neither counts"):
-        apply(spec(), [DeviceRequest(driver="cdi", device_ids=["vendor.com/x=a"])], [str(tmp_path)])
+        inject_devices(
+            minimal_oci_config(), [DeviceRequest(driver="cdi", device_ids=["vendor.com/x=a"])], [str(tmp_path)]
+        )
 
 
-def test_what_is_not_there_is_said(folders: list[str]) -> None:
+def test_unresolvable_device_request_is_rejected(folders: list[str]) -> None:
     with pytest.raises(InvalidArgument, match=r"unresolvable CDI devices vendor\.com/camera=back"):
-        apply(spec(), [DeviceRequest(driver="cdi", device_ids=["vendor.com/camera=back"])], folders)
+        inject_devices(
+            minimal_oci_config(), [DeviceRequest(driver="cdi", device_ids=["vendor.com/camera=back"])], folders
+        )
     with pytest.raises(InvalidArgument, match="no CDI file in /none describes a GPU"):
-        apply(spec(), [DeviceRequest(count=-1, capabilities=[["gpu"]])], ["/none"])
+        inject_devices(minimal_oci_config(), [DeviceRequest(count=-1, capabilities=[["gpu"]])], ["/none"])
     with pytest.raises(Unsupported, match=r'could not select device driver "" with capabilities: \[\[tpu\]\]'):
-        check([DeviceRequest(count=-1, capabilities=[["tpu"]])])
+        check_device_requests([DeviceRequest(count=-1, capabilities=[["tpu"]])])
     with pytest.raises(InvalidArgument, match="invalid CDI device"):
-        check([DeviceRequest(driver="cdi", device_ids=["camera"])])
+        check_device_requests([DeviceRequest(driver="cdi", device_ids=["camera"])])

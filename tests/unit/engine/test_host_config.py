@@ -9,28 +9,28 @@ from common.model.container import ContainerConfig, HostConfig, LogConfig
 from common.parse import parse_object
 from common.settings import Settings
 from worker.engine.spec.devices import check_devices, oci_devices
-from worker.engine.spec.logconfig import LogLimits, complete_log_config, expand_tag, log_limits, readable
-from worker.engine.spec.namespaces import check_modes, check_sysctls, check_users
-from worker.engine.spec.ports import exposed, mappings
+from worker.engine.spec.logconfig import LogLimits, complete_log_config, expand_tag, is_log_readable, log_limits
+from worker.engine.spec.namespaces import check_namespace_modes, check_sysctls, check_userns_compatible
+from worker.engine.spec.ports import exposed_ports, port_mappings
 from worker.engine.spec.security import masked_paths, parse_security, read_only_paths
 from worker.network.base import PortMapping
 
 
-def host(raw: dict[str, Any]) -> HostConfig:
+def parse_host_config(raw: dict[str, Any]) -> HostConfig:
     return parse_object(raw, HostConfig)
 
 
 def test_published_ports() -> None:
     config = ContainerConfig(exposed_ports={"80/tcp": {}, "8000-8001": {}})
-    assert exposed(config) == [(80, "tcp"), (8000, "tcp"), (8001, "tcp")]
-    bound = host({"PortBindings": {"80": [{"HostIp": "127.0.0.1", "HostPort": "8080"}], "53/udp": [{}]}})
-    assert mappings(config, bound) == (
+    assert exposed_ports(config) == [(80, "tcp"), (8000, "tcp"), (8001, "tcp")]
+    bound = parse_host_config({"PortBindings": {"80": [{"HostIp": "127.0.0.1", "HostPort": "8080"}], "53/udp": [{}]}})
+    assert port_mappings(config, bound) == (
         PortMapping(protocol="tcp", container_port=80, host_ip="127.0.0.1", host_port=8080),
         PortMapping(protocol="udp", container_port=53),
     )
-    ranged = mappings(config, host({"PortBindings": {"80": [{"HostPort": "8000-8010"}]}}))
+    ranged = port_mappings(config, parse_host_config({"PortBindings": {"80": [{"HostPort": "8000-8010"}]}}))
     assert ranged == (PortMapping(protocol="tcp", container_port=80, host_port=8000, last_host_port=8010),)
-    every = mappings(config, host({"PublishAllPorts": True}))
+    every = port_mappings(config, parse_host_config({"PublishAllPorts": True}))
     assert [mapping.container_port for mapping in every] == [80, 8000, 8001]
 
 
@@ -42,11 +42,11 @@ def test_published_ports() -> None:
 )  # fmt: skip
 def test_bad_ports(bindings: dict[str, Any]) -> None:
     with pytest.raises(InvalidArgument):
-        mappings(ContainerConfig(), host({"PortBindings": bindings}))
+        port_mappings(ContainerConfig(), parse_host_config({"PortBindings": bindings}))
 
 
 def test_devices_and_their_rules() -> None:
-    wanted = host(
+    wanted = parse_host_config(
         {
             "Devices": [{"PathOnHost": "/dev/null", "PathInContainer": "/dev/x", "CgroupPermissions": "r"}],
             "DeviceCgroupRules": ["c 10:* rw"],
@@ -60,7 +60,7 @@ def test_devices_and_their_rules() -> None:
         {"allow": True, "type": "c", "major": 1, "minor": 3, "access": "r"},
         {"allow": True, "type": "c", "major": 10, "access": "rw"},
     ]
-    assert oci_devices(host({"Privileged": True}))[1] == [{"allow": True, "access": "rwm"}]
+    assert oci_devices(parse_host_config({"Privileged": True}))[1] == [{"allow": True, "access": "rwm"}]
 
 
 @pytest.mark.parametrize(
@@ -70,43 +70,43 @@ def test_devices_and_their_rules() -> None:
 )  # fmt: skip
 def test_bad_devices(raw: dict[str, Any]) -> None:
     with pytest.raises(InvalidArgument):
-        check_devices(host(raw))
+        check_devices(parse_host_config(raw))
 
 
 def test_security_options() -> None:
-    plain = parse_security(host({}))
+    plain = parse_security(parse_host_config({}))
     assert plain.seccomp is None
-    assert "/proc/kcore" in masked_paths(host({}), plain)
-    assert "/proc/sys" in read_only_paths(host({}), plain)
+    assert "/proc/kcore" in masked_paths(parse_host_config({}), plain)
+    assert "/proc/sys" in read_only_paths(parse_host_config({}), plain)
     chosen = parse_security(
-        host({"SecurityOpt": ["no-new-privileges", "seccomp=unconfined", "systempaths=unconfined"]})
+        parse_host_config({"SecurityOpt": ["no-new-privileges", "seccomp=unconfined", "systempaths=unconfined"]})
     )
     assert chosen.no_new_privileges
     assert chosen.seccomp == "unconfined"
-    assert masked_paths(host({}), chosen) == []
-    privileged = host({"Privileged": True})
+    assert masked_paths(parse_host_config({}), chosen) == []
+    privileged = parse_host_config({"Privileged": True})
     assert parse_security(privileged).seccomp == "unconfined"
     assert masked_paths(privileged, parse_security(privileged)) == []
-    labelled = parse_security(host({"SecurityOpt": ["label=type:web_t", "label:level:s0:c1,c2"]}))
+    labelled = parse_security(parse_host_config({"SecurityOpt": ["label=type:web_t", "label:level:s0:c1,c2"]}))
     assert labelled.labels == {"type": "web_t", "level": "s0:c1,c2"}
-    profile = parse_security(host({"SecurityOpt": ['seccomp={"defaultAction":"SCMP_ACT_ALLOW"}']})).seccomp
+    profile = parse_security(parse_host_config({"SecurityOpt": ['seccomp={"defaultAction":"SCMP_ACT_ALLOW"}']})).seccomp
     assert profile == {"defaultAction": "SCMP_ACT_ALLOW"}
 
 
 @pytest.mark.parametrize("option", ["nope", "seccomp={", "no-new-privileges=perhaps", "label=size:s0", "label=type:"])
 def test_bad_security_options(option: str) -> None:
     with pytest.raises(InvalidArgument):
-        parse_security(host({"SecurityOpt": [option]}))
+        parse_security(parse_host_config({"SecurityOpt": [option]}))
 
 
-def test_the_daemons_log_options_are_its_drivers() -> None:
+def test_daemon_log_options_apply_only_to_the_default_driver() -> None:
     settings = Settings(log_driver="json-file", log_opts={"max-size": "1m", "max-file": "3"})
     wanted = LogConfig(type="json-file", config={"max-file": "2"})
     assert complete_log_config(wanted, settings).config == {"max-size": "1m", "max-file": "2"}
     assert complete_log_config(LogConfig(type="local"), settings).config == {}
 
 
-def test_a_tag_is_filled_in() -> None:
+def test_log_tag_template_is_expanded() -> None:
     fields = {"ImageName": "busybox", "Name": "web.1"}
     assert expand_tag('{{.ImageName}}/{{ index (split .Name ".") 1 | upper }}', fields) == "busybox/1"
     assert expand_tag("{{.Command}}", {"Command": "sh -c a\r\n<38>sshd"}) == "sh -c a <38>sshd"
@@ -145,10 +145,10 @@ def test_log_options() -> None:
     )
     assert complete_log_config(gelf, settings) == gelf
     assert log_limits(gelf) == LogLimits(1 << 20, 5)
-    assert readable(gelf)
+    assert is_log_readable(gelf)
     local = LogConfig(type="local", config={"labels": "a", "env-regex": "^B", "tag": "{{.ID}}"})
     assert complete_log_config(local, settings) == local
-    assert not readable(LogConfig(type="journald", config={"cache-disabled": "true"}))
+    assert not is_log_readable(LogConfig(type="journald", config={"cache-disabled": "true"}))
     for config in (
         LogConfig(type="gelf"), LogConfig(type="syslog", config={"syslog-address": "ftp://x"}),
         LogConfig(type="nope"), LogConfig(type="json-file", config={"nope": "1"}), LogConfig(type="json-file", config={"compress": "true"}),
@@ -173,28 +173,32 @@ def test_log_options() -> None:
         (ContainerConfig(), {"NetworkMode": "container:x", "Dns": ["1.1.1.1"]}),
     ],
 )
-def test_modes_that_exclude_each_other(config: ContainerConfig, raw: dict[str, Any]) -> None:
+def test_invalid_or_conflicting_namespace_modes_are_rejected(config: ContainerConfig, raw: dict[str, Any]) -> None:
     with pytest.raises(InvalidArgument):
-        check_modes(config, host(raw))
+        check_namespace_modes(config, parse_host_config(raw))
 
 
-def test_what_needs_the_machines_users() -> None:
-    check_modes(ContainerConfig(), host({"UsernsMode": "host", "PidMode": "container:x", "IpcMode": "none"}))
+def test_host_access_requires_userns_host_when_remapping() -> None:
+    check_namespace_modes(
+        ContainerConfig(), parse_host_config({"UsernsMode": "host", "PidMode": "container:x", "IpcMode": "none"})
+    )
     with pytest.raises(InvalidArgument, match="invalid USER mode: private"):
-        check_modes(ContainerConfig(), host({"UsernsMode": "private"}))
+        check_namespace_modes(ContainerConfig(), parse_host_config({"UsernsMode": "private"}))
     for raw in ({"Privileged": True}, {"NetworkMode": "host"}, {"PidMode": "host"}):
-        check_users(host(raw), Settings())
-        check_users(host({**raw, "UsernsMode": "host"}), Settings(userns_remap="default"))
+        check_userns_compatible(parse_host_config(raw), Settings())
+        check_userns_compatible(parse_host_config({**raw, "UsernsMode": "host"}), Settings(userns_remap="default"))
         with pytest.raises(InvalidArgument, match="with --userns host it has the machine's users"):
-            check_users(host(raw), Settings(userns_remap="default"))
+            check_userns_compatible(parse_host_config(raw), Settings(userns_remap="default"))
 
 
-def test_only_namespaced_sysctls_of_own_namespaces() -> None:
-    check_sysctls(host({"Sysctls": {"net.core.somaxconn": "1", "kernel.shmmax": "1", "fs.mqueue.msg_max": "1"}}))
+def test_sysctls_are_allowed_only_in_private_namespaces() -> None:
+    check_sysctls(
+        parse_host_config({"Sysctls": {"net.core.somaxconn": "1", "kernel.shmmax": "1", "fs.mqueue.msg_max": "1"}})
+    )
     for raw in (
         {"Sysctls": {"vm.swappiness": "1"}},
         {"Sysctls": {"net.core.somaxconn": "1"}, "NetworkMode": "host"},
         {"Sysctls": {"kernel.shmmax": "1"}, "IpcMode": "host"},
     ):
         with pytest.raises(InvalidArgument):
-            check_sysctls(host(raw))
+            check_sysctls(parse_host_config(raw))

@@ -2,7 +2,7 @@ import pytest
 
 from common.model.container import ContainerConfig
 from common.model.shared import HealthConfig
-from worker.engine.spec.merge import environment, merge
+from worker.engine.spec.merge import build_environment, merge_image_config
 
 IMAGE = ContainerConfig(
     cmd=["serve"], entrypoint=["/entry"], env=["A=image", "B=image"], labels={"a": "image", "b": "image"},
@@ -21,13 +21,17 @@ IMAGE = ContainerConfig(
         (ContainerConfig(entrypoint=[""], cmd=["x"]), None, ["x"]),
     ],
 )
-def test_who_decides_the_command(user: ContainerConfig, entrypoint: list[str] | None, cmd: list[str] | None) -> None:
-    merged = merge(user, IMAGE)
+def test_entrypoint_and_cmd_precedence(
+    user: ContainerConfig, entrypoint: list[str] | None, cmd: list[str] | None
+) -> None:
+    merged = merge_image_config(user, IMAGE)
     assert (merged.entrypoint, merged.cmd) == (entrypoint, cmd)
 
 
-def test_the_users_words_win_and_the_images_fill_up() -> None:
-    merged = merge(ContainerConfig(env=["A=mine"], labels={"a": "mine"}, exposed_ports={"90/udp": {}}), IMAGE)
+def test_user_config_overrides_image_defaults() -> None:
+    merged = merge_image_config(
+        ContainerConfig(env=["A=mine"], labels={"a": "mine"}, exposed_ports={"90/udp": {}}), IMAGE
+    )
     assert merged.env == ["A=mine", "B=image"]
     assert merged.labels == {"a": "mine", "b": "image"}
     assert set(merged.exposed_ports) == {"80/tcp", "90/udp"}
@@ -35,18 +39,18 @@ def test_the_users_words_win_and_the_images_fill_up() -> None:
     assert merged.volumes == {"/data": {}}
 
 
-def test_health_checks_inherit_what_they_leave_open() -> None:
-    merged = merge(ContainerConfig(healthcheck=HealthConfig(interval=9)), IMAGE).healthcheck
+def test_health_check_inherits_unset_fields_from_image() -> None:
+    merged = merge_image_config(ContainerConfig(healthcheck=HealthConfig(interval=9)), IMAGE).healthcheck
     assert merged == HealthConfig(test=["CMD", "check"], interval=9, retries=4)
     off = HealthConfig(test=["NONE"])
-    assert merge(ContainerConfig(healthcheck=off), IMAGE).healthcheck == off
+    assert merge_image_config(ContainerConfig(healthcheck=off), IMAGE).healthcheck == off
 
 
-def test_the_environment_has_docker_s_own_variables_first() -> None:
+def test_environment_lists_docker_defaults_first() -> None:
     config = ContainerConfig(tty=True, env=["PATH=/bin", "X=a=b", "TERM"])
-    assert environment(config, "me", "/home/me") == ["PATH=/bin", "HOSTNAME=me", "X=a=b", "HOME=/home/me"]
+    assert build_environment(config, "me", "/home/me") == ["PATH=/bin", "HOSTNAME=me", "X=a=b", "HOME=/home/me"]
 
 
 @pytest.mark.parametrize(("given", "home"), [(["HOME=/data"], "/data"), (["HOME="], "/"), (["HOME"], "/"), ([], "/")])
-def test_home_is_the_users_where_nobody_set_another(given: list[str], home: str) -> None:
-    assert f"HOME={home}" in environment(ContainerConfig(env=given), "me", "/")
+def test_home_variable_defaults_to_the_user_directory(given: list[str], home: str) -> None:
+    assert f"HOME={home}" in build_environment(ContainerConfig(env=given), "me", "/")

@@ -6,13 +6,13 @@ import pytest
 from common.errors import InvalidArgument, NotFound, Unsupported
 from common.model.container import ContainerConfig, HostConfig
 from common.parse import parse_object
-from worker.engine.bundle.mountplan import mount_of, with_propagation
+from worker.engine.bundle.mountplan import find_containing_mount, with_default_propagation
 from worker.engine.container.record import MountPoint
 from worker.engine.spec.mounts import parse_mounts
-from worker.engine.spec.tmpfs import parse_options
+from worker.engine.spec.tmpfs import parse_tmpfs_options
 
 
-def parse(raw: dict[str, Any], volumes: dict[str, Any] | None = None) -> dict[str, MountPoint]:
+def mounts_by_target(raw: dict[str, Any], volumes: dict[str, Any] | None = None) -> dict[str, MountPoint]:
     host = parse_object(raw, HostConfig)
     donor = (
         MountPoint(type="volume", name="shared", destination="/shared", driver="local", anonymous=True),
@@ -23,7 +23,7 @@ def parse(raw: dict[str, Any], volumes: dict[str, Any] | None = None) -> dict[st
 
 
 def test_binds_become_binds_volumes_and_anonymous_volumes() -> None:
-    points = parse({"Binds": ["/host/../etc:/in:ro,rslave", "named:/data/", "/alone", "kept:/k:nocopy"]})
+    points = mounts_by_target({"Binds": ["/host/../etc:/in:ro,rslave", "named:/data/", "/alone", "kept:/k:nocopy"]})
     bind = points["/in"]
     assert (bind.type, bind.source, bind.rw, bind.propagation, bind.create_source) == (
         "bind",
@@ -38,7 +38,7 @@ def test_binds_become_binds_volumes_and_anonymous_volumes() -> None:
     assert not points["/k"].copy
 
 
-def test_binds_that_hold_the_daemons_folder_follow_the_host(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_binds_overlapping_the_daemon_root_default_to_rslave(monkeypatch: pytest.MonkeyPatch) -> None:
     info = "1 0 8:1 / / rw shared:1 - ext4 /dev/sda1 rw\n2 1 8:2 / /closed rw - ext4 /dev/sda2 rw\n"
     monkeypatch.setattr(Path, "read_text", lambda _: info)
     binds = [
@@ -50,13 +50,17 @@ def test_binds_that_hold_the_daemons_folder_follow_the_host(monkeypatch: pytest.
         "/closed/shoal:/c",
     ]
     points = {
-        place: with_propagation(point, Path("/var/lib/shoal")) for place, point in parse({"Binds": binds}).items()
+        place: with_default_propagation(point, Path("/var/lib/shoal"))
+        for place, point in mounts_by_target({"Binds": binds}).items()
     }
     followed = {place for place, point in points.items() if point.propagation == "rslave"}
     assert followed == {"/host", "/lib", "/v"}
     assert points["/host"].recursive_read_only == "force"
     assert {points[place].propagation for place in ("/etc", "/own", "/c")} == {"rprivate"}
-    assert with_propagation(parse({"Binds": ["/closed:/c"]})["/c"], Path("/closed/shoal")).propagation == "rprivate"
+    assert (
+        with_default_propagation(mounts_by_target({"Binds": ["/closed:/c"]})["/c"], Path("/closed/shoal")).propagation
+        == "rprivate"
+    )
 
 
 @pytest.mark.parametrize(
@@ -78,11 +82,11 @@ def test_binds_that_hold_the_daemons_folder_follow_the_host(monkeypatch: pytest.
 )
 def test_bad_binds_are_refused(bind: str) -> None:
     with pytest.raises(InvalidArgument):
-        parse({"Binds": [bind]})
+        mounts_by_target({"Binds": [bind]})
 
 
 def test_mounts_with_all_their_options(tmp_path: Path) -> None:
-    points = parse(
+    points = mounts_by_target(
         {
             "Mounts": [
                 {
@@ -123,56 +127,58 @@ def test_mounts_with_all_their_options(tmp_path: Path) -> None:
         ({"Type": "image", "Source": "x", "Target": "/x", "ImageOptions": {"Subpath": "../y"}}, "relative path within the image"),
     ],
 )  # fmt: skip
-def test_bad_mounts_say_what_is_wrong(mount: dict[str, Any], words: str) -> None:
+def test_invalid_mount_is_rejected_with_reason(mount: dict[str, Any], words: str) -> None:
     with pytest.raises(InvalidArgument, match=words):
-        parse({"Mounts": [mount]})
+        mounts_by_target({"Mounts": [mount]})
 
 
-def test_two_wishes_for_one_place_are_refused_but_an_images_volume_gives_way() -> None:
+def test_duplicate_target_is_rejected_but_image_volume_is_overridden() -> None:
     with pytest.raises(InvalidArgument, match="Duplicate mount point: /x"):
-        parse({"Binds": ["a:/x"], "Tmpfs": {"/x": ""}})
-    points = parse({"Binds": ["mine:/x"]}, {"/x": {}, "/y": {}})
+        mounts_by_target({"Binds": ["a:/x"], "Tmpfs": {"/x": ""}})
+    points = mounts_by_target({"Binds": ["mine:/x"]}, {"/x": {}, "/y": {}})
     assert points["/x"].name == "mine"
     assert points["/y"].anonymous
 
 
 def test_volumes_from_takes_volumes_but_not_their_ownership() -> None:
-    points = parse({"VolumesFrom": ["donor:ro"]})
+    points = mounts_by_target({"VolumesFrom": ["donor:ro"]})
     assert list(points) == ["/shared"]
     assert (points["/shared"].rw, points["/shared"].anonymous, points["/shared"].copy) == (False, False, False)
     with pytest.raises(InvalidArgument):
-        parse({"VolumesFrom": ["donor:odd"]})
+        mounts_by_target({"VolumesFrom": ["donor:odd"]})
 
 
-def test_tmpfs_options_are_laid_over_safe_defaults() -> None:
-    assert parse_options("") == ("noexec", "nosuid", "nodev")
-    assert parse_options("exec,size=10%,mode=1777") == ("nosuid", "nodev", "exec", "size=10%", "mode=1777")
+def test_tmpfs_options_override_safe_defaults() -> None:
+    assert parse_tmpfs_options("") == ("noexec", "nosuid", "nodev")
+    assert parse_tmpfs_options("exec,size=10%,mode=1777") == ("nosuid", "nodev", "exec", "size=10%", "mode=1777")
     with pytest.raises(InvalidArgument, match="invalid tmpfs option"):
-        parse_options("size=10,loop=/dev/sda")
+        parse_tmpfs_options("size=10,loop=/dev/sda")
 
 
-def test_mounts_of_other_systems_are_refused() -> None:
+def test_npipe_mount_is_unsupported() -> None:
     with pytest.raises(Unsupported):
-        parse({"Mounts": [{"Type": "npipe", "Target": "/x"}]})
+        mounts_by_target({"Mounts": [{"Type": "npipe", "Target": "/x"}]})
 
 
-def test_a_volume_driver_is_refused_where_it_would_make_a_volume() -> None:
+def test_unknown_volume_driver_is_rejected_only_if_used() -> None:
     others = {"Binds": ["/etc:/in"], "Mounts": [{"Type": "volume", "Target": "/own"}], "VolumesFrom": ["donor"]}
-    assert set(parse({"VolumeDriver": "nfs", **others}, {"/own": {}})) == {"/in", "/own", "/shared"}
+    assert set(mounts_by_target({"VolumeDriver": "nfs", **others}, {"/own": {}})) == {"/in", "/own", "/shared"}
     for raw, volumes in (({"Binds": ["named:/data"]}, {}), ({"Binds": ["/alone"]}, {}), ({}, {"/image": {}})):
         with pytest.raises(NotFound, match='plugin "nfs" not found'):
-            parse({"VolumeDriver": "nfs", **raw}, volumes)
-        assert parse({"VolumeDriver": "Local", **raw}, volumes)
+            mounts_by_target({"VolumeDriver": "nfs", **raw}, volumes)
+        assert mounts_by_target({"VolumeDriver": "Local", **raw}, volumes)
     with pytest.raises(NotFound, match='plugin "nfs" not found'):
-        parse({"Mounts": [{"Type": "volume", "Target": "/x", "VolumeOptions": {"DriverConfig": {"Name": "nfs"}}}]})
+        mounts_by_target(
+            {"Mounts": [{"Type": "volume", "Target": "/x", "VolumeOptions": {"DriverConfig": {"Name": "nfs"}}}]}
+        )
 
 
-def test_the_mount_below_a_path() -> None:
+def test_mount_containing_a_path_is_found_in_mountinfo() -> None:
     table = (
         "22 1 8:1 / / rw,relatime shared:1 - ext4 /dev/sda1 rw\n"
         "30 22 0:5 / /srv/a\\040b rw shared:7 master:2 - tmpfs tmpfs rw\n"
         "31 30 0:6 / /srv/a\\040b rw - tmpfs tmpfs rw\n"
     )
-    assert mount_of("/srv/a", table) == ("/", ["shared:1"])
-    assert mount_of("/srv/a b/c", table) == ("/srv/a b", [])
-    assert mount_of("/", table) == ("/", ["shared:1"])
+    assert find_containing_mount("/srv/a", table) == ("/", ["shared:1"])
+    assert find_containing_mount("/srv/a b/c", table) == ("/srv/a b", [])
+    assert find_containing_mount("/", table) == ("/", ["shared:1"])

@@ -13,54 +13,56 @@ from common.errors import InvalidArgument
 from common.model.container import ContainerConfig, HostConfig, RestartPolicy
 from common.model.shared import HealthConfig
 from common.settings import Settings
-from tests.harness.clockwork import Clockwork, run
+from tests.harness.clockwork import VirtualTimeLoop, run
 from worker.engine.container.container import Container
-from worker.engine.container.disk import Disk
-from worker.engine.container.record import Health, HealthResult, Record, State
+from worker.engine.container.disk import ContainerStore
+from worker.engine.container.record import ContainerRecord, ContainerState, Health, HealthResult
 from worker.engine.lifecycle import health as health_module
-from worker.engine.lifecycle.health import after, pause
-from worker.engine.lifecycle.running import next_delay
-from worker.engine.spec.validate import check_policy, parse_signal
+from worker.engine.lifecycle.health import apply_probe_result, next_probe_delay
+from worker.engine.lifecycle.running import next_restart_delay
+from worker.engine.spec.validate import check_restart_policy, parse_signal
 from worker.engine.views import shapes
 from worker.engine.views.shapes import human_duration, rfc3339
-from worker.runtime.base import Exit
+from worker.runtime.base import ExitStatus
 
 NOW = datetime(2024, 1, 1, tzinfo=UTC)
 SECOND = 10**9  # nanoseconds
 
 
-def container(policy: RestartPolicy, state: State) -> Container:
-    record = Record(
+def make_container(policy: RestartPolicy, state: ContainerState) -> Container:
+    record = ContainerRecord(
         id="a" * 64, name="web", created=NOW, image="i", image_id="", config=ContainerConfig(),
         host=HostConfig(restart_policy=policy),
     )  # fmt: skip
-    return Container(record, state, Disk(Settings(root=Path("/nowhere"), state=Path("/nowhere"))))
+    return Container(record, state, ContainerStore(Settings(root=Path("/nowhere"), state=Path("/nowhere"))))
 
 
-def ended(seconds: float, code: int = 1) -> Exit:
-    return Exit(code, NOW + timedelta(seconds=seconds))
+def exit_after(seconds: float, code: int = 1) -> ExitStatus:
+    return ExitStatus(code, NOW + timedelta(seconds=seconds))
 
 
 @pytest.mark.parametrize(
     ("policy", "state", "code", "again"),
     [
-        (RestartPolicy(name="no"), State(), 1, False),
-        (RestartPolicy(name="always"), State(), 0, True),
-        (RestartPolicy(name="unless-stopped"), State(), 0, True),
-        (RestartPolicy(name="unless-stopped"), State(manually_stopped=True), 0, False),
-        (RestartPolicy(name="on-failure"), State(), 0, False),
-        (RestartPolicy(name="on-failure"), State(restart_count=99), 1, True),
-        (RestartPolicy(name="on-failure", maximum_retry_count=2), State(restart_count=1), 1, True),
-        (RestartPolicy(name="on-failure", maximum_retry_count=2), State(restart_count=2), 1, False),
+        (RestartPolicy(name="no"), ContainerState(), 1, False),
+        (RestartPolicy(name="always"), ContainerState(), 0, True),
+        (RestartPolicy(name="unless-stopped"), ContainerState(), 0, True),
+        (RestartPolicy(name="unless-stopped"), ContainerState(manually_stopped=True), 0, False),
+        (RestartPolicy(name="on-failure"), ContainerState(), 0, False),
+        (RestartPolicy(name="on-failure"), ContainerState(restart_count=99), 1, True),
+        (RestartPolicy(name="on-failure", maximum_retry_count=2), ContainerState(restart_count=1), 1, True),
+        (RestartPolicy(name="on-failure", maximum_retry_count=2), ContainerState(restart_count=2), 1, False),
     ],
 )
-async def test_which_containers_run_again(policy: RestartPolicy, state: State, code: int, again: bool) -> None:
-    assert (next_delay(container(policy, state), ended(1, code)) is not None) is again
+async def test_restart_policy_decides_whether_to_restart(
+    policy: RestartPolicy, state: ContainerState, code: int, again: bool
+) -> None:
+    assert (next_restart_delay(make_container(policy, state), exit_after(1, code)) is not None) is again
 
 
-async def test_pauses_double_up_to_a_minute_and_begin_anew_after_a_good_run() -> None:
-    web = container(RestartPolicy(name="always"), State(started_at=NOW))
-    assert [next_delay(web, ended(1)) for _ in range(12)] == [
+async def test_restart_backoff_doubles_to_a_minute_and_resets_after_stable_run() -> None:
+    web = make_container(RestartPolicy(name="always"), ContainerState(started_at=NOW))
+    assert [next_restart_delay(web, exit_after(1)) for _ in range(12)] == [
         0.1,
         0.2,
         0.4,
@@ -74,15 +76,15 @@ async def test_pauses_double_up_to_a_minute_and_begin_anew_after_a_good_run() ->
         60,
         60,
     ]
-    assert next_delay(web, ended(10)) == 0.1
-    web.no_restart.set()
-    assert next_delay(web, ended(1)) is None
+    assert next_restart_delay(web, exit_after(10)) == 0.1
+    web.restart_suppressed.set()
+    assert next_restart_delay(web, exit_after(1)) is None
 
 
-def test_policies_that_do_not_exist() -> None:
+def test_invalid_restart_policy_is_rejected() -> None:
     for policy in (RestartPolicy(name="often"), RestartPolicy(name="always", maximum_retry_count=1)):
         with pytest.raises(InvalidArgument):
-            check_policy(policy, auto_remove=False)
+            check_restart_policy(policy, auto_remove=False)
 
 
 @pytest.mark.parametrize(("text", "number"), [("SIGTERM", 15), ("kill", 9), ("15", 15), ("RTMIN+3", 37)])
@@ -91,16 +93,16 @@ def test_signals_have_names_and_numbers(text: str, number: int) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "0", "65", "SIGNOPE", "-9", "RTMIN+99", "TERM ", "SIG42"])
-def test_what_is_no_signal(text: str) -> None:
+def test_invalid_signal_is_rejected(text: str) -> None:
     with pytest.raises(InvalidArgument):
         parse_signal(text)
 
 
-def test_health_needs_several_failures_and_forgives_the_start() -> None:
+def test_unhealthy_requires_consecutive_failures_after_start_period() -> None:
     check = HealthConfig(test=["CMD", "x"], retries=2, start_period=5_000_000_000)
 
     def with_result(second: float, code: int) -> Health:
-        return after(State(health=health), _result(second, code), check, second)
+        return apply_probe_result(ContainerState(health=health), _result(second, code), check, second)
 
     health = Health()
     expected = [(1, "starting", 0), (6, "starting", 1), (7, "unhealthy", 2), (8, "unhealthy", 3)]
@@ -112,23 +114,23 @@ def test_health_needs_several_failures_and_forgives_the_start() -> None:
     assert len(with_result(10, 0).log) == 5
 
 
-def test_the_start_period_is_no_matter_of_the_time_of_day(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_start_period_uses_the_monotonic_clock(monkeypatch: pytest.MonkeyPatch) -> None:
     """That stands still here, as for a clock that is set back again and again."""
     monkeypatch.setattr(health_module, "_probe", AsyncMock(return_value=_result(0, 1)))
     check = HealthConfig(test=["CMD", "x"], retries=3, interval=10 * SECOND, start_period=60 * SECOND)
 
-    async def watch(loop: Clockwork) -> None:
+    async def watch(loop: VirtualTimeLoop) -> None:
         began, over = datetime.now(UTC), loop.create_future()
 
-        def note(health: Health) -> None:
-            container.state = State(started_at=began, health=health)
+        def record_health(health: Health) -> None:
+            container.state = ContainerState(started_at=began, health=health)
             if health.status == "unhealthy":
                 over.set_result(None)
 
         container: Any = SimpleNamespace(
-            config=SimpleNamespace(healthcheck=check), state=State(started_at=began, health=Health()), paused=False, active=True,
+            config=SimpleNamespace(healthcheck=check), state=ContainerState(started_at=began, health=Health()), paused=False, active=True,
                 held_until=0.0,
-            note_health=note,
+            note_health=record_health,
             ended=SimpleNamespace(future=lambda: over),
         )  # fmt: skip
         await health_module.watch_health(Mock(), container)
@@ -137,24 +139,24 @@ def test_the_start_period_is_no_matter_of_the_time_of_day(monkeypatch: pytest.Mo
     run(watch)
 
 
-def test_no_answer_while_a_container_stood_still_does_not_count(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failed_probe_is_ignored_while_container_is_quiesced(monkeypatch: pytest.MonkeyPatch) -> None:
     check = HealthConfig(test=["CMD", "x"], retries=1, interval=10 * SECOND)
 
-    async def watch(loop: Clockwork) -> None:
+    async def watch(loop: VirtualTimeLoop) -> None:
         over, notes = loop.create_future(), []
 
         async def probe(*_: object) -> HealthResult:
             container.held_until = loop.time() + 1 if loop.time() < 25 else 0.0
             return _result(0, 1)
 
-        def note(health: Health) -> None:
+        def record_health(health: Health) -> None:
             notes.append(loop.time())
             over.set_result(None)
 
         monkeypatch.setattr(health_module, "_probe", probe)
         container: Any = SimpleNamespace(
-            config=SimpleNamespace(healthcheck=check), state=State(health=Health()), paused=False, active=True, held_until=0.0,
-            note_health=note, ended=SimpleNamespace(future=lambda: over),
+            config=SimpleNamespace(healthcheck=check), state=ContainerState(health=Health()), paused=False, active=True, held_until=0.0,
+            note_health=record_health, ended=SimpleNamespace(future=lambda: over),
         )  # fmt: skip
         await health_module.watch_health(Mock(), container)
         assert notes == [pytest.approx(30, abs=2)]
@@ -162,11 +164,13 @@ def test_no_answer_while_a_container_stood_still_does_not_count(monkeypatch: pyt
     run(watch)
 
 
-def test_what_a_check_says_of_a_container_that_is_stopped_does_not_count() -> None:
-    check, state = HealthConfig(test=["CMD", "x"], retries=1), State(started_at=NOW)
-    state = State(started_at=NOW, health=after(state, HealthResult(NOW, NOW, 1, "no database"), check, 1.0))
+def test_probe_output_of_stopped_container_does_not_replace_failure_reason() -> None:
+    check, state = HealthConfig(test=["CMD", "x"], retries=1), ContainerState(started_at=NOW)
+    state = ContainerState(
+        started_at=NOW, health=apply_probe_result(state, HealthResult(NOW, NOW, 1, "no database"), check, 1.0)
+    )
     stopped = msgspec.structs.replace(state, manually_stopped=True)
-    health = after(stopped, HealthResult(NOW, NOW, -1, "OCI runtime exec failed"), check, 2.0)
+    health = apply_probe_result(stopped, HealthResult(NOW, NOW, -1, "OCI runtime exec failed"), check, 2.0)
     assert (health.said, health.log[-1].output) == ("no database", "OCI runtime exec failed")
 
 
@@ -174,18 +178,18 @@ def test_what_a_check_says_of_a_container_that_is_stopped_does_not_count() -> No
     ("status", "shown"),
     [("running", "healthy"), ("paused", "unhealthy"), ("restarting", "unhealthy"), ("exited", "unhealthy")],
 )
-def test_what_nobody_checks_is_shown_as_unhealthy(status: str, shown: str) -> None:
-    health = State(status=status, health=Health(status="healthy")).shown_health
+def test_container_that_is_not_running_is_shown_as_unhealthy(status: str, shown: str) -> None:
+    health = ContainerState(status=status, health=Health(status="healthy")).reported_health
     assert health is not None
     assert health.status == shown
-    assert State(status=status).shown_health is None
+    assert ContainerState(status=status).reported_health is None
 
 
 def test_a_long_start_interval_ends_with_the_start_period() -> None:
     check = HealthConfig(test=["CMD", "x"], interval=2 * 10**9, start_period=10 * 10**9, start_interval=3600 * 10**9)
-    assert pause(Health(), check, passed=4) == 8
-    assert pause(Health(), check, passed=10) == 2
-    assert pause(Health(status="healthy"), check, passed=4) == 2
+    assert next_probe_delay(Health(), check, passed=4) == 8
+    assert next_probe_delay(Health(), check, passed=10) == 2
+    assert next_probe_delay(Health(status="healthy"), check, passed=4) == 2
 
 
 def _result(second: float, code: int) -> HealthResult:
@@ -201,17 +205,17 @@ def _result(second: float, code: int) -> HealthResult:
         (90 * 86400, "3 months"), (800 * 86400, "2 years"),
     ],
 )  # fmt: skip
-def test_durations_are_told_as_docker_tells_them(seconds: float, text: str) -> None:
+def test_durations_are_formatted_like_docker(seconds: float, text: str) -> None:
     assert human_duration(seconds) == text
 
 
-async def test_the_status_of_a_container() -> None:
-    web = container(RestartPolicy(), State())
+async def test_container_status_text() -> None:
+    web = make_container(RestartPolicy(), ContainerState())
     later = NOW + timedelta(minutes=5)
 
     def status(**changes: object) -> str:
-        web.state = msgspec.structs.replace(State(), **changes)
-        return shapes.status(web, later)
+        web.state = msgspec.structs.replace(ContainerState(), **changes)
+        return shapes.format_status(web, later)
 
     assert status() == "Created"
     assert status(status="running", started_at=NOW) == "Up 5 minutes"
@@ -221,6 +225,6 @@ async def test_the_status_of_a_container() -> None:
     assert status(status="restarting", exit_code=1, finished_at=NOW) == "Restarting (1) 5 minutes ago"
 
 
-def test_times_are_written_as_go_writes_them() -> None:
+def test_timestamps_are_formatted_like_go() -> None:
     assert rfc3339(NOW) == "2024-01-01T00:00:00Z"
     assert rfc3339(None) == "0001-01-01T00:00:00Z"

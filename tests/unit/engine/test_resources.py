@@ -10,14 +10,14 @@ from common.model.container import Resources
 from common.parse import parse_object
 from worker.engine.bundle.limits import oci_resources
 from worker.engine.spec import resources
-from worker.engine.spec.resources import complete
-from worker.engine.spec.ulimits import oci_limits
-from worker.runtime.cgroups import Hierarchies
+from worker.engine.spec.resources import complete_resources
+from worker.engine.spec.ulimits import oci_rlimits
+from worker.runtime.cgroups import CgroupHierarchies
 
 MB = 1 << 20
 
 
-def limits(raw: dict[str, Any]) -> Resources:
+def parse_resources(raw: dict[str, Any]) -> Resources:
     return parse_object(raw, Resources)
 
 
@@ -46,9 +46,9 @@ def limits(raw: dict[str, Any]) -> Resources:
         ({"Ulimits": [{"Name": "nofile", "Soft": 9, "Hard": 1}]}, "soft limit must be less"),
     ],
 )
-def test_limits_that_make_no_sense(raw: dict[str, Any], words: str) -> None:
+def test_invalid_limits_are_rejected(raw: dict[str, Any], words: str) -> None:
     with pytest.raises(InvalidArgument, match=words):
-        complete(limits(raw))
+        complete_resources(parse_resources(raw))
 
 
 @pytest.mark.parametrize(
@@ -61,42 +61,44 @@ def test_limits_that_make_no_sense(raw: dict[str, Any], words: str) -> None:
         {"DeviceRequests": [{"Count": 1}]},
     ],
 )
-def test_what_is_not_supported_is_refused(raw: dict[str, Any]) -> None:
+def test_unsupported_resources_are_rejected(raw: dict[str, Any]) -> None:
     with pytest.raises(Unsupported):
-        complete(limits(raw))
+        complete_resources(parse_resources(raw))
 
 
-def test_a_wish_for_devices_is_shown_as_it_was_said() -> None:
+def test_device_request_is_preserved_unchanged() -> None:
     said = {"Driver": "cdi", "Count": 0, "DeviceIDs": ["vendor.com/camera=front"], "Capabilities": None, "Options": {}}
-    completed, _ = complete(limits({"DeviceRequests": [said]}))
+    completed, _ = complete_resources(parse_resources({"DeviceRequests": [said]}))
     assert msgspec.to_builtins(completed)["DeviceRequests"] == [said]
 
 
-def test_limits_above_the_machine_s_are_lowered_with_a_warning(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_ulimit_above_host_limit_is_clamped_with_warning(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("worker.engine.spec.ulimits._may_raise", lambda: False)
     own = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
-    completed, warnings = complete(limits({"Ulimits": [{"Name": "nofile", "Soft": 100, "Hard": own + 1}]}))
-    assert oci_limits(completed.ulimits) == [{"type": "RLIMIT_NOFILE", "soft": 100, "hard": own}]
+    completed, warnings = complete_resources(
+        parse_resources({"Ulimits": [{"Name": "nofile", "Soft": 100, "Hard": own + 1}]})
+    )
+    assert oci_rlimits(completed.ulimits) == [{"type": "RLIMIT_NOFILE", "soft": 100, "hard": own}]
     assert len(warnings) == 1
     assert "nofile=100" in warnings[0]
 
 
-def test_containers_do_not_get_the_daemons_own_limit_of_files() -> None:
+def test_containers_do_not_inherit_the_daemon_nofile_limit() -> None:
     own = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     most = 524288 if own == -1 else min(own, 524288)
-    assert oci_limits([]) == [{"type": "RLIMIT_NOFILE", "soft": min(1024, most), "hard": most}]
+    assert oci_rlimits([]) == [{"type": "RLIMIT_NOFILE", "soft": min(1024, most), "hard": most}]
 
 
-def test_memory_alone_allows_as_much_swap(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(resources, "_has", lambda *_: True)
-    assert complete(limits({"Memory": 64 * MB}))[0].memory_swap == 128 * MB
-    monkeypatch.setattr(resources, "_has", lambda *_: False)
-    completed, warnings = complete(limits({"Memory": 64 * MB, "MemorySwap": 64 * MB}))
+def test_swap_allowance_defaults_to_the_memory_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(resources, "_has_cgroup_file", lambda *_: True)
+    assert complete_resources(parse_resources({"Memory": 64 * MB}))[0].memory_swap == 128 * MB
+    monkeypatch.setattr(resources, "_has_cgroup_file", lambda *_: False)
+    completed, warnings = complete_resources(parse_resources({"Memory": 64 * MB, "MemorySwap": 64 * MB}))
     assert completed.memory_swap == -1
     assert "Memory limited without swap" in warnings[0]
 
 
-def test_in_the_runtimes_words() -> None:
+def test_resources_are_translated_to_oci_format() -> None:
     raw = {
         "Memory": 64 * MB,
         "MemorySwap": -1,
@@ -105,34 +107,34 @@ def test_in_the_runtimes_words() -> None:
         "PidsLimit": 9,
         "OomKillDisable": True,
     }
-    assert oci_resources(limits(raw)) == {
+    assert oci_resources(parse_resources(raw)) == {
         "memory": {"limit": 64 * MB, "swap": -1, "disableOOMKiller": True},
         "cpu": {"shares": 512, "quota": 50_000, "period": 100_000},
         "pids": {"limit": 9},
     }
-    assert oci_resources(limits({"PidsLimit": -1})) == {}
-    assert oci_resources(limits({"PidsLimit": -1}), changing=True)["pids"] == {"limit": -1}
+    assert oci_resources(parse_resources({"PidsLimit": -1})) == {}
+    assert oci_resources(parse_resources({"PidsLimit": -1}), changing=True)["pids"] == {"limit": -1}
 
 
-def test_what_the_kernel_cannot_limit_is_discarded_with_a_warning(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(resources, "_has", lambda *_: False)
-    completed, warnings = complete(limits({"BlkioWeight": 100}))
+def test_limit_unsupported_by_kernel_is_discarded_with_warning(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(resources, "_has_cgroup_file", lambda *_: False)
+    completed, warnings = complete_resources(parse_resources({"BlkioWeight": 100}))
     assert completed.blkio_weight == 0
     assert "does not support Block I/O weight" in warnings[0]
     with pytest.raises(InvalidArgument, match="real-time"):
-        complete(limits({"CpuRealtimeRuntime": 1000}))
+        complete_resources(parse_resources({"CpuRealtimeRuntime": 1000}))
 
 
-def test_a_version_2_hierarchy_has_what_no_container_has_switched_on_yet(
+def test_cgroup_v2_controller_counts_as_available_before_it_is_enabled(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    monkeypatch.setattr(resources, "hierarchies", lambda: Hierarchies({}, tmp_path))
+    monkeypatch.setattr(resources, "cgroup_hierarchies", lambda: CgroupHierarchies({}, tmp_path))
     (tmp_path / "system.slice").mkdir()
     (tmp_path / "system.slice/memory.max").touch()
     (tmp_path / "cgroup.controllers").write_text("cpu io memory\n")
     (tmp_path / "cgroup.subtree_control").write_text("memory\n")
-    weighed, warnings = complete(limits({"BlkioWeight": 100, "Memory": 64 * MB}))
+    weighed, warnings = complete_resources(parse_resources({"BlkioWeight": 100, "Memory": 64 * MB}))
     assert (weighed.blkio_weight, weighed.memory_swap) == (100, -1)  # memory is on, and has no memory.swap.max
     assert ["swap" in warning for warning in warnings] == [True]
     with pytest.raises(InvalidArgument, match="real-time"):
-        complete(limits({"CpuRealtimeRuntime": 1000}))
+        complete_resources(parse_resources({"CpuRealtimeRuntime": 1000}))

@@ -3,12 +3,12 @@
 import pytest
 
 from common.errors import NoSpace
-from manager.etcd.client import Compacted, _failure
+from manager.etcd.client import RevisionCompacted, _parse_error
 
 
 @pytest.mark.parametrize("name", ["error", "message"])
-def test_refusals_are_understood(name: str) -> None:
+def test_errors_are_classified_from_either_json_field(name: str) -> None:
     compacted = b'{"code":11,"%s":"etcdserver: mvcc: required revision has been compacted"}' % name.encode()
-    assert isinstance(_failure(compacted), Compacted)
+    assert isinstance(_parse_error(compacted), RevisionCompacted)
     full = b'{"code":8,"%s":"etcdserver: mvcc: database space exceeded","details":[]}' % name.encode()
-    assert isinstance(_failure(full), NoSpace)
+    assert isinstance(_parse_error(full), NoSpace)

@@ -15,7 +15,7 @@ from pathlib import Path
 from types import FunctionType, ModuleType
 from typing import Any, NamedTuple
 
-from common.metrics import Page
+from common.metrics import MetricsPage
 
 PACKAGES = ("cli", "common", "manager", "shoal", "worker")
 _REPOSITORY = Path(__file__).parents[3]
@@ -23,11 +23,11 @@ _UNKNOWN = "*"
 _IRRELEVANT_NODES = {ast.Name, ast.Load, ast.Store, ast.Import, ast.ImportFrom, ast.arguments}
 _HTTP_METHODS = {"get", "head", "post", "put", "patch", "delete"}
 _METRIC_TYPES = {
-    Page.gauge.__name__: "gauge",
-    Page.gauges.__name__: "gauge",
-    Page.series.__name__: "gauge",
-    Page.counters.__name__: "counter",
-    Page.histograms.__name__: "histogram",
+    MetricsPage.gauge.__name__: "gauge",
+    MetricsPage.gauges.__name__: "gauge",
+    MetricsPage.series.__name__: "gauge",
+    MetricsPage.counters.__name__: "counter",
+    MetricsPage.histograms.__name__: "histogram",
 }
 # Variables whose keys another process chooses, with the category of those keys.
 _INPUT_MAPPINGS = {"query": "request parameter", "headers": "request parameter", "job": "child process job key"}
@@ -206,12 +206,12 @@ class _ModuleScanner:
             method, path = values if method == "ROUTE" else (method, values[0])
             self._add(node, "route", [f"{method}:{_ROUTE_PARAMETER.sub('{}', str(path))}"])
         elif receiver and function in _METRIC_TYPES and len(arguments) >= 3:
-            labels = () if function == Page.gauge.__name__ else self._evaluate(arguments[2])
+            labels = () if function == MetricsPage.gauge.__name__ else self._evaluate(arguments[2])
             if (name := self._evaluate(arguments[0])) != _UNKNOWN:
                 self._metrics.append(
                     [_METRIC_TYPES[function], name, *([labels] if isinstance(labels, str) else labels)]
                 )
-        elif callee is Page:
+        elif callee is MetricsPage:
             if self._metric_prefix == _UNKNOWN:  # a module's metrics belong to the first page that it creates
                 self._metric_prefix = self._evaluate(arguments[0])
         elif receiver in _INPUT_MAPPINGS:

@@ -19,23 +19,23 @@ from msgspec.structs import fields, replace
 from cli.commands.cluster import verify
 from common import rights, wire
 from common.errors import NotFound
-from common.metrics import Page
+from common.metrics import MetricsPage
 from common.model import EPOCH, Config, Network, Node, Secret, Service, Task
-from common.model.beyond import KNOWN
-from common.template.functions import DOCKER
+from common.model.beyond import SUPPORTED_FEATURES
+from common.template.functions import DOCKER_FUNCTIONS
 from manager.api import events, watch
-from manager.etcd.keys import Keys, part
-from manager.metrics import Metrics
+from manager.etcd.keys import KeyLayout, part_key
+from manager.metrics import MetricsEndpoint
 from manager.stacks import removing
 from manager.state import audit, lookup
 from manager.store import codec
-from manager.store.base import Changed, Delete, Event, Put
-from manager.store.foreign import Foreign
+from manager.store.base import Delete, Event, ObjectChange, Put
+from manager.store.foreign import UnknownFields
 from manager.store.tables import Tables
 from manager.store.view import LiveView
 from shoal import settings
 from tests.unit.formats.catalog import STORED
-from worker.distribution.credentials import Credentials, header_of
+from worker.distribution.credentials import Credentials, encode_auth_header
 from worker.session import assignments
 
 _REPOSITORY = Path(__file__).parents[3]
@@ -60,42 +60,42 @@ def _create_view(*objects: Any) -> LiveView:
 def _list_log_kinds() -> Iterator[str]:
     for name, kind in STORED.items():
         stored = _create_minimal(kind)
-        entry = codec.encode_transaction([Put(stored), Delete(stored)], EPOCH, Foreign())
-        snapshot = codec.encode_snapshot(1, [stored], Foreign())
+        entry = codec.encode_transaction([Put(stored), Delete(stored)], EPOCH, UnknownFields())
+        snapshot = codec.encode_snapshot(1, [stored], UnknownFields())
         put, delete = msgspec.msgpack.decode(entry)[1]
         ((snapshot_kind, raw),) = msgspec.msgpack.decode(snapshot)[1]
         yield f"{name}: put {put[0]}, delete {delete[0]}, snapshot {snapshot_kind}"
         assert codec.decode_transaction(entry).edits[0].object == stored
         assert codec.decode_snapshot(snapshot).objects[0][0] == stored
-        assert verify._decoded(snapshot_kind, msgspec.Raw(msgspec.msgpack.encode(raw))) == stored
+        assert verify._decode_object(snapshot_kind, msgspec.Raw(msgspec.msgpack.encode(raw))) == stored
 
 
 def _list_api_kinds() -> Iterator[str]:
     view = _create_view()
     for name, kind in STORED.items():
         stored = _create_minimal(kind)
-        if touched := audit._touched(view, Put(stored)):
+        if touched := audit._describe_change(view, Put(stored)):
             yield f"{name}: audit record {touched.kind}"
-        if kind in events.SHOWN:
-            yield f"{name}: event {events._event(stored, 'update', {})['Type']}"
+        if kind in events.EVENT_KINDS:
+            yield f"{name}: event {events._build_event(stored, 'update', {})['Type']}"
         if kind in (Node, Service, Task):
-            for key in watch.changes(view, Event(1, (Changed(stored, None),)), {}, {})["gone"]:
+            for key in watch.summarize_commit(view, Event(1, (ObjectChange(stored, None),)), {}, {})["gone"]:
                 yield f"{name}: watch {key}"
         if kind in (Node, Service, Task, Network, Secret, Config):
             try:
-                lookup.find(view, kind, "x")
+                lookup.require_object(view, kind, "x")
             except NotFound as error:  # Docker clients match this message
                 yield f"{name}: error {error.message}"
         if kind in (Network, Secret, Config):
             member = replace(stored, spec=replace(stored.spec, name="x", labels={"com.docker.stack.namespace": "x"}))
-            for step in removing.remove(_create_view(member), "x")[1]:
+            for step in removing.plan_stack_removal(_create_view(member), "x")[1]:
                 yield f"{name}: plan step {step.kind}"
 
 
 def _list_store_metrics() -> Iterator[str]:
-    page = Page("shoal_")
-    Metrics._state(MagicMock(), page, _create_view())
-    return (line.split()[0] for line in page.text().decode().splitlines() if "{" in line)
+    page = MetricsPage("shoal_")
+    MetricsEndpoint._add_cluster_metrics(MagicMock(), page, _create_view())
+    return (line.split()[0] for line in page.render().decode().splitlines() if "{" in line)
 
 
 def _list_removable_assignments() -> Iterator[str]:
@@ -107,14 +107,14 @@ def _list_removable_assignments() -> Iterator[str]:
 
 
 def _list_etcd_keys() -> Iterator[str]:
-    keys = Keys("PREFIX")
+    keys = KeyLayout("PREFIX")
     named = {
         "all keys": keys.all,
         "log": keys.log,
         "entry": keys.entry(26, b"NAME"),
-        "entry part": part(keys.parts_of(26, b"NAME"), 3),
+        "entry part": part_key(keys.parts_of(26, b"NAME"), 3),
         "snapshot pointer": keys.pointer,
-        "snapshot part": part(keys.snapshot("ID"), 3),
+        "snapshot part": part_key(keys.snapshot("ID"), 3),
         "head": keys.head,
         "election": keys.election,
         "members": keys.members,
@@ -124,7 +124,7 @@ def _list_etcd_keys() -> Iterator[str]:
 
 def _list_registry_auth_keys() -> Iterable[str]:
     credentials = Credentials(**{field.name: "x" for field in fields(Credentials)})
-    return json.loads(urlsafe_b64decode(header_of(credentials)))
+    return json.loads(urlsafe_b64decode(encode_auth_header(credentials)))
 
 
 def _list_environment_variables() -> Iterator[str]:
@@ -161,12 +161,12 @@ PROBES: dict[str, Callable[[], Iterable[str]]] = {
     "object kinds in the log and in backups": _list_log_kinds,
     "object kinds in the API": _list_api_kinds,
     "label values of store metrics": _list_store_metrics,
-    "feature strings": lambda: KNOWN,
+    "feature strings": lambda: SUPPORTED_FEATURES,
     "kinds of removed assignments": _list_removable_assignments,
     "etcd keys": _list_etcd_keys,
-    "Engine API routes": lambda: rights.ROUTES,
+    "Engine API routes": lambda: rights.ROUTE_POLICY,
     "X-Registry-Auth keys": _list_registry_auth_keys,
     "environment variables of settings": _list_environment_variables,
-    "template functions": lambda: DOCKER,
+    "template functions": lambda: DOCKER_FUNCTIONS,
     "responses of child processes": _list_child_response_keys,
 }

@@ -14,15 +14,15 @@ from msgspec.structs import replace
 
 from common.errors import InvalidArgument, Unauthorized, Unavailable
 from common.identity import IdentityFile, Keys
-from common.identity.certificate import Certificate, bundle, pem, title
-from common.identity.sealing import make_unlock_key, open_sealed, seal
+from common.identity.certificate import Certificate, der_to_pem, format_x509_name, parse_pem_bundle
+from common.identity.sealing import decrypt_keys, encrypt_keys, make_unlock_key
 from common.identity.trust import tls_info
-from tests.harness.identities import Root
+from tests.harness.identities import RootIssuer
 
 DER = serialization.Encoding.DER
 
 
-def test_the_first_start_makes_an_identity_that_stays(tmp_path: Path) -> None:
+def test_first_start_creates_a_persistent_identity(tmp_path: Path) -> None:
     file = IdentityFile(tmp_path)
     first = file.load()
     assert first.keys is not None
@@ -33,7 +33,7 @@ def test_the_first_start_makes_an_identity_that_stays(tmp_path: Path) -> None:
     assert tls_info(first) is None
 
 
-def test_files_of_earlier_versions_are_taken_over(tmp_path: Path) -> None:
+def test_legacy_identity_files_are_migrated(tmp_path: Path) -> None:
     (tmp_path / "node-id").write_text("node0\n")
     (tmp_path / "cluster.key").write_bytes(bytes(range(32)))
     identity = IdentityFile(tmp_path).load()
@@ -42,7 +42,7 @@ def test_files_of_earlier_versions_are_taken_over(tmp_path: Path) -> None:
     assert IdentityFile(tmp_path).load() == identity
 
 
-def test_a_broken_file_is_named(tmp_path: Path) -> None:
+def test_corrupt_identity_error_names_the_file(tmp_path: Path) -> None:
     file = IdentityFile(tmp_path)
     file.load()
     file.path.write_text("{")
@@ -50,7 +50,7 @@ def test_a_broken_file_is_named(tmp_path: Path) -> None:
         file.load()
 
 
-def test_a_locked_identity_opens_with_its_key_alone(tmp_path: Path) -> None:
+def test_locked_identity_opens_only_with_its_unlock_key(tmp_path: Path) -> None:
     file, key = IdentityFile(tmp_path), make_unlock_key()
     open_one = replace(file.load(), keys=Keys(tls="private", cluster=b"c" * 32, log=b"l" * 32))
     file.lock(open_one, key)
@@ -69,18 +69,18 @@ def test_a_locked_identity_opens_with_its_key_alone(tmp_path: Path) -> None:
     assert IdentityFile(tmp_path).load() == open_one
 
 
-def test_the_unlock_key_has_dockers_form() -> None:
+def test_unlock_key_uses_docker_format() -> None:
     key = make_unlock_key()
     assert key.startswith("SWMKEY-1-")
     assert len(base64.b64decode(key.removeprefix("SWMKEY-1-") + "=")) == 32
-    assert open_sealed(seal(Keys(tls="x"), key), key) == Keys(tls="x")
+    assert decrypt_keys(encrypt_keys(Keys(tls="x"), key), key) == Keys(tls="x")
 
 
-def test_facts_of_a_certificate() -> None:
-    root = Root()
+def test_certificate_fields_are_parsed() -> None:
+    root = RootIssuer()
     identity = root.identity("node0")
     known = x509.load_pem_x509_certificate(identity.certificate.encode())
-    read = Certificate.of_pem(identity.certificate + root.pem)
+    read = Certificate.from_pem(identity.certificate + root.pem)
     assert read.der == known.public_bytes(DER)
     assert (read.issuer, read.subject) == (known.issuer.public_bytes(), known.subject.public_bytes())
     assert read.public_key == known.public_key().public_bytes(DER, serialization.PublicFormat.SubjectPublicKeyInfo)
@@ -88,33 +88,36 @@ def test_facts_of_a_certificate() -> None:
         known.not_valid_before_utc.timestamp(),
         known.not_valid_after_utc.timestamp(),
     )
-    assert bundle(root.pem + identity.certificate)[1] == read.der
-    assert pem(read.der) == identity.certificate
+    assert parse_pem_bundle(root.pem + identity.certificate)[1] == read.der
+    assert der_to_pem(read.der) == identity.certificate
 
 
-def test_times_after_2049() -> None:
-    text = Root().identity("a", life=timedelta(days=36525)).certificate
+def test_expiry_after_2049_is_parsed() -> None:
+    text = RootIssuer().identity("a", life=timedelta(days=36525)).certificate
     known = x509.load_pem_x509_certificate(text.encode())
-    assert Certificate.of_pem(text).not_after == known.not_valid_after_utc.timestamp()
+    assert Certificate.from_pem(text).not_after == known.not_valid_after_utc.timestamp()
 
 
-def test_half_life_counts_from_the_issuing() -> None:
+def test_renewal_is_due_at_half_of_lifetime_with_jitter() -> None:
     now = datetime.now(UTC).timestamp()  # begun 2 days ago, of which one hour is for clocks that differ
     half, life = 86400 + 1800, 6 * 86400 - 3600
-    identities = [Root().identity(f"node{number}", life=timedelta(days=4)) for number in range(8)]
+    identities = [RootIssuer().identity(f"node{number}", life=timedelta(days=4)) for number in range(8)]
     moments = [identity.renew_at - now for identity in identities]
     assert all(half - 5 < moment < half + 0.1 * life + 5 for moment in moments)
     assert max(moments) - min(moments) > 3600  # not all at once
 
 
-@pytest.mark.parametrize("text", ["", "x", pem(b""), pem(b"\x30\x03\x30\x01\x00"), pem(b"\x30\x82"), pem(bytes(9))])
-def test_what_is_no_certificate_is_refused(text: str) -> None:
+@pytest.mark.parametrize(
+    "text",
+    ["", "x", der_to_pem(b""), der_to_pem(b"\x30\x03\x30\x01\x00"), der_to_pem(b"\x30\x82"), der_to_pem(bytes(9))],
+)
+def test_invalid_certificate_is_rejected(text: str) -> None:
     with pytest.raises(InvalidArgument, match="invalid certificate"):
-        Certificate.of_pem(text)
+        Certificate.from_pem(text)
 
 
-def test_what_a_node_tells_of_its_trust() -> None:
-    old, new = Root("old"), Root("new")
+def test_tls_info_reports_trust_roots_and_issuer() -> None:
+    old, new = RootIssuer("old"), RootIssuer("new")
     identity = new.identity("node0", roots=[old.pem])
     told = tls_info(identity)
     assert told is not None
@@ -124,7 +127,7 @@ def test_what_a_node_tells_of_its_trust() -> None:
     assert base64.b64decode(told.cert_issuer_public_key) == spki
 
 
-def test_a_node_alone_loads_no_cryptographic_library(tmp_path: Path) -> None:
+def test_standalone_node_does_not_import_cryptography(tmp_path: Path) -> None:
     code = "import sys, common.identity as i, common.identity.tls, common.identity.trust; from pathlib import Path; "
     code += "i.IdentityFile(Path(sys.argv[1])).load(); sys.exit('cryptography' in sys.modules)"
     subprocess.run([sys.executable, "-c", code, str(tmp_path)], check=True)
@@ -138,7 +141,7 @@ def test_a_node_alone_loads_no_cryptographic_library(tmp_path: Path) -> None:
         (["US", "", ""], ""),
     ],
 )
-def test_what_people_call_an_issuer(names: list[str], text: str) -> None:
+def test_issuer_display_name(names: list[str], text: str) -> None:
     kinds = (NameOID.COUNTRY_NAME, NameOID.ORGANIZATION_NAME, NameOID.COMMON_NAME)
     parts = [x509.NameAttribute(kind, name) for kind, name in zip(kinds, names, strict=True) if name]
-    assert title(x509.Name(parts).public_bytes()) == text
+    assert format_x509_name(x509.Name(parts).public_bytes()) == text

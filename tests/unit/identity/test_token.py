@@ -7,25 +7,25 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 
 from common.errors import InvalidArgument
-from common.identity.token import Token, token_of
-from tests.harness.identities import Root
+from common.identity.token import JoinToken, make_join_token
+from tests.harness.identities import RootIssuer
 
 
-def test_a_token_tells_of_its_root() -> None:
-    root, other = Root(), Root()
-    text = token_of(root.pem, "a" * 25)
+def test_token_pins_the_root_certificate() -> None:
+    root, other = RootIssuer(), RootIssuer()
+    text = make_join_token(root.pem, "a" * 25)
     assert re.fullmatch("SWMTKN-1-[0-9a-z]{50}-[0-9a-z]{25}", text)
-    token = Token.parse(f" {text}\n")
+    token = JoinToken.parse(f" {text}\n")
     assert str(token) == text
     assert token.digest == hashlib.sha256(root.certificate.public_bytes(serialization.Encoding.DER)).digest()
-    assert token.root_of(other.pem + root.pem) == root.pem
+    assert token.find_pinned_root(other.pem + root.pem) == root.pem
     with pytest.raises(InvalidArgument, match="does not match fingerprint"):
-        token.root_of(other.pem)
+        token.find_pinned_root(other.pem)
 
 
-def test_a_token_of_swarm_is_read() -> None:
+def test_docker_swarm_token_is_parsed() -> None:
     text = "SWMTKN-1-3pu6hszjas19xyp7ghgosyx9k8atbfcr8p2is99znpy26u2lkl-1awxwuwd3z9j1z3puu7rcgdbx"
-    assert str(Token.parse(text)) == text
+    assert str(JoinToken.parse(text)) == text
 
 
 @pytest.mark.parametrize(
@@ -41,12 +41,12 @@ def test_a_token_of_swarm_is_read() -> None:
         "SWMTKN-1-{}-{}x",
     ],
 )
-def test_what_is_no_token_is_refused(text: str) -> None:
+def test_malformed_token_is_rejected(text: str) -> None:
     with pytest.raises(InvalidArgument, match="invalid join token"):
-        Token.parse(text.format("0" * 50, "a" * 25))
+        JoinToken.parse(text.format("0" * 50, "a" * 25))
 
 
 @pytest.mark.parametrize("digits", ["z" * 50, "A" * 50, "_" * 50, "é" * 50])
-def test_digits_that_are_none_are_refused(digits: str) -> None:
+def test_invalid_digest_is_rejected(digits: str) -> None:
     with pytest.raises(InvalidArgument, match="invalid join token"):
-        Token.parse(f"SWMTKN-1-{digits}-{'a' * 25}")
+        JoinToken.parse(f"SWMTKN-1-{digits}-{'a' * 25}")

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from common.errors import InvalidArgument
-from worker.images.tar.applier import Applier, Options
-from worker.images.tar.tarformat import FIFO, FILE, FOLDER, SYMLINK, Entry
+from worker.images.tar.applier import ExtractOptions, TarExtractor
+from worker.images.tar.tarformat import DIRECTORY, FIFO, FILE, SYMLINK, TarEntry
 
 
 @pytest.fixture
@@ -20,31 +20,31 @@ def root(tmp_path: Path) -> Iterator[int]:
     os.close(descriptor)
 
 
-def _entry(name: str, kind: bytes) -> Entry:
-    return Entry(
+def _entry(name: str, kind: bytes) -> TarEntry:
+    return TarEntry(
         name=name, type=kind, mode=0o4777, uid=7, gid=8, mtime=9.0, size=0, link="far", major=0, minor=0, xattrs={}
     )
 
 
-def _write(root: int, entry: Entry) -> None:
-    with Applier(root, Options(whiteouts=False)) as applier:
-        applier.write([(entry, lambda: iter(()))])
+def _write(root: int, entry: TarEntry) -> None:
+    with TarExtractor(root, ExtractOptions(whiteouts=False)) as applier:
+        applier.extract_entries([(entry, lambda: iter(()))])
 
 
-def test_what_is_brought_for_somebody_goes_through_links_and_is_his(root: int, tmp_path: Path) -> None:
+def test_extraction_can_keep_directory_symlinks_and_override_owner(root: int, tmp_path: Path) -> None:
     (tmp_path / "root" / "data").mkdir()
     (tmp_path / "root" / "storage").symlink_to("/data")
     (tmp_path / "root" / "lost").symlink_to("/none")
-    names = {"storage": FOLDER, "storage/new/file": FILE, "lost": FOLDER}
-    with Applier(root, Options(whiteouts=False, owner=(7, 8), keep_links=True)) as applier:
-        applier.write((_entry(name, kind), lambda: iter(())) for name, kind in names.items())
+    names = {"storage": DIRECTORY, "storage/new/file": FILE, "lost": DIRECTORY}
+    with TarExtractor(root, ExtractOptions(whiteouts=False, owner=(7, 8), keep_links=True)) as applier:
+        applier.extract_entries((_entry(name, kind), lambda: iter(())) for name, kind in names.items())
     assert os.readlink("storage", dir_fd=root) == "/data"
     found = [os.stat(name, dir_fd=root) for name in ("data/new", "data/new/file", "lost")]
     assert [(one.st_uid, one.st_gid) for one in found] == [(7, 8)] * 3
 
 
 @pytest.mark.parametrize("kind", [FIFO, SYMLINK])
-def test_a_node_has_the_archives_owner_mode_and_time(root: int, kind: bytes) -> None:
+def test_special_file_gets_owner_mode_and_mtime_from_archive(root: int, kind: bytes) -> None:
     _write(root, _entry("node", kind))
     made = os.stat("node", dir_fd=root, follow_symlinks=False)
     assert (made.st_uid, made.st_gid, made.st_mtime) == (7, 8, 9.0)
@@ -53,7 +53,7 @@ def test_a_node_has_the_archives_owner_mode_and_time(root: int, kind: bytes) -> 
 
 @pytest.mark.parametrize("hard", [True, False])
 @pytest.mark.parametrize(("kind", "maker"), [(FIFO, "mknod"), (SYMLINK, "symlink")])
-def test_what_takes_a_nodes_place_keeps_its_mode_and_owner(
+def test_link_swapped_in_during_extraction_does_not_modify_its_target(
     root: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, hard: bool, kind: bytes, maker: str
 ) -> None:
     victim = tmp_path / "victim"

@@ -9,9 +9,9 @@ import pytest
 import zstandard
 
 from common.errors import InvalidArgument
-from worker.images.tar.compression import decompress, detect
+from worker.images.tar.compression import decompress, detect_compression
 
-PACKERS: dict[str, Callable[[bytes], bytes]] = {
+COMPRESSORS: dict[str, Callable[[bytes], bytes]] = {
     "gzip": gzip.compress,
     "zstd": zstandard.compress,
     "bzip2": bz2.compress,
@@ -25,33 +25,33 @@ def unpack(data: bytes, chunk: int = 100) -> bytes:
     return b"".join(decompress(next(pieces), pieces))
 
 
-@pytest.mark.parametrize("name", PACKERS)
+@pytest.mark.parametrize("name", COMPRESSORS)
 def test_round_trip(name: str) -> None:
-    packed = PACKERS[name](PLAIN)
-    assert detect(packed) == name
+    packed = COMPRESSORS[name](PLAIN)
+    assert detect_compression(packed) == name
     assert unpack(packed) == PLAIN
     assert unpack(packed + packed) == PLAIN + PLAIN
 
 
 def test_zstd_frames_without_data_are_skipped() -> None:
     packed, empty = zstandard.compress(PLAIN), b"\x5a\x2a\x4d\x18\x08\0\0\0" + bytes(8)
-    assert detect(empty + packed) == "zstd"
+    assert detect_compression(empty + packed) == "zstd"
     assert unpack(empty + packed + empty + packed + empty) == PLAIN + PLAIN
 
 
 def test_plain_passes_through() -> None:
-    assert detect(PLAIN) == ""
+    assert detect_compression(PLAIN) == ""
     assert unpack(PLAIN) == PLAIN
 
 
 @pytest.mark.parametrize("name", ["gzip", "bzip2", "xz"])
 def test_truncated_is_refused(name: str) -> None:
     with pytest.raises(InvalidArgument, match=f"the {name} data of the archive is damaged or truncated"):
-        unpack(PACKERS[name](PLAIN)[:-10])
+        unpack(COMPRESSORS[name](PLAIN)[:-10])
 
 
-@pytest.mark.parametrize("name", PACKERS)
-def test_a_bomb_comes_in_bounded_pieces(name: str) -> None:
-    packed = PACKERS[name](bytes(4 << 20))
+@pytest.mark.parametrize("name", COMPRESSORS)
+def test_decompression_bomb_yields_bounded_chunks(name: str) -> None:
+    packed = COMPRESSORS[name](bytes(4 << 20))
     pieces = iter([packed])
     assert max(len(piece) for piece in decompress(next(pieces), pieces)) <= 1 << 18

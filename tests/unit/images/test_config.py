@@ -7,7 +7,7 @@ import pytest
 
 from common.errors import InvalidArgument
 from common.model.container import ContainerConfig
-from worker.images.config import ImageConfig, RootFS, image_fields, parse_config, write_config
+from worker.images.config import ImageConfig, RootFS, encode_config, image_fields, parse_config
 from worker.images.layers import chain_ids
 
 DIFF = "sha256:" + "1" * 64
@@ -36,7 +36,7 @@ def test_nulls_and_foreign_fields_are_accepted() -> None:
         (b'{"os": "windows", "rootfs": {"diff_ids": []}}', "only linux"),
     ],
 )
-def test_refused(data: bytes, reason: str) -> None:
+def test_invalid_config_is_rejected(data: bytes, reason: str) -> None:
     with pytest.raises(InvalidArgument, match=reason):
         parse_config(data)
 
@@ -48,10 +48,10 @@ def test_written_configs_are_read_back() -> None:
         config=ContainerConfig(env=["A=b"], labels={"x": "y"}, user="1"),
         rootfs=RootFS(diff_ids=[DIFF]),
     )
-    assert parse_config(write_config(config)) == config
+    assert parse_config(encode_config(config)) == config
 
 
-def test_a_containers_own_fields_stay_out_of_the_image() -> None:
+def test_container_only_fields_are_excluded_from_image_config() -> None:
     fields = image_fields(ContainerConfig(hostname="h", tty=True, image="i", cmd=["x"], attach_stdin=True))
     assert fields == {"Cmd": ["x"]}
 

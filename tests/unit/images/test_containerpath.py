@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from common.errors import InvalidArgument, NotFound
-from worker.images.containerpath import describe, get, go_mode, remove, resolve
-from worker.images.tar.tarread import Source, read_entries
+from worker.images.containerpath import get_archive, go_mode, remove_paths, resolve_symlinks, stat_path
+from worker.images.tar.tarread import TarSource, read_entries
 
 
 @pytest.fixture
@@ -37,23 +37,23 @@ def root(tmp_path: Path) -> Iterator[int]:
     ],
 )
 def test_resolve(root: int, path: str, place: str) -> None:
-    assert resolve(root, path) == place
+    assert resolve_symlinks(root, path) == place
 
 
 def test_remove(root: int, tmp_path: Path) -> None:
     (tmp_path / "etc" / "folder").mkdir()
     (tmp_path / "etc" / "folder" / "file").touch()
-    remove(root, ["/abs/folder", "up", "/etc/none", "/none/file", "/etc/file/below"])
+    remove_paths(root, ["/abs/folder", "up", "/etc/none", "/none/file", "/etc/file/below"])
     assert sorted(os.listdir(root)) == ["abs", "etc", "gone", "loop"]
     assert os.listdir(tmp_path / "etc") == ["file"], "what a link leads to stays"
     for whole in ("/", "etc/.", "etc/.."):
         with pytest.raises(InvalidArgument, match="names no file"):
-            remove(root, [whole])
+            remove_paths(root, [whole])
 
 
-def test_a_loop_of_links_ends(root: int) -> None:
+def test_symlink_loop_is_rejected(root: int) -> None:
     with pytest.raises(InvalidArgument, match="too many symbolic links"):
-        resolve(root, "/loop")
+        resolve_symlinks(root, "/loop")
 
 
 @pytest.mark.parametrize(
@@ -69,29 +69,29 @@ def test_a_loop_of_links_ends(root: int) -> None:
     ],
 )
 def test_names_in_the_archive(root: int, path: str, names: list[str]) -> None:
-    assert [entry.name for entry, _ in read_entries(Source(get(root, path)))] == names
+    assert [entry.name for entry, _ in read_entries(TarSource(get_archive(root, path)))] == names
 
 
-def test_the_root_itself(root: int) -> None:
-    names = [entry.name for entry, _ in read_entries(Source(get(root, "/")))]
+def test_entry_names_when_copying_the_root(root: int) -> None:
+    names = [entry.name for entry, _ in read_entries(TarSource(get_archive(root, "/")))]
     assert names[0] == "/"
     assert "/etc/file" in names
     for path, name in (("/", "/"), ("/etc/..", "/"), ("/.", "."), (".", "."), ("./", "."), ("/./", ".")):
-        assert describe(root, path)["name"] == name
-        shown = [entry.name for entry, _ in read_entries(Source(get(root, path)))]
+        assert stat_path(root, path)["name"] == name
+        shown = [entry.name for entry, _ in read_entries(TarSource(get_archive(root, path)))]
         assert shown == (names if name == "/" else [f".{name}" for name in names])
 
 
 def test_describe(root: int) -> None:
-    shown = describe(root, "/etc/file")
+    shown = stat_path(root, "/etc/file")
     assert (shown["name"], shown["size"], shown["linkTarget"]) == ("file", 3, "")
-    link = describe(root, "/up")
+    link = stat_path(root, "/up")
     assert link["mode"] & 1 << 27
     assert link["linkTarget"] == "/etc/file"
     with pytest.raises(NotFound, match="Could not find the file /etc/nope"):
-        describe(root, "/etc/nope")
+        stat_path(root, "/etc/nope")
     with pytest.raises(InvalidArgument, match="/etc/file/below: not a directory"):
-        describe(root, "/etc/file/below")
+        stat_path(root, "/etc/file/below")
 
 
 @pytest.mark.parametrize(

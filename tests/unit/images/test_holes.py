@@ -10,14 +10,14 @@ from pathlib import Path
 import pytest
 
 from cli.copy import pack as command_line
-from cli.copy.places import Landing
-from cli.copy.unpack import unpack
+from cli.copy.places import CopyDestination
+from cli.copy.unpack import extract_tar
 from common import holes
-from tests.harness.holes import make, pages
-from worker.images.tar.applier import Applier, Options
-from worker.images.tar.packer import Packer, pack
-from worker.images.tar.tarformat import Entry, write_header
-from worker.images.tar.tarread import Source, read_entries
+from tests.harness.holes import make_sparse_file, nonzero_pages
+from worker.images.tar.applier import ExtractOptions, TarExtractor
+from worker.images.tar.packer import TarPacker, assemble_archive
+from worker.images.tar.tarformat import TarEntry, encode_header
+from worker.images.tar.tarread import TarSource, read_entries
 
 NAME = "größe-" + "n" * 120
 FILES = {
@@ -28,35 +28,35 @@ FILES = {
 }
 
 
-def by_daemon(folder: Path, *, sparse: bool = True) -> Iterator[bytes]:
+def pack_with_daemon(folder: Path, *, sparse: bool = True) -> Iterator[bytes]:
     opened = os.open(folder, os.O_RDONLY)
     try:
-        yield from pack(Packer(sparse=sparse).tree(opened, "top"))
+        yield from assemble_archive(TarPacker(sparse=sparse).pack_tree(opened, "top"))
     finally:
         os.close(opened)
 
 
-def by_command_line(folder: Path) -> Iterator[bytes]:
-    return command_line.pack(str(folder), "top")
+def pack_with_cli(folder: Path) -> Iterator[bytes]:
+    return command_line.pack_tar(str(folder), "top")
 
 
-def daemon(archive: bytes, folder: Path) -> None:
+def extract_with_daemon(archive: bytes, folder: Path) -> None:
     opened = os.open(folder, os.O_RDONLY)
-    with Applier(opened, Options(whiteouts=False, owner=(os.getuid(), os.getgid()))) as applier:
-        applier.apply(Source(iter([archive])))
+    with TarExtractor(opened, ExtractOptions(whiteouts=False, owner=(os.getuid(), os.getgid()))) as applier:
+        applier.extract(TarSource(iter([archive])))
     os.close(opened)
 
 
-def shoal_cp(archive: bytes, folder: Path) -> None:
-    unpack(iter([archive]), Landing(str(folder), "top"))
+def extract_with_cli(archive: bytes, folder: Path) -> None:
+    extract_tar(iter([archive]), CopyDestination(str(folder), "top"))
 
 
-def gnu_tar(archive: bytes, folder: Path) -> None:
+def extract_with_gnu_tar(archive: bytes, folder: Path) -> None:
     subprocess.run(["tar", "-C", folder, "-x"], input=archive, check=True)
 
 
-@pytest.mark.parametrize("reader", [daemon, shoal_cp, gnu_tar])
-@pytest.mark.parametrize("writer", [by_daemon, by_command_line])
+@pytest.mark.parametrize("reader", [extract_with_daemon, extract_with_cli, extract_with_gnu_tar])
+@pytest.mark.parametrize("writer", [pack_with_daemon, pack_with_cli])
 def test_holes_are_neither_sent_nor_written(
     tmp_path: Path, writer: Callable[[Path], Iterator[bytes]], reader: Callable[[bytes, Path], None]
 ) -> None:
@@ -64,37 +64,39 @@ def test_holes_are_neither_sent_nor_written(
     source.mkdir()
     target.mkdir()
     for kind, (size, data) in FILES.items():
-        make(source / f"{kind} {NAME}", size, data)
+        make_sparse_file(source / f"{kind} {NAME}", size, data)
     os.link(source / f"data at both ends {NAME}", source / "second name")
     archive = b""
     for piece in writer(source):
         archive += piece
         assert len(archive) < 1 << 20
     reader(archive, target)
-    assert {path.name: pages(path) for path in (target / "top").iterdir()} == {
-        path.name: pages(path) for path in source.iterdir()
+    assert {path.name: nonzero_pages(path) for path in (target / "top").iterdir()} == {
+        path.name: nonzero_pages(path) for path in source.iterdir()
     }
     assert (target / "top/second name").stat().st_nlink == 2
 
 
-def test_who_did_not_ask_gets_every_zero(tmp_path: Path) -> None:
-    file = make(tmp_path / "disk", (5 << 20) + 1, {3 << 20: b"data"})
-    archive = b"".join(by_daemon(tmp_path, sparse=False))
+def test_holes_are_expanded_unless_sparse_is_enabled(tmp_path: Path) -> None:
+    file = make_sparse_file(tmp_path / "disk", (5 << 20) + 1, {3 << 20: b"data"})
+    archive = b"".join(pack_with_daemon(tmp_path, sparse=False))
     assert b"GNU" not in archive
     with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
         assert tar.extractfile("top/disk").read() == file.read_bytes()  # type: ignore[union-attr]
 
 
-def test_of_too_many_holes_the_largest_count(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(holes, "_MOST", 3)
-    with make(tmp_path / "disk", 9 << 20, {at << 19: b"x" * 4096 for at in (0, 1, 8, 9)}).open("rb") as file:
-        assert holes.segments(file.fileno(), 9 << 20) == [(0, (1 << 19) + 4096), (8 << 19, (1 << 19) + 4096)]
+def test_only_the_largest_holes_are_kept_above_the_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(holes, "_MAX_SEGMENTS", 3)
+    with make_sparse_file(tmp_path / "disk", 9 << 20, {at << 19: b"x" * 4096 for at in (0, 1, 8, 9)}).open(
+        "rb"
+    ) as file:
+        assert holes.find_data_segments(file.fileno(), 9 << 20) == [(0, (1 << 19) + 4096), (8 << 19, (1 << 19) + 4096)]
 
 
-def test_more_data_than_a_header_has_digits_for() -> None:
+def test_sparse_data_size_may_exceed_the_octal_header_field() -> None:
     segments = [(4096, 9 << 30)]
-    header = write_header(Entry("disk", size=20 << 30, segments=segments))
-    ours, _ = next(read_entries(Source(iter([header]))))
+    header = encode_header(TarEntry("disk", size=20 << 30, segments=segments))
+    ours, _ = next(read_entries(TarSource(iter([header]))))
     assert (ours.name, ours.size, ours.segments) == ("disk", 20 << 30, segments)
     with tarfile.open(fileobj=io.BytesIO(header), mode="r|") as tar:
         theirs = tar.next()

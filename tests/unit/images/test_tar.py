@@ -12,41 +12,41 @@ from hypothesis import strategies as st
 from common.errors import InvalidArgument
 from worker.images.tar.tarformat import (
     BLOCK_DEVICE,
+    DIRECTORY,
     FILE,
-    FOLDER,
     HARD_LINK,
     SYMLINK,
-    Entry,
+    TarEntry,
+    encode_header,
+    end_of_archive,
     padding,
-    trailer,
-    write_header,
 )
-from worker.images.tar.tarread import Source, read_entries
+from worker.images.tar.tarread import TarSource, read_entries
 
 
-def written(entries: list[tuple[Entry, bytes]]) -> bytes:
-    return b"".join(write_header(entry) + data + padding(len(data)) for entry, data in entries) + trailer()
+def build_archive(entries: list[tuple[TarEntry, bytes]]) -> bytes:
+    return b"".join(encode_header(entry) + data + padding(len(data)) for entry, data in entries) + end_of_archive()
 
 
-def read(archive: bytes, chunk: int = 700) -> list[tuple[Entry, bytes]]:
+def read_archive(archive: bytes, chunk: int = 700) -> list[tuple[TarEntry, bytes]]:
     pieces = iter([archive[start : start + chunk] for start in range(0, len(archive), chunk)])
-    return [(entry, b"".join(bytes(view) for view in data())) for entry, data in read_entries(Source(pieces))]
+    return [(entry, b"".join(bytes(view) for view in data())) for entry, data in read_entries(TarSource(pieces))]
 
 
-def test_writes_what_it_reads() -> None:
+def test_entries_round_trip() -> None:
     entries = [
-        (Entry("dir/", FOLDER, 0o1777, mtime=5), b""),
-        (Entry("dir/file", FILE, 0o4755, 1000, 70000000, mtime=1700000000, size=3), b"abc"),
-        (Entry("n" * 150 + "/é", FILE, xattrs={"user.a": b"\0\xff", "security.capability": b"x=y\n"}), b""),
-        (Entry("link", SYMLINK, link="t" * 200), b""),
-        (Entry("hard", HARD_LINK, link="dir/file"), b""),
-        (Entry("dev", BLOCK_DEVICE, major=8, minor=1), b""),
+        (TarEntry("dir/", DIRECTORY, 0o1777, mtime=5), b""),
+        (TarEntry("dir/file", FILE, 0o4755, 1000, 70000000, mtime=1700000000, size=3), b"abc"),
+        (TarEntry("n" * 150 + "/é", FILE, xattrs={"user.a": b"\0\xff", "security.capability": b"x=y\n"}), b""),
+        (TarEntry("link", SYMLINK, link="t" * 200), b""),
+        (TarEntry("hard", HARD_LINK, link="dir/file"), b""),
+        (TarEntry("dev", BLOCK_DEVICE, major=8, minor=1), b""),
     ]
-    assert read(written(entries)) == entries
+    assert read_archive(build_archive(entries)) == entries
 
 
-def test_the_standard_library_reads_it() -> None:
-    archive = written([(Entry("ü" * 80, FILE, uid=1 << 22, size=600, xattrs={"user.x": b"1"}), b"z" * 600)])
+def test_tarfile_reads_written_archive() -> None:
+    archive = build_archive([(TarEntry("ü" * 80, FILE, uid=1 << 22, size=600, xattrs={"user.x": b"1"}), b"z" * 600)])
     with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
         (member,) = tar.getmembers()
         assert (member.name, member.uid, member.size) == ("ü" * 80, 1 << 22, 600)
@@ -54,14 +54,14 @@ def test_the_standard_library_reads_it() -> None:
 
 
 @pytest.mark.parametrize("kind", [tarfile.GNU_FORMAT, tarfile.PAX_FORMAT, tarfile.USTAR_FORMAT])
-def test_reads_the_standard_librarys(kind: int) -> None:
+def test_archives_written_by_tarfile_are_read(kind: int) -> None:
     buffer = io.BytesIO()
     name = "folder" * 12 + "/" + "name" * 20 if kind == tarfile.USTAR_FORMAT else "long" * 60
     with tarfile.open(fileobj=buffer, mode="w", format=kind) as tar:
         info = tarfile.TarInfo(name)
         info.size, info.mtime = 5, 1234567890
         tar.addfile(info, io.BytesIO(b"hello"))
-    ((entry, data),) = read(buffer.getvalue())
+    ((entry, data),) = read_archive(buffer.getvalue())
     assert (entry.name, entry.mtime, data) == (name, 1234567890, b"hello")
 
 
@@ -71,17 +71,17 @@ def test_gnu_numbers_beyond_octal() -> None:
         info = tarfile.TarInfo("x")
         info.uid, info.mtime = 1 << 30, -5
         tar.addfile(info)
-    ((entry, _),) = read(buffer.getvalue())
+    ((entry, _),) = read_archive(buffer.getvalue())
     assert (entry.uid, entry.mtime) == (1 << 30, -5)
 
 
 def test_unread_data_is_skipped() -> None:
-    archive = written([(Entry("a", size=1000), b"a" * 1000), (Entry("b", size=1), b"b")])
-    names = [entry.name for entry, _ in read_entries(Source(iter([archive])))]
+    archive = build_archive([(TarEntry("a", size=1000), b"a" * 1000), (TarEntry("b", size=1), b"b")])
+    names = [entry.name for entry, _ in read_entries(TarSource(iter([archive])))]
     assert names == ["a", "b"]
 
 
-def _pax(records: dict[str, str], kind: bytes = tarfile.REGTYPE) -> bytes:
+def _pax_archive(records: dict[str, str], kind: bytes = tarfile.REGTYPE) -> bytes:
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w", format=tarfile.PAX_FORMAT) as tar:
         info = tarfile.TarInfo("x")
@@ -90,7 +90,7 @@ def _pax(records: dict[str, str], kind: bytes = tarfile.REGTYPE) -> bytes:
     return buffer.getvalue()
 
 
-def _sparse(records: dict[str, str], stored: bytes) -> bytes:
+def _sparse_archive(records: dict[str, str], stored: bytes) -> bytes:
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w", format=tarfile.PAX_FORMAT) as tar:
         info = tarfile.TarInfo("GNUSparseFile.0/x")
@@ -112,12 +112,12 @@ def _sparse(records: dict[str, str], stored: bytes) -> bytes:
 @pytest.mark.parametrize("chunk", [1, 700, 1 << 20])
 def test_sparse_files_are_read_with_their_holes(records: dict[str, str], leading: bytes, chunk: int) -> None:
     data = bytes(2) + b"abc" + bytes(70000 - 5) + b"defg" + bytes(3)
-    ((entry, found),) = read(_sparse(records, leading + b"abcdefg"), chunk)
+    ((entry, found),) = read_archive(_sparse_archive(records, leading + b"abcdefg"), chunk)
     assert (entry.name, entry.size, found) == ("x", 70007, data)
 
 
 def _bad_checksum() -> bytes:
-    return b"y" + written([(Entry("x"), b"")])[1:]
+    return b"y" + build_archive([(TarEntry("x"), b"")])[1:]
 
 
 @pytest.mark.parametrize(
@@ -126,23 +126,23 @@ def _bad_checksum() -> bytes:
         (b"\x01" * 512, "no tar"),
         (b"short", "truncated"),
         (_bad_checksum(), "checksum"),
-        (written([(Entry("x", size=2000), b"d" * 2000)])[:1024], "truncated"),
-        (_pax({"GNU.sparse.major": "1"}), "sparse"),
-        (_pax({"GNU.sparse.size": "9", "GNU.sparse.map": "0,3"}), "sparse file 'x' has more or less data"),
-        (_pax({"GNU.sparse.size": "9", "GNU.sparse.map": "8,3"}), "map of pieces"),
-        (_pax({"GNU.sparse.size": "9", "GNU.sparse.map": "5,1,4,2"}), "map of pieces"),
-        (_pax({"GNU.sparse.size": "-9"}), "map of pieces"),
-        (_pax({}, b"V"), "not supported"),
-        (_pax({"uid": "-1"}), "no number"),
-        (_pax({"uid": str(1 << 40)}), "impossible uid"),
-        (_pax({"size": str(1 << 63)}), "impossible size"),
-        (_pax({"path": "p" * 5000}), "invalid file name"),
-        (_pax({"comment": "c" * (2 << 20)}), "extended header"),
+        (build_archive([(TarEntry("x", size=2000), b"d" * 2000)])[:1024], "truncated"),
+        (_pax_archive({"GNU.sparse.major": "1"}), "sparse"),
+        (_pax_archive({"GNU.sparse.size": "9", "GNU.sparse.map": "0,3"}), "sparse file 'x' has more or less data"),
+        (_pax_archive({"GNU.sparse.size": "9", "GNU.sparse.map": "8,3"}), "map of pieces"),
+        (_pax_archive({"GNU.sparse.size": "9", "GNU.sparse.map": "5,1,4,2"}), "map of pieces"),
+        (_pax_archive({"GNU.sparse.size": "-9"}), "map of pieces"),
+        (_pax_archive({}, b"V"), "not supported"),
+        (_pax_archive({"uid": "-1"}), "no number"),
+        (_pax_archive({"uid": str(1 << 40)}), "impossible uid"),
+        (_pax_archive({"size": str(1 << 63)}), "impossible size"),
+        (_pax_archive({"path": "p" * 5000}), "invalid file name"),
+        (_pax_archive({"comment": "c" * (2 << 20)}), "extended header"),
     ],
 )
-def test_refused(archive: bytes, reason: str) -> None:
+def test_invalid_archive_is_rejected(archive: bytes, reason: str) -> None:
     with pytest.raises(InvalidArgument, match=reason):
-        read(archive)
+        read_archive(archive)
 
 
 @settings(max_examples=50, deadline=None)
@@ -152,7 +152,7 @@ def test_garbage_is_refused_or_read(garbage: bytes) -> None:
         yield garbage
 
     with suppress(InvalidArgument):
-        assert len(list(read_entries(Source(chunks())))) <= 2
+        assert len(list(read_entries(TarSource(chunks())))) <= 2
 
 
 _NAMES = st.text(
@@ -163,5 +163,5 @@ _NAMES = st.text(
 @settings(max_examples=50, deadline=None)
 @given(_NAMES, st.binary(max_size=600), st.dictionaries(st.sampled_from(["user.a", "user.b"]), st.binary(max_size=200)))
 def test_any_file_round_trips(name: str, data: bytes, xattrs: dict[str, bytes]) -> None:
-    entry = Entry(name, size=len(data), xattrs=xattrs)
-    assert read(written([(entry, data)])) == [(entry, data)]
+    entry = TarEntry(name, size=len(data), xattrs=xattrs)
+    assert read_archive(build_archive([(entry, data)])) == [(entry, data)]

@@ -5,34 +5,34 @@ from pathlib import Path
 
 import pytest
 
-from worker.images.erofs.image import write_image
-from worker.images.erofs.tree import Folder, Tree
-from worker.images.tar.applier import Options
-from worker.images.tar.tarformat import FILE, FOLDER, Entry, trailer, write_header
+from worker.images.erofs.image import write_erofs_image
+from worker.images.erofs.tree import DirectoryInode, InodeTree
+from worker.images.tar.applier import ExtractOptions
+from worker.images.tar.tarformat import DIRECTORY, FILE, TarEntry, encode_header, end_of_archive
 
 
-class _Known(dict[str, Folder]):
+class _NonIterableDirectories(dict[str, DirectoryInode]):
     def __iter__(self) -> Iterator[str]:
         raise AssertionError("one more folder is no reason to look at all others")
 
 
-def _entry(name: str, kind: bytes) -> Entry:
-    return Entry(
+def _entry(name: str, kind: bytes) -> TarEntry:
+    return TarEntry(
         name=name, type=kind, mode=0o755, uid=0, gid=0, mtime=0.0, size=0, link="", major=0, minor=0, xattrs={}
     )
 
 
-def test_a_new_folder_costs_the_same_however_many_there_are() -> None:
-    tree = Tree(Options())
-    tree._folders = _Known()
+def test_adding_a_directory_does_not_scan_existing_ones() -> None:
+    tree = InodeTree(ExtractOptions())
+    tree._directory_cache = _NonIterableDirectories()
     for number in range(3):
-        tree.add(_entry(f"modules/{number}", FOLDER), 0)
+        tree.add(_entry(f"modules/{number}", DIRECTORY), 0)
         tree.add(_entry(f"modules/{number}/index", FILE), 0)
     assert tree.entries == 6
 
 
-def test_what_lies_behind_an_archive_counts_too(tmp_path: Path) -> None:
-    bomb = [write_header(_entry("small", FILE)) + trailer(), *[b"bomb" * 2000] * 100]
-    assert write_image(iter(bomb), tmp_path / "image", Options()).entries == 1
+def test_trailing_data_counts_toward_the_size_limit(tmp_path: Path) -> None:
+    bomb = [encode_header(_entry("small", FILE)) + end_of_archive(), *[b"bomb" * 2000] * 100]
+    assert write_erofs_image(iter(bomb), tmp_path / "image", ExtractOptions()).entries == 1
     with pytest.raises(OSError, match="more space than is free"):
-        write_image(iter(bomb), tmp_path / "another", Options(max_bytes=100_000))
+        write_erofs_image(iter(bomb), tmp_path / "another", ExtractOptions(max_bytes=100_000))

@@ -9,7 +9,7 @@ import pytest
 from examples.lab.host import REPO
 
 CLUSTER = "1.db=http://1.db:2380,3.db=http://3.db:2380"
-PROGRAMS = {
+FAKE_COMMANDS = {
     "hostname": 'echo "$NAME"',
     "getent": '[ "$OTHERS" ]',
     "sleep": ":",
@@ -28,9 +28,9 @@ PROGRAMS = {
 }
 
 
-def start(folder: Path, name: str, *, others: bool = True) -> str:
+def run_start_script(folder: Path, name: str, *, others: bool = True) -> str:
     """What etcd is started with."""
-    for program, text in PROGRAMS.items():
+    for program, text in FAKE_COMMANDS.items():
         (folder / program).write_text(f"#!/bin/sh\n{text}\n")
         (folder / program).chmod(0o755)
     (folder / "members").write_text(f"old, started, {name}, http://{name}:2380, http://{name}:2379, false\n")
@@ -40,31 +40,31 @@ def start(folder: Path, name: str, *, others: bool = True) -> str:
     return (folder / "started").read_text().strip()
 
 
-def members(folder: Path) -> list[str]:
+def member_id_prefixes(folder: Path) -> list[str]:
     return [line[:3] for line in (folder / "members").read_text().splitlines()]
 
 
 @pytest.mark.parametrize("step", ["list", "remove", "add"])
 def test_a_member_joins_whichever_step_fails(tmp_path, step):
     (tmp_path / f"fail-{step}").touch()
-    assert start(tmp_path, "3.db") == f"existing {CLUSTER}"
-    assert members(tmp_path) == ["new"]
+    assert run_start_script(tmp_path, "3.db") == f"existing {CLUSTER}"
+    assert member_id_prefixes(tmp_path) == ["new"]
 
 
-def test_only_the_first_member_begins_a_database_and_only_alone(tmp_path):
-    assert start(tmp_path, "1.db", others=False) == "new 1.db=http://1.db:2380"
-    assert start(tmp_path, "1.db") == f"existing {CLUSTER}"
-    assert start(tmp_path, "3.db", others=False) == f"existing {CLUSTER}"
+def test_only_first_member_without_peers_bootstraps_the_cluster(tmp_path):
+    assert run_start_script(tmp_path, "1.db", others=False) == "new 1.db=http://1.db:2380"
+    assert run_start_script(tmp_path, "1.db") == f"existing {CLUSTER}"
+    assert run_start_script(tmp_path, "3.db", others=False) == f"existing {CLUSTER}"
 
 
-def test_what_a_failed_start_left_is_no_member(tmp_path):
+def test_data_left_by_failed_start_is_discarded(tmp_path):
     (tmp_path / "data/member/snap").mkdir(parents=True)
-    assert start(tmp_path, "3.db") == f"existing {CLUSTER}"
+    assert run_start_script(tmp_path, "3.db") == f"existing {CLUSTER}"
     assert not (tmp_path / "data/member").exists()
 
 
-def test_a_member_with_its_log_goes_on(tmp_path):
+def test_member_with_wal_resumes(tmp_path):
     (tmp_path / "data/member/wal").mkdir(parents=True)
-    assert start(tmp_path, "3.db") == ""
-    assert members(tmp_path) == ["old"]
+    assert run_start_script(tmp_path, "3.db") == ""
+    assert member_id_prefixes(tmp_path) == ["old"]
     assert (tmp_path / "data/member/wal").exists()

@@ -19,7 +19,7 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> list[float]:
     return now
 
 
-class Slow(Host):
+class SlowHost(Host):
     """Its daemon answers the fifth ping; until then each takes a second."""
 
     def __init__(self, clock: list[float], alive: list[bool]) -> None:
@@ -38,11 +38,11 @@ class Slow(Host):
         return "the end"
 
 
-def test_a_child_that_is_no_program_of_its_own_yet_is_not_the_daemon() -> None:
+def test_forked_child_before_exec_is_not_mistaken_for_the_daemon() -> None:
     """It has a lower pid than its parent where pids have come round."""
 
     class Same(processes.Process, frozen=True):
-        def words(self) -> list[str]:
+        def cmdline(self) -> list[str]:
             return ["python", "-m", "shoal", "daemon"]
 
     one = object.__new__(Host)
@@ -52,10 +52,10 @@ def test_a_child_that_is_no_program_of_its_own_yet_is_not_the_daemon() -> None:
     assert found.pid == 30_000
 
 
-def test_a_slow_answer_is_no_end(clock: list[float]) -> None:
-    Slow(clock, [True]).wait()
+def test_slow_daemon_is_not_treated_as_exited(clock: list[float]) -> None:
+    SlowHost(clock, [True]).wait()
 
 
-def test_an_end_is_told(clock: list[float]) -> None:
+def test_daemon_exit_is_reported_with_log_tail(clock: list[float]) -> None:
     with pytest.raises(LabError, match="shoald has ended on one; the end of its log:\nthe end"):
-        Slow(clock, [True, False]).wait()
+        SlowHost(clock, [True, False]).wait()

@@ -22,7 +22,7 @@ def test_hosts() -> None:
         Blueprint(managers=81).hosts()
 
 
-def test_folders_of_several_labs_have_groups_of_their_own() -> None:
+def test_each_lab_directory_has_its_own_cgroup() -> None:
     one, two = Folder.named("a", Path("/x")), Folder.named("a", Path("/y"))
     assert one.group != two.group
     for name in ("", "../a", "A", "a" * 40):
@@ -30,7 +30,7 @@ def test_folders_of_several_labs_have_groups_of_their_own() -> None:
             Folder.named(name)
 
 
-def test_a_blueprint_is_kept(tmp_path: Path) -> None:
+def test_blueprint_is_saved_and_loaded(tmp_path: Path) -> None:
     folder = Folder.named("a", tmp_path)
     with pytest.raises(LabError, match="there is no lab in"):
         folder.load()

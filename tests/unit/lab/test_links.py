@@ -3,37 +3,37 @@
 import pytest
 
 from examples.lab.layout import Blueprint, LabError
-from examples.lab.links import Fault, Faults, Link, between, members, parse_delay, parse_rate
+from examples.lab.links import Fault, Faults, Link, expand_group, links_between, parse_delay, parse_rate
 
 HOSTS = Blueprint(managers=2, workers=2).hosts()
 AB, BA = Link("manager1", "worker1"), Link("worker1", "manager1")
 
 
-def test_members() -> None:
-    assert members(HOSTS, "all") == ["manager1", "manager2", "worker1", "worker2"]
-    assert members(HOSTS, "worker2,managers,manager1") == ["worker2", "manager1", "manager2"]
+def test_host_groups_are_expanded() -> None:
+    assert expand_group(HOSTS, "all") == ["manager1", "manager2", "worker1", "worker2"]
+    assert expand_group(HOSTS, "worker2,managers,manager1") == ["worker2", "manager1", "manager2"]
     with pytest.raises(LabError, match="no host 'x' in this lab"):
-        members(HOSTS, "manager1,x")
+        expand_group(HOSTS, "manager1,x")
 
 
-def test_between() -> None:
-    assert between(HOSTS, "manager1", "worker1") == [AB, BA]
-    assert between(HOSTS, "manager1", "worker1", one_way=True) == [AB]
-    assert between(HOSTS, "managers", one_way=True) == [
+def test_links_between_groups() -> None:
+    assert links_between(HOSTS, "manager1", "worker1") == [AB, BA]
+    assert links_between(HOSTS, "manager1", "worker1", one_way=True) == [AB]
+    assert links_between(HOSTS, "managers", one_way=True) == [
         Link(f"manager{m}", f"worker{w}") for m in (1, 2) for w in (1, 2)
     ]
-    assert between(HOSTS, "managers", "managers") == [Link("manager1", "manager2"), Link("manager2", "manager1")]
+    assert links_between(HOSTS, "managers", "managers") == [Link("manager1", "manager2"), Link("manager2", "manager1")]
     with pytest.raises(LabError, match="no link"):
-        between(HOSTS, "worker1", "worker1")
+        links_between(HOSTS, "worker1", "worker1")
     with pytest.raises(LabError, match="no link"):
-        between(HOSTS, "all")
+        links_between(HOSTS, "all")
 
 
-def test_faults_add_up_and_heal() -> None:
+def test_faults_accumulate_and_heal() -> None:
     faults = Faults()
     faults.set([AB, BA], cut=True)
     faults.set([AB], drop=5.0)
-    assert faults.on(AB) == Fault(cut=True, drop=5.0)
+    assert faults.for_link(AB) == Fault(cut=True, drop=5.0)
     faults.set([AB, BA], cut=False)
     assert faults.entries == [(AB, Fault(drop=5.0))]
     faults.heal([AB])
@@ -42,11 +42,11 @@ def test_faults_add_up_and_heal() -> None:
 
 def test_ruleset() -> None:
     faults = Faults()
-    assert "drop" not in faults.ruleset(HOSTS)
+    assert "drop" not in faults.nft_ruleset(HOSTS)
     faults.set([AB, BA], cut=True)
     faults.set([Link("manager2", "worker2")], drop=12.5)
     faults.set([AB], rate=1_000_000)
-    assert faults.ruleset(HOSTS).splitlines()[:-4] == [
+    assert faults.nft_ruleset(HOSTS).splitlines()[:-4] == [
         "table bridge lab",
         "delete table bridge lab",
         "table bridge lab {",
@@ -60,10 +60,10 @@ def test_ruleset() -> None:
     ]
 
 
-def test_shaping_takes_away_and_gives_anew() -> None:
+def test_shaping_deletes_and_recreates_qdiscs() -> None:
     faults = Faults()
     faults.set([Link("worker2", "manager1")], rate=64000)
-    assert faults.shaping(HOSTS).splitlines() == [
+    assert faults.tc_commands(HOSTS).splitlines() == [
         "qdisc del dev manager1 root",
         "qdisc add dev manager1 root handle 1: htb",
         "class add dev manager1 parent 1: classid 1:4 htb rate 64000bit quantum 20000",
@@ -81,13 +81,13 @@ def test_parse_rate() -> None:
             parse_rate(text)
 
 
-def test_delayed_links_are_led_aside_unless_they_are_cut() -> None:
+def test_delayed_links_are_redirected_unless_cut() -> None:
     faults = Faults()
     faults.set([AB, BA], delay=20.0)
     faults.set([AB], drop=1.0)
     faults.set([Link("manager1", "manager2")], delay=5.0, cut=True)
-    assert faults.delayed()
-    assert faults.ruleset(HOSTS, ["manager1", "manager2"]).splitlines()[-7:] == [
+    assert faults.has_delays()
+    assert faults.nft_ruleset(HOSTS, ["manager1", "manager2"]).splitlines()[-7:] == [
         "table netdev lab {",
         "  chain manager1 {",
         '    type filter hook ingress device "manager1" priority 0; policy accept;',

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from examples.lab.vagrant import VirtualHost, running
+from examples.lab.vagrant import VagrantHost, parse_running_machines
 
 _STATUS = """\
 1700000000,worker1,metadata,provider,virtualbox
@@ -15,17 +15,17 @@ _STATUS = """\
 
 
 def test_running_machines() -> None:
-    assert running(_STATUS) == ["manager2", "manager10", "worker1"]
+    assert parse_running_machines(_STATUS) == ["manager2", "manager10", "worker1"]
 
 
-def test_addresses_are_those_of_the_vagrantfile() -> None:
-    assert [VirtualHost(name).ip for name in ("manager1", "manager12", "worker2")] == [
+def test_addresses_match_the_vagrantfile() -> None:
+    assert [VagrantHost(name).ip for name in ("manager1", "manager12", "worker2")] == [
         "192.168.56.11",
         "192.168.56.22",
         "192.168.56.102",
     ]
 
 
-def test_ssh_quotes_once_for_the_far_shell() -> None:
-    words = VirtualHost("worker1", Path("/c")).ssh("docker", "node", "ls", "--format", "{{json .}}")
+def test_ssh_quotes_once_for_the_remote_shell() -> None:
+    words = VagrantHost("worker1", Path("/c")).ssh_command("docker", "node", "ls", "--format", "{{json .}}")
     assert words[-3:] == ["worker1", "--", "sudo docker node ls --format '{{json .}}'"]

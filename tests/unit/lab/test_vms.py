@@ -5,20 +5,20 @@ from pathlib import Path
 
 import pytest
 
-from examples.lab.layout import Address, LabError, Vms
+from examples.lab.layout import HostAddress, LabError, VmConfig
 from examples.lab.vms import image
-from examples.lab.vms.files import Image
-from examples.lab.vms.machine import Machine
+from examples.lab.vms.files import VmImage
+from examples.lab.vms.machine import QemuMachine
 
 
 @pytest.fixture
-def machine(tmp_path: Path) -> Machine:
-    vms = Vms(image="/cache/image", disks=str(tmp_path), accelerator="tcg", memory=300)
-    return Machine(Address("worker1", 4, 101), tmp_path / "worker1", Image(Path("/cache/image")), vms)
+def machine(tmp_path: Path) -> QemuMachine:
+    vms = VmConfig(image="/cache/image", disks=str(tmp_path), accelerator="tcg", memory=300)
+    return QemuMachine(HostAddress("worker1", 4, 101), tmp_path / "worker1", VmImage(Path("/cache/image")), vms)
 
 
-def test_the_command_line_has_all_that_the_guest_needs(machine: Machine) -> None:
-    command = machine.qemu(Path("/run/log"), ["--log-level", "de bug"])
+def test_qemu_command_passes_name_addresses_and_flags(machine: QemuMachine) -> None:
+    command = machine.qemu_command(Path("/run/log"), ["--log-level", "de bug"])
     kernel = command[command.index("-append") + 1].split()
     told = dict(word.split("=", 1) for word in kernel if word.startswith("lab."))
     assert (told["lab.name"], told["lab.ip"], told["lab.ip6"]) == ("worker1", "10.77.0.101", "fd77::101")
@@ -27,18 +27,18 @@ def test_the_command_line_has_all_that_the_guest_needs(machine: Machine) -> None
     assert any("ifname=worker1," in word for word in command)
 
 
-def test_a_machine_is_up_once_its_init_says_so(machine: Machine) -> None:
+def test_machine_is_up_once_console_shows_boot_marker(machine: QemuMachine) -> None:
     machine.folder.mkdir()
     console = machine.folder / "console"
     console.write_bytes(b"booting\n")
-    assert not machine.up()
+    assert not machine.has_booted()
     console.write_bytes(b"booting\nLAB-UP 3.1 worker1\n")
-    assert machine.up()
-    assert machine.said().endswith("worker1\n")
+    assert machine.has_booted()
+    assert machine.console_tail().endswith("worker1\n")
 
 
-def test_what_is_missing_is_named(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_image_build_lists_missing_packages(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr(image, "missing_packages", lambda: ["debootstrap", "qemu-utils"])
     with pytest.raises(LabError, match=r"apt-get install .* debootstrap qemu-utils"):
-        image.build(tmp_path)
+        image.ensure_image(tmp_path)
     assert list(tmp_path.iterdir()) == []

@@ -5,36 +5,36 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 from common.wire import Assignments, Complete
-from tests.unit.lease.test_deadlines import home
-from worker.lease.lease import Lease
+from tests.unit.lease.test_deadlines import make_volume_placement
+from worker.lease.lease import VolumeLease
 from worker.session.agent import Agent
 from worker.session.assignments import AssignmentSet
-from worker.session.intake import Intake
+from worker.session.intake import AssignmentProcessor
 from worker.session.services import ServiceNetworks
 
 
-async def test_homes_come_before_the_signs_that_were_sent_after_them(tmp_path: Path) -> None:
+async def test_placements_are_applied_before_later_heartbeat_acks(tmp_path: Path) -> None:
     happened: list[Any] = []
 
-    def nothing(*_: object, **__: object) -> None:
+    def noop(*_: object, **__: object) -> None:
         pass
 
     lease = SimpleNamespace(want=lambda homes: happened.append([each.node_id for each in homes]), hear=happened.append)
-    agent, services = SimpleNamespace(assign=nothing, report_all=nothing), SimpleNamespace(update=nothing)
+    agent, services = SimpleNamespace(assign=noop, report_all=noop), SimpleNamespace(update=noop)
     assigned = AssignmentSet(tmp_path / "assignments")
-    intake = Intake(
+    intake = AssignmentProcessor(
         assigned,
         cast(Agent, agent),
         cast(ServiceNetworks, services),
-        nothing,
-        nothing,
-        nothing,
-        lease=cast(Lease, lease),
+        noop,
+        noop,
+        noop,
+        lease=cast(VolumeLease, lease),
     )
-    assigned.begin()
-    intake.receive(Complete(sequence=1, assignments=Assignments(homes={"v": home(node_id="b")})))
-    intake.known(5.0)
+    assigned.begin_session()
+    intake.receive(Complete(sequence=1, assignments=Assignments(homes={"v": make_volume_placement(node_id="b")})))
+    intake.record_leader_ack(5.0)
     assert happened == []
-    await intake._take_up()
-    intake.known(6.0)
+    await intake._process()
+    intake.record_leader_ack(6.0)
     assert happened == [["b"], 5.0, 6.0]

@@ -17,17 +17,17 @@ import msgspec
 import pytest
 
 from common.errors import InvalidArgument
-from tests.harness.certificates import by_openssl
-from worker.logdrivers.base import LONGEST, Origin
-from worker.logdrivers.connection import Address, Connection
-from worker.logdrivers.fluentd import Fluentd
-from worker.logdrivers.gelf import Gelf, pieces
-from worker.logdrivers.journald import Journald
-from worker.logdrivers.syslog import Syslog
+from tests.harness.certificates import self_signed_with_openssl
+from worker.logdrivers.base import MAX_DATAGRAM_LINE, LogSource
+from worker.logdrivers.connection import LogServerAddress, LogServerConnection
+from worker.logdrivers.fluentd import FluentdDriver
+from worker.logdrivers.gelf import GelfDriver, split_into_chunks
+from worker.logdrivers.journald import JournaldDriver
+from worker.logdrivers.syslog import SyslogDriver
 from worker.runtime.base import LogLine
 
 SECOND = 1_700_000_000
-ORIGIN = Origin(
+ORIGIN = LogSource(
     id="a" * 64, name="web", image_name="busybox", hostname="here", tag="web/1", details={"tier.x": "front"}
 )
 LINES = [LogLine(SECOND * 10**9 + 5, 1, b"hello\n"), LogLine(SECOND * 10**9 + 6, 2, "größer\n".encode())]
@@ -41,7 +41,7 @@ def datagrams(tmp_path: Path) -> Iterator[socket.socket]:
         yield server
 
 
-async def sent(driver: Any, lines: list[LogLine]) -> None:
+async def send_lines(driver: Any, lines: list[LogLine]) -> None:
     await driver.open()
     try:
         await driver.send(lines)
@@ -62,14 +62,14 @@ async def sent(driver: Any, lines: list[LogLine]) -> None:
 )
 async def test_syslog(datagrams: socket.socket, options: dict[str, str], first: str) -> None:
     address = f"unixgram://{datagrams.getsockname()}"
-    await sent(Syslog(ORIGIN, {"syslog-address": address, **options}), LINES)
+    await send_lines(SyslogDriver(ORIGIN, {"syslog-address": address, **options}), LINES)
     assert re.fullmatch(first.replace("PID", str(os.getpid())), datagrams.recv(9999).decode())
     assert datagrams.recv(9999).decode().endswith(" größer\n")
 
 
 async def test_journald(datagrams: socket.socket) -> None:
     lines = [*LINES, LogLine(SECOND * 10**9, 1, b"x" * 500_000 + b"\n")]
-    await sent(Journald(ORIGIN, {}, datagrams.getsockname()), lines)
+    await send_lines(JournaldDriver(ORIGIN, {}, datagrams.getsockname()), lines)
     fields = datagrams.recv(9999).decode().splitlines()
     assert {"MESSAGE=hello", "PRIORITY=6", "CONTAINER_NAME=web", "CONTAINER_TAG=web/1", "TIER_X=front"} <= set(fields)
     assert "PRIORITY=3" in datagrams.recv(9999).decode()
@@ -80,7 +80,7 @@ async def test_journald(datagrams: socket.socket) -> None:
         assert (data, len(file.read()) > 500_000) == (b"", True)
 
 
-async def test_users_fields_pass_for_no_others(datagrams: socket.socket) -> None:
+async def test_user_labels_cannot_override_reserved_fields(datagrams: socket.socket) -> None:
     details = {
         "message": "x",
         "__object.systemd_unit": "ssh.service",
@@ -89,59 +89,61 @@ async def test_users_fields_pass_for_no_others(datagrams: socket.socket) -> None
         "unit": "x",
     }
     origin = msgspec.structs.replace(ORIGIN, details=details)
-    await sent(Journald(origin, {}, datagrams.getsockname()), LINES[:1])
+    await send_lines(JournaldDriver(origin, {}, datagrams.getsockname()), LINES[:1])
     names = [field.partition("=")[0] for field in datagrams.recv(9999).decode().splitlines()]
     assert {name for name in names if name.startswith("LABEL_")} == {
         "LABEL_MESSAGE", "LABEL_OBJECT_SYSTEMD_UNIT", "LABEL_CONTAINER_ID", "LABEL_SYSLOG_PID", "LABEL_UNIT",
     }  # fmt: skip
     assert not {"UNIT", "OBJECT_SYSTEMD_UNIT", "SYSLOG_PID"} & {*names}
     assert len(names) == len({*names})
-    assert Gelf(origin, {"gelf-address": "udp://127.0.0.1"})._fields["_container_id"] == ORIGIN.id
-    assert Fluentd(origin, {})._record["container_id"] == ORIGIN.id
+    assert GelfDriver(origin, {"gelf-address": "udp://127.0.0.1"})._fields["_container_id"] == ORIGIN.id
+    assert FluentdDriver(origin, {})._common_fields["container_id"] == ORIGIN.id
 
 
-async def test_a_tag_is_one_word_of_a_syslog_line(datagrams: socket.socket) -> None:
+async def test_spaces_in_syslog_tag_are_replaced(datagrams: socket.socket) -> None:
     origin = msgspec.structs.replace(ORIGIN, tag="a 1 - b")
     options = {"syslog-address": f"unixgram://{datagrams.getsockname()}", "syslog-format": "rfc5424"}
-    await sent(Syslog(origin, options), LINES[:1])
+    await send_lines(SyslogDriver(origin, options), LINES[:1])
     assert " here a_1_-_b " in datagrams.recv(9999).decode()
 
 
 async def test_long_lines_become_several_datagrams(datagrams: socket.socket) -> None:
     long = "ö" + "x" * 20_000 + "ö" * 200_000
-    lines = [LogLine(SECOND * 10**9, 1, f"{text}\n".encode()) for text in (long, "y" * LONGEST, "next")]
-    syslog = Syslog(ORIGIN, {"syslog-address": f"unixgram://{datagrams.getsockname()}"})
-    sending = asyncio.create_task(sent(syslog, lines))
+    lines = [LogLine(SECOND * 10**9, 1, f"{text}\n".encode()) for text in (long, "y" * MAX_DATAGRAM_LINE, "next")]
+    syslog = SyslogDriver(ORIGIN, {"syslog-address": f"unixgram://{datagrams.getsockname()}"})
+    sending = asyncio.create_task(send_lines(syslog, lines))
     came = [""]
     while came[-1] != "next":
         data = await asyncio.to_thread(datagrams.recv, 1 << 20)
         came.append(data.decode().partition("]: ")[2].removesuffix("\n"))
     await sending
     assert "".join(came[1:-2]) == long
-    assert came[-2] == "y" * LONGEST
+    assert came[-2] == "y" * MAX_DATAGRAM_LINE
 
 
-async def test_a_datagram_that_the_system_refuses_is_cut_short(datagrams: socket.socket) -> None:
+async def test_oversized_datagram_is_truncated(datagrams: socket.socket) -> None:
     origin = msgspec.structs.replace(ORIGIN, tag="t" * 1_000_000)
     sending = asyncio.create_task(
-        sent(Syslog(origin, {"syslog-address": f"unixgram://{datagrams.getsockname()}"}), LINES)
+        send_lines(SyslogDriver(origin, {"syslog-address": f"unixgram://{datagrams.getsockname()}"}), LINES)
     )
     assert (await asyncio.to_thread(datagrams.recv, 1 << 20)).startswith(b"<30>")
     assert (await asyncio.to_thread(datagrams.recv, 1 << 20)).startswith(b"<27>")
     await sending
 
 
-async def test_gelf_cuts_what_the_pieces_of_one_message_cannot_hold() -> None:
+async def test_gelf_splits_line_that_exceeds_the_message_limit() -> None:
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as server:
         server.bind(("127.0.0.1", 0))
         server.settimeout(10)
         options = {"gelf-address": f"udp://127.0.0.1:{server.getsockname()[1]}"}
-        await sent(Gelf(ORIGIN, options), [LogLine(SECOND * 10**9, 1, b"x" * (LONGEST + 100) + b"\n")])
+        await send_lines(
+            GelfDriver(ORIGIN, options), [LogLine(SECOND * 10**9, 1, b"x" * (MAX_DATAGRAM_LINE + 100) + b"\n")]
+        )
         texts = [json.loads(gzip.decompress(server.recv(9999)))["short_message"] for _ in range(2)]
-    assert texts == ["x" * LONGEST, "x" * 100]
+    assert texts == ["x" * MAX_DATAGRAM_LINE, "x" * 100]
 
 
-async def test_fluentd_waits_for_the_servers_word() -> None:
+async def test_fluentd_waits_for_ack() -> None:
     heard: list[Any] = []
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -153,7 +155,7 @@ async def test_fluentd_waits_for_the_servers_word() -> None:
     async with server:
         address = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
         options = {"fluentd-address": address, "fluentd-request-ack": "true", "fluentd-sub-second-precision": "true"}
-        await sent(Fluentd(ORIGIN, options), LINES)
+        await send_lines(FluentdDriver(ORIGIN, options), LINES)
     tag, entries, _ = heard[0]
     assert tag == "web/1"
     assert entries[0][1] == {
@@ -166,7 +168,7 @@ async def test_fluentd_waits_for_the_servers_word() -> None:
     assert entries[1][0].data == SECOND.to_bytes(4, "big") + (6).to_bytes(4, "big")
 
 
-async def test_fluentd_may_confirm_late_or_not_at_all(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_fluentd_handles_late_and_missing_acks(monkeypatch: pytest.MonkeyPatch) -> None:
     """What is sent again keeps its id. The loop's clock jumps, so that nobody waits."""
     loop, chunks, late = asyncio.get_running_loop(), list[str](), [0.0]
     clock = loop.time
@@ -183,32 +185,32 @@ async def test_fluentd_may_confirm_late_or_not_at_all(monkeypatch: pytest.Monkey
 
     async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
         options = {"fluentd-address": f"127.0.0.1:{server.sockets[0].getsockname()[1]}", "fluentd-request-ack": "true"}
-        driver = Fluentd(ORIGIN, options)
+        driver = FluentdDriver(ORIGIN, options)
         with pytest.raises(ConnectionError):
-            await sent(driver, LINES)
-        await sent(driver, LINES)
-        await sent(driver, LINES[:1])
+            await send_lines(driver, LINES)
+        await send_lines(driver, LINES)
+        await send_lines(driver, LINES[:1])
     assert chunks[0] == chunks[1] != chunks[2]
 
 
-async def test_how_long_fluentd_may_take_is_an_option() -> None:
+async def test_fluentd_read_timeout_is_configurable() -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         address = f"127.0.0.1:{silent.getsockname()[1]}"
         options = {"fluentd-address": address, "fluentd-request-ack": "true", "fluentd-read-timeout": "1ms"}
         with pytest.raises(TimeoutError):
-            await sent(Fluentd(ORIGIN, options), LINES)
+            await send_lines(FluentdDriver(ORIGIN, options), LINES)
 
 
-async def test_gelf_by_datagrams() -> None:
+async def test_gelf_over_udp() -> None:
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as server:
         server.bind(("127.0.0.1", 0))
         server.settimeout(10)
-        await sent(Gelf(ORIGIN, {"gelf-address": f"udp://127.0.0.1:{server.getsockname()[1]}"}), LINES)
+        await send_lines(GelfDriver(ORIGIN, {"gelf-address": f"udp://127.0.0.1:{server.getsockname()[1]}"}), LINES)
         message = json.loads(gzip.decompress(server.recv(9999)))
     assert (message["short_message"], message["level"], message["_tier.x"]) == ("hello", 6, "front")
 
 
-async def test_a_name_with_an_address_where_no_server_listens(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_reconnect_tries_next_address_after_refusal(monkeypatch: pytest.MonkeyPatch) -> None:
     """As `localhost` is ::1 first, and a server at 127.0.0.1 alone."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as server:
         server.bind(("127.0.0.1", 0))
@@ -216,7 +218,7 @@ async def test_a_name_with_an_address_where_no_server_listens(monkeypatch: pytes
         port = server.getsockname()[1]
         both = [(socket.AF_INET, socket.SOCK_DGRAM, 17, "", (host, port)) for host in ("127.0.0.2", "127.0.0.1")]
         monkeypatch.setattr(asyncio.get_running_loop(), "getaddrinfo", AsyncMock(return_value=both))
-        connection = Connection(Address("udp", "localhost", port))
+        connection = LogServerConnection(LogServerAddress("udp", "localhost", port))
         await connection.open()
         with pytest.raises(ConnectionRefusedError):
             await connection.send(b"lost")
@@ -226,9 +228,9 @@ async def test_a_name_with_an_address_where_no_server_listens(monkeypatch: pytes
         connection.close()
 
 
-def test_a_long_message_comes_in_pieces() -> None:
+def test_long_gelf_message_is_chunked() -> None:
     data = os.urandom(5000)
-    found = list(pieces(data))
+    found = list(split_into_chunks(data))
     assert all(len(piece) <= 1420 and piece[:2] == b"\x1e\x0f" for piece in found)
     assert [tuple(piece[10:12]) for piece in found] == [(0, 4), (1, 4), (2, 4), (3, 4)]
     assert b"".join(piece[12:] for piece in found) == data
@@ -237,32 +239,38 @@ def test_a_long_message_comes_in_pieces() -> None:
 @pytest.mark.parametrize(
     ("driver", "options", "words"),
     [
-        (Syslog, {"syslog-address": "http://x"}, "invalid log address"),
-        (Syslog, {"syslog-facility": "kitchen"}, "facility"),
-        (Fluentd, {"fluentd-address": "tcp://me:hush@x"}, "'tcp://\\*\\*\\*@x': log servers take no account"),
-        (Syslog, {"syslog-address": "tcp+tls://x", "syslog-tls-ca-cert": "/none"}, "/none"),
-        (Gelf, {}, "gelf-address is a required parameter"),
-        (Gelf, {"gelf-address": "udp://x", "gelf-compression-type": "rar"}, "compression type"),
-        (Fluentd, {"fluentd-async": "perhaps"}, "use true or false"),
-        (Fluentd, {"fluentd-read-timeout": "9"}, "invalid log opt fluentd-read-timeout: .*write a number and a unit"),
+        (SyslogDriver, {"syslog-address": "http://x"}, "invalid log address"),
+        (SyslogDriver, {"syslog-facility": "kitchen"}, "facility"),
+        (FluentdDriver, {"fluentd-address": "tcp://me:hush@x"}, "'tcp://\\*\\*\\*@x': log servers take no account"),
+        (SyslogDriver, {"syslog-address": "tcp+tls://x", "syslog-tls-ca-cert": "/none"}, "/none"),
+        (GelfDriver, {}, "gelf-address is a required parameter"),
+        (GelfDriver, {"gelf-address": "udp://x", "gelf-compression-type": "rar"}, "compression type"),
+        (FluentdDriver, {"fluentd-async": "perhaps"}, "use true or false"),
+        (
+            FluentdDriver,
+            {"fluentd-read-timeout": "9"},
+            "invalid log opt fluentd-read-timeout: .*write a number and a unit",
+        ),
     ],
 )
-def test_options_that_make_no_sense(driver: Any, options: dict[str, str], words: str) -> None:
+def test_invalid_options_are_rejected(driver: Any, options: dict[str, str], words: str) -> None:
     with pytest.raises(InvalidArgument, match=words):
         driver(ORIGIN, options)
 
 
 async def test_syslog_over_tls_with_a_private_ca(tmp_path: Path) -> None:
-    certificate, key = by_openssl(tmp_path, "logs.test", "IP:127.0.0.1")
+    certificate, key = self_signed_with_openssl(tmp_path, "logs.test", "IP:127.0.0.1")
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(certificate, key)
     came: asyncio.Queue[bytes] = asyncio.Queue()
 
-    async def take(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def receive_line(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         came.put_nowait(await reader.readline())
         writer.close()
 
-    async with await asyncio.start_server(take, "127.0.0.1", 0, ssl=context) as server:
+    async with await asyncio.start_server(receive_line, "127.0.0.1", 0, ssl=context) as server:
         address = f"tcp+tls://127.0.0.1:{server.sockets[0].getsockname()[1]}"
-        await sent(Syslog(ORIGIN, {"syslog-address": address, "syslog-tls-ca-cert": str(certificate)}), LINES)
+        await send_lines(
+            SyslogDriver(ORIGIN, {"syslog-address": address, "syslog-tls-ca-cert": str(certificate)}), LINES
+        )
         assert b"hello" in await came.get()

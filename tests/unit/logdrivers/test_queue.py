@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 
 from worker.logdrivers import queue
-from worker.logdrivers.file import LogFile
+from worker.logdrivers.file import FileLogDriver
 from worker.logdrivers.queue import LogQueue
 from worker.runtime.base import LogLine
 
 
-class Log:
+class FakeLogSink:
     """Takes lines while `up`."""
 
     def __init__(self) -> None:
@@ -37,7 +37,7 @@ class Log:
         pass
 
 
-async def eventually(log: Log, count: int) -> None:
+async def wait_for_lines(log: FakeLogSink, count: int) -> None:
     async with asyncio.timeout(30):
         while len(log.taken) < count:
             log.more.clear()
@@ -46,12 +46,12 @@ async def eventually(log: Log, count: int) -> None:
 
 @pytest.fixture(autouse=True)
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(queue, "RETRY", 0.001)
+    monkeypatch.setattr(queue, "RETRY_DELAY", 0.001)
 
 
-async def test_lines_wait_for_a_log_that_is_away_and_the_oldest_go(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(queue, "MOST", 3)
-    log = Log()
+async def test_lines_are_buffered_during_outage_and_oldest_are_dropped(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(queue, "MAX_QUEUED_LINES", 3)
+    log = FakeLogSink()
     lines = LogQueue("log", log)
     running = asyncio.create_task(lines.run())
     for number in range(5):
@@ -59,17 +59,17 @@ async def test_lines_wait_for_a_log_that_is_away_and_the_oldest_go(monkeypatch: 
     await log.tried.wait()
     lines.put(b"5\n")
     log.up.set()
-    await eventually(log, 4)
+    await wait_for_lines(log, 4)
     assert log.taken == [b'{"lost":3}\n', b"3\n", b"4\n", b"5\n"]
     lines.put(b"6\n")
-    await eventually(log, 5)
+    await wait_for_lines(log, 5)
     assert log.taken[4:] == [b"6\n"]
     running.cancel()
 
 
-async def test_what_is_being_written_is_not_lost_when_more_comes(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(queue, "MOST", 2)
-    log = Log()
+async def test_in_flight_lines_are_not_lost_on_overflow(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(queue, "MAX_QUEUED_LINES", 2)
+    log = FakeLogSink()
     log.up.set()
     lines = LogQueue("log", log)
     running = asyncio.create_task(lines.run())
@@ -77,13 +77,13 @@ async def test_what_is_being_written_is_not_lost_when_more_comes(monkeypatch: py
     lines.put(b"1\n")
     await log.tried.wait()
     lines.put(b"2\n")  # takes the place of the first, which is under way
-    await eventually(log, 3)
+    await wait_for_lines(log, 3)
     assert log.taken == [b"0\n", b"1\n", b"2\n"]
     running.cancel()
 
 
-async def test_a_stop_writes_what_is_left() -> None:
-    log = Log()
+async def test_shutdown_flushes_remaining_lines() -> None:
+    log = FakeLogSink()
     log.up.set()
     lines = LogQueue("log", log)
     running = asyncio.create_task(lines.run())
@@ -95,8 +95,8 @@ async def test_a_stop_writes_what_is_left() -> None:
     assert log.taken == [b"0\n"]
 
 
-async def test_a_stop_writes_nothing_twice(monkeypatch: pytest.MonkeyPatch) -> None:
-    log = Log()
+async def test_shutdown_does_not_duplicate_lines(monkeypatch: pytest.MonkeyPatch) -> None:
+    log = FakeLogSink()
     log.up.set()
     go = asyncio.Event()
     send = log.send
@@ -109,7 +109,7 @@ async def test_a_stop_writes_nothing_twice(monkeypatch: pytest.MonkeyPatch) -> N
     lines = LogQueue("log", log)
     running = asyncio.create_task(lines.run())
     lines.put(b"0\n")
-    await eventually(log, 1)
+    await wait_for_lines(log, 1)
     lines.put(b"1\n")
     running.cancel()
     await asyncio.sleep(0)
@@ -119,35 +119,35 @@ async def test_a_stop_writes_nothing_twice(monkeypatch: pytest.MonkeyPatch) -> N
     assert log.taken == [b"0\n", b"1\n"]
 
 
-def line(text: bytes) -> LogLine:
+def make_log_line(text: bytes) -> LogLine:
     return LogLine(0, 1, text)
 
 
-async def test_a_file_that_was_moved_away_begins_anew(tmp_path: Path) -> None:
+async def test_log_file_survives_external_rename_and_truncation(tmp_path: Path) -> None:
     path = tmp_path / "logs" / "audit.log"
-    log = LogFile(path)
+    log = FileLogDriver(path)
     await log.open()
-    await log.send([line(b"0\n")])
+    await log.send([make_log_line(b"0\n")])
     path.rename(tmp_path / "old")
-    await log.send([line(b"1\n")])
+    await log.send([make_log_line(b"1\n")])
     assert ((tmp_path / "old").read_bytes(), path.read_bytes()) == (b"0\n", b"1\n")
     os.truncate(path, 0)
-    await log.send([line(b"2\n")])
+    await log.send([make_log_line(b"2\n")])
     assert path.read_bytes() == b"2\n"
     log.close()
 
 
-async def test_a_file_of_limited_size_keeps_the_one_before(tmp_path: Path) -> None:
+async def test_size_limited_file_rotates_and_keeps_one_backup(tmp_path: Path) -> None:
     path = tmp_path / "web.log"
-    log = LogFile(path, 4)
+    log = FileLogDriver(path, 4)
     await log.open()
     for text in (b"0\n", b"1\n", b"2\n", b"3456\n", b"7\n"):
-        await log.send([line(text)])
+        await log.send([make_log_line(text)])
     assert {one.name: one.read_bytes() for one in tmp_path.iterdir()} == {"web.log": b"7\n", "web.log.1": b"3456\n"}
     log.close()
 
 
-async def test_a_full_disk_gets_no_half_line(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_full_disk_leaves_no_partial_line(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     write = os.write
 
     def full(file: int, data: bytes) -> int:
@@ -155,13 +155,13 @@ async def test_a_full_disk_gets_no_half_line(tmp_path: Path, monkeypatch: pytest
             raise OSError(errno.ENOSPC, "No space left on device")
         return write(file, data[:5])
 
-    log = LogFile(tmp_path / "audit.log")
+    log = FileLogDriver(tmp_path / "audit.log")
     await log.open()
-    await log.send([line(b"0\n")])
+    await log.send([make_log_line(b"0\n")])
     monkeypatch.setattr(os, "write", full)
     with pytest.raises(OSError, match="No space"):
-        await log.send([line(b"0123456\n")])
+        await log.send([make_log_line(b"0123456\n")])
     monkeypatch.undo()
-    await log.send([line(b"0123456\n")])
+    await log.send([make_log_line(b"0123456\n")])
     assert (tmp_path / "audit.log").read_bytes() == b"0\n0123456\n"
     log.close()

@@ -12,14 +12,14 @@ from common.errors import Unauthorized
 from common.parse import parse_header
 from manager.api.context import Context
 from manager.api.routes import routes
-from manager.api.server import application
-from manager.certificates.endpoints import WebSettings
+from manager.api.server import create_local_app
+from manager.certificates.endpoints import WebSettingsApi
 from manager.dispatcher.dispatcher import Dispatcher
-from manager.logins.endpoints import Logins
+from manager.logins.endpoints import RegistryCredentialsApi
 from manager.loops.all import all_loops
 from manager.loops.workqueue import WorkQueue
-from manager.members import Alone
-from manager.state.bootstrap import seed
+from manager.members import StandaloneGroup
+from manager.state.bootstrap import bootstrap_changes
 from manager.state.vault import Vault
 from manager.store.memory_log import MemoryLog
 from manager.store.store import StateStore, open_store
@@ -66,12 +66,12 @@ class Api:
         queue = WorkQueue(all_loops())
         queue.start(self.store.view())
         events = self.store.watch()
-        while (batch := queue.next(self.store.view())) is not None:
+        while (batch := queue.next_batch(self.store.view())) is not None:
             await self.store.commit(batch.changes)
             queue.observe(await anext(events))
 
 
-async def registry(header: str) -> str:
+async def fake_registry_login(header: str) -> str:
     """Takes every account but one with the password "wrong"."""
     if parse_header(header, dict[str, str]).get("password") == "wrong":
         raise Unauthorized("the registry refused the user name or password")
@@ -79,14 +79,14 @@ async def registry(header: str) -> str:
 
 
 @asynccontextmanager
-async def api() -> AsyncIterator[Api]:
+async def open_manager_api() -> AsyncIterator[Api]:
     async with open_store(MemoryLog()) as store:
-        await store.commit(seed(store.view(), NODE, POOLS))
+        await store.commit(bootstrap_changes(store.view(), NODE, POOLS))
         vault = Vault(bytes(32))
-        context = Context(store, Dispatcher(store), vault, Alone(NODE), NODE, POOLS)
-        further = WebSettings(context), Logins(context, registry)
+        context = Context(store, Dispatcher(store), vault, StandaloneGroup(NODE), NODE, POOLS)
+        further = WebSettingsApi(context), RegistryCredentialsApi(context, fake_registry_login)
         every = [*routes(context), *chain.from_iterable(part.routes() for part in further)]
-        async with TestClient(TestServer(application(every, store))) as client:
+        async with TestClient(TestServer(create_local_app(every, store))) as client:
             made = Api(store, client, vault)
             await made.settle()
             yield made

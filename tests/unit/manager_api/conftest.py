@@ -2,10 +2,10 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from tests.unit.manager_api.api import Api, api
+from tests.unit.manager_api.api import Api, open_manager_api
 
 
 @pytest.fixture
 async def manager() -> AsyncIterator[Api]:
-    async with api() as made:
+    async with open_manager_api() as made:
         yield made

@@ -8,24 +8,24 @@ from msgspec.structs import replace
 
 from common.model import Node, NodeDescription, Service, Task, TaskState, TaskStatus
 from common.model.node import EngineDescription
-from manager.api.events import described
-from manager.api.glance import small_service
-from manager.notices.judged import end, of_service
-from manager.state.trials import approved
-from manager.store.base import Changed, Put
+from manager.api.events import change_events
+from manager.api.glance import summarize_service
+from manager.notices.judged import resolution_message, service_alerts
+from manager.state.trials import promote_canary
+from manager.store.base import ObjectChange, Put
 from tests.unit.manager_api.api import Api
-from tests.unit.manager_api.test_services import create, spec, version
+from tests.unit.manager_api.test_services import create_and_settle, current_service_version, make_service_spec
 
 PATH = "/shoal/v1/cluster/services/web/approve"
 AGENT = {"User-Agent": "shoal"}
 CANARY = {"Canary": {"Tasks": 1}, "Mode": {"Replicated": {"Replicas": 2}}}
 
 
-def container(image: str) -> dict[str, Any]:
+def template_with_image(image: str) -> dict[str, Any]:
     return {"TaskTemplate": {"ContainerSpec": {"Image": image}}}
 
 
-async def run(manager: Api) -> None:
+async def converge_tasks(manager: Api) -> None:
     """All tasks come up, and have done so a minute ago."""
     for _ in range(4):
         await manager.settle()
@@ -42,20 +42,20 @@ async def run(manager: Api) -> None:
     await manager.settle()
 
 
-async def update(manager: Api, agent: str = "shoal", **given: Any) -> None:
-    seen = await version(manager, "web")
-    await manager.post("/services/web/update", spec(**given), {"User-Agent": agent}, version=seen)
+async def update_service(manager: Api, agent: str = "shoal", **given: Any) -> None:
+    seen = await current_service_version(manager, "web")
+    await manager.post("/services/web/update", make_service_spec(**given), {"User-Agent": agent}, version=seen)
 
 
-async def waiting(manager: Api) -> None:
-    await create(manager, **CANARY, **container("x:1"))
-    await run(manager)
-    await update(manager, **CANARY, **container("x:2"))
-    await run(manager)
+async def start_pending_canary(manager: Api) -> None:
+    await create_and_settle(manager, **CANARY, **template_with_image("x:1"))
+    await converge_tasks(manager)
+    await update_service(manager, **CANARY, **template_with_image("x:2"))
+    await converge_tasks(manager)
 
 
-async def test_somebody_approves_an_update(manager: Api) -> None:
-    await waiting(manager)
+async def test_approval_resumes_the_paused_update(manager: Api) -> None:
+    await start_pending_canary(manager)
     found = await manager.get("/services/web")
     assert found["UpdateStatus"]["State"] == "paused"
     assert "shoal service approve web" in found["UpdateStatus"]["Message"]
@@ -65,19 +65,19 @@ async def test_somebody_approves_an_update(manager: Api) -> None:
     assert await manager.refused("POST", PATH) == (409, said)
 
 
-async def test_who_looks_on_hears_that_it_waits(manager: Api) -> None:
+async def test_pending_approval_is_reported_everywhere(manager: Api) -> None:
     """The doctor and messages, the dashboard, events and plans."""
-    await waiting(manager)
+    await start_pending_canary(manager)
     view = manager.store.view()
     [service] = view.all(Service)
-    [fault] = of_service(view, service)
+    [fault] = service_alerts(view, service)
     assert (fault.key, fault.text) == ("updates web", "an update of service web waits for approval")
     assert "shoal service approve web" in fault.next
-    assert end(view, fault, ()) == ""
-    shown = small_service(view, service)
+    assert resolution_message(view, fault, ()) == ""
+    shown = summarize_service(view, service)
     assert (shown.trial and shown.trial.asked, shown.health.state) == (True, "well")
-    after = approved(service, view.now)
-    [event] = described(Changed(service, after))
+    after = promote_canary(service, view.now)
+    [event] = change_events(ObjectChange(service, after))
     assert event["Actor"]["Attributes"] == {
         "name": "web",
         "updatestate.new": "updating",
@@ -86,32 +86,39 @@ async def test_who_looks_on_hears_that_it_waits(manager: Api) -> None:
         "approval.old": "awaited",
     }
     await manager.store.commit([Put(after)])
-    assert end(manager.store.view(), fault, ()) == "the update of service web waits for nobody any more"
-    plan = await manager.post(f"{PATH.rpartition('/')[0]}/plan", spec(**CANARY, **container("x:3")), AGENT)
+    assert resolution_message(manager.store.view(), fault, ()) == "the update of service web waits for nobody any more"
+    plan = await manager.post(
+        f"{PATH.rpartition('/')[0]}/plan", make_service_spec(**CANARY, **template_with_image("x:3")), AGENT
+    )
     assert (plan["Steps"][0]["Restarts"], plan["Steps"][0]["First"]) == (2, 1)
 
 
-async def test_a_later_update_is_not_what_was_approved(manager: Api) -> None:
-    await waiting(manager)
-    seen = await version(manager, "web")
-    await update(manager, **CANARY, **container("x:3"))
+async def test_approval_of_superseded_version_is_rejected(manager: Api) -> None:
+    await start_pending_canary(manager)
+    seen = await current_service_version(manager, "web")
+    await update_service(manager, **CANARY, **template_with_image("x:3"))
     assert (await manager.call("POST", PATH, version=seen))[0] == 409
 
 
-async def test_dockers_clients_keep_the_canary(manager: Api) -> None:
-    await create(manager, **CANARY, **container("x:1"))
-    await update(manager, agent="Docker-Client/28.0.0 (linux)", Mode=CANARY["Mode"], **container("x:2"))
+async def test_docker_client_update_preserves_canary_settings(manager: Api) -> None:
+    await create_and_settle(manager, **CANARY, **template_with_image("x:1"))
+    await update_service(
+        manager, agent="Docker-Client/28.0.0 (linux)", Mode=CANARY["Mode"], **template_with_image("x:2")
+    )
     assert (await manager.get("/services/web"))["Spec"]["Canary"] == {"Tasks": 1}
 
 
-async def test_managers_of_an_earlier_release_would_not_wait(manager: Api) -> None:
-    await create(manager)
+async def test_canary_is_rejected_while_a_manager_lacks_support(manager: Api) -> None:
+    await create_and_settle(manager)
     [node] = manager.store.view().all(Node)
     old = NodeDescription(hostname="old", engine=EngineDescription(engine_version="1"))
     await manager.store.commit([Put(replace(node, description=old))])
     told = "manager old is of an earlier release, which knows no updates with a canary: upgrade it first"
-    seen = await version(manager, "web")
-    assert await manager.refused("POST", "/services/web/update", spec(**CANARY), AGENT, version=seen) == (409, told)
+    seen = await current_service_version(manager, "web")
+    assert await manager.refused("POST", "/services/web/update", make_service_spec(**CANARY), AGENT, version=seen) == (
+        409,
+        told,
+    )
     assert next(iter(manager.store.view().all(Service))).spec.canary is None
 
 
@@ -123,6 +130,6 @@ async def test_managers_of_an_earlier_release_would_not_wait(manager: Api) -> No
         ({"Canary": {"Tasks": 1}, "Mode": {"GlobalJob": {}}}, "updates of a job have no canary"),
     ],
 )
-async def test_what_a_canary_cannot_be(manager: Api, given: dict[str, Any], said: str) -> None:
-    status, message = await manager.refused("POST", "/services/create", spec(**given))
+async def test_invalid_canary_settings_are_rejected(manager: Api, given: dict[str, Any], said: str) -> None:
+    status, message = await manager.refused("POST", "/services/create", make_service_spec(**given))
     assert (status, said in message) == (400, True), message

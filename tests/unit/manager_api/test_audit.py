@@ -7,7 +7,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from common.caller import Caller, enter, headers, present
+from common.caller import Caller, caller_headers, current, set_caller
 from common.model import Node, NodeDescription
 from manager.store.base import Delete, Put
 from tests.unit.manager_api.api import Api
@@ -22,22 +22,22 @@ SERVICE = {
 
 
 def asked_by(name: str, role: str = "admin", address: str = "") -> dict[str, str]:
-    before = present()
-    enter(Caller(name, role, address=address))
+    before = current()
+    set_caller(Caller(name, role, address=address))
     try:
-        return headers()
+        return caller_headers()
     finally:
-        enter(before)
+        set_caller(before)
 
 
-async def audit(manager: Api, **query: str) -> list[dict[str, Any]]:
+async def read_audit_log(manager: Api, **query: str) -> list[dict[str, Any]]:
     asked = {"since": "0", "until": "0s", **query}
     async with manager.client.get(AUDIT, params=asked, headers=asked_by("root")) as response:
         assert response.status == 200, await response.text()
         return [msgspec.json.decode(line) for line in (await response.text()).splitlines()]
 
 
-async def changed(manager: Api) -> str:
+async def create_and_update_service(manager: Api) -> str:
     """By anna and bert, who change a service; its id."""
     anna, bert = asked_by("anna", address="10.0.0.7"), asked_by("bert")
     id: str = (await manager.post("/services/create", SERVICE, anna))["ID"]
@@ -49,10 +49,10 @@ async def changed(manager: Api) -> str:
     return id
 
 
-async def test_each_change_says_who_made_it_from_where_and_what_it_was(manager: Api) -> None:
-    id = await changed(manager)
+async def test_record_has_user_address_and_changed_fields(manager: Api) -> None:
+    id = await create_and_update_service(manager)
     await manager.call("DELETE", f"/services/{id}", headers=asked_by("anna"))
-    first, second, third = await audit(manager)
+    first, second, third = await read_audit_log(manager)
     assert (first["User"], first["Role"], first["Address"]) == ("anna", "admin", "10.0.0.7")
     assert first["Action"] == "POST /services/create"
     assert first["Objects"] == [{"Kind": "service", "ID": id, "Name": "web", "Action": "create", "Fields": []}]
@@ -67,26 +67,26 @@ async def test_each_change_says_who_made_it_from_where_and_what_it_was(manager: 
     assert first["Time"] < second["Time"] < third["Time"]
 
 
-async def test_a_manager_that_was_removed_since_has_its_name(manager: Api) -> None:
+async def test_record_keeps_name_of_removed_manager(manager: Api) -> None:
     (node,) = manager.store.view().all(Node)
     await manager.store.commit([Put(replace(node, description=NodeDescription(hostname="manager1")))])
     await manager.post("/services/create", SERVICE, asked_by("anna"))
     await manager.store.commit([Delete(node) for node in manager.store.view().all(Node)])
-    assert [one["Node"] for one in await audit(manager)] == ["manager1"]
+    assert [one["Node"] for one in await read_audit_log(manager)] == ["manager1"]
 
 
-async def test_what_is_secret_is_not_in_it(manager: Api) -> None:
-    await changed(manager)
+async def test_secret_values_are_not_recorded(manager: Api) -> None:
+    await create_and_update_service(manager)
     await manager.post("/secrets/create", {"Name": "key", "Data": SECRET}, asked_by("anna"))
-    told = str(await audit(manager))
-    kept = b"".join(one.record for one in manager.store.trail())
+    told = str(await read_audit_log(manager))
+    kept = b"".join(one.record for one in manager.store.audit_entries())
     assert "key" in told
     for text in ("hidden", "other", "password", SECRET):
         assert text not in told
         assert text.encode() not in kept
 
 
-async def test_it_says_which_secrets_a_service_begins_to_read(manager: Api) -> None:
+async def test_newly_referenced_secrets_are_recorded(manager: Api) -> None:
     anna = asked_by("anna")
     id = (await manager.post("/secrets/create", {"Name": "key", "Data": SECRET}))["ID"]
     reading = msgspec.json.decode(msgspec.json.encode(SERVICE))
@@ -96,21 +96,21 @@ async def test_it_says_which_secrets_a_service_begins_to_read(manager: Api) -> N
     reading["Mode"]["Replicated"]["Replicas"] = 2
     index = (await manager.get(f"/services/{service}"))["Version"]["Index"]
     await manager.post(f"/services/{service}/update", reading, anna, version=str(index))
-    created, updated = await audit(manager)
+    created, updated = await read_audit_log(manager)
     assert [(one["Action"], one["Name"]) for one in created["Objects"]] == [("create", "web"), ("use", "key")]
     assert [one["Action"] for one in updated["Objects"]] == ["update"]
-    assert len(await audit(manager, filters='{"event":{"use":true}}')) == 1
+    assert len(await read_audit_log(manager, filters='{"event":{"use":true}}')) == 1
 
 
-async def test_what_daemons_and_loops_do_is_not_in_it(manager: Api) -> None:
+async def test_changes_by_daemons_and_loops_are_not_recorded(manager: Api) -> None:
     await manager.post("/services/create", SERVICE)
     await manager.settle()
-    assert await audit(manager) == []
+    assert await read_audit_log(manager) == []
 
 
-async def test_what_was_refused_or_changed_nothing_is_not_in_it(manager: Api) -> None:
-    id = await changed(manager)
-    before = await audit(manager)
+async def test_rejected_and_no_op_requests_are_not_recorded(manager: Api) -> None:
+    id = await create_and_update_service(manager)
+    before = await read_audit_log(manager)
     await manager.refused("POST", "/services/create", SERVICE, asked_by("anna"))
     node = (await manager.get("/nodes"))[0]
     version = str(node["Version"]["Index"])
@@ -118,7 +118,7 @@ async def test_what_was_refused_or_changed_nothing_is_not_in_it(manager: Api) ->
         "POST", f"/nodes/{node['ID']}/update", node["Spec"], asked_by("anna"), version=version
     )
     assert status == 200
-    assert await audit(manager) == before, id
+    assert await read_audit_log(manager) == before, id
 
 
 @pytest.mark.parametrize(
@@ -133,12 +133,12 @@ async def test_what_was_refused_or_changed_nothing_is_not_in_it(manager: Api) ->
     ],
 )
 async def test_filters(manager: Api, filters: dict[str, list[str]], users: list[str]) -> None:
-    await changed(manager)
-    found = await audit(manager, filters=msgspec.json.encode(filters).decode())
+    await create_and_update_service(manager)
+    found = await read_audit_log(manager, filters=msgspec.json.encode(filters).decode())
     assert [record["User"] for record in found] == users
 
 
-async def test_bad_questions_get_a_sentence(manager: Api) -> None:
+async def test_invalid_or_unauthorized_query_is_rejected(manager: Api) -> None:
     filters = '{"colour":["red"]}'
     assert await manager.refused("GET", AUDIT, filters=filters) == (
         400,
@@ -149,8 +149,8 @@ async def test_bad_questions_get_a_sentence(manager: Api) -> None:
     assert (await manager.refused("GET", AUDIT, headers=asked_by("vera", "viewer")))[0] == 403
 
 
-async def test_it_is_followed_live(manager: Api) -> None:
-    await changed(manager)
+async def test_new_records_are_streamed(manager: Api) -> None:
+    await create_and_update_service(manager)
     async with manager.client.get(AUDIT, params={"filters": '{"type":["secret"]}'}) as response:
         await manager.post("/secrets/create", {"Name": "key", "Data": SECRET}, asked_by("anna"))
         async with asyncio.timeout(30):

@@ -9,7 +9,7 @@ from manager.store.base import Put
 from tests.unit.manager_api.api import Api
 
 
-async def test_it_begins_and_is_over_and_may_be_wanted_always(manager: Api) -> None:
+async def test_rebalancing_runs_on_demand_and_can_stay_enabled(manager: Api) -> None:
     assert await manager.get(PATH, plan="1") == {"Always": False, "UnderWay": False, "Moves": []}
     assert await manager.call("POST", PATH, {"Now": True, "Always": True}) == (204, None)
     assert await manager.get(PATH) == {"Always": True, "UnderWay": True}
@@ -20,7 +20,7 @@ async def test_it_begins_and_is_over_and_may_be_wanted_always(manager: Api) -> N
     assert "ebalanc" not in str(await manager.get("/swarm")), "Docker's clients do not know it"
 
 
-async def test_managers_of_an_earlier_release_have_to_be_upgraded_first(manager: Api) -> None:
+async def test_rebalancing_is_rejected_while_a_manager_lacks_support(manager: Api) -> None:
     (node,) = manager.store.view().all(Node)
     engine = replace(node.description.engine, engine_version="1+shoal.0.1.0")
     known = [field for field in node.description.task_fields if field != REBALANCING]

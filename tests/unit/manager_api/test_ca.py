@@ -5,53 +5,56 @@ from typing import Any
 import msgspec
 import pytest
 
-from common.identity.requests import Certified, make_key
-from common.identity.token import Token
-from manager.ca.certificates import check_chain, holder
-from tests.harness.authorities import make_authority
+from common.identity.requests import CertificateResponse, generate_key_and_csr
+from common.identity.token import JoinToken
+from manager.ca.certificates import certificate_identity, check_chain
+from tests.harness.authorities import make_root_ca
 from tests.harness.ports import free_port
 from tests.unit.manager_api.api import NODE, Api
 
 
-async def update(manager: Api, **config: Any) -> dict[str, Any]:
+async def update_ca_config(manager: Api, **config: Any) -> dict[str, Any]:
     swarm = await manager.get("/swarm")
     spec = {**swarm["Spec"], "CAConfig": {**swarm["Spec"]["CAConfig"], **config}}
     await manager.post("/swarm/update", spec, version=str(swarm["Version"]["Index"]))
     return await manager.get("/swarm")  # type: ignore[no-any-return]
 
 
-async def refused(manager: Api, **config: Any) -> str:
+async def ca_update_error(manager: Api, **config: Any) -> str:
     swarm = await manager.get("/swarm")
     spec = {**swarm["Spec"], "CAConfig": config}
     return (await manager.refused("POST", "/swarm/update", spec, version=str(swarm["Version"]["Index"])))[1]
 
 
-async def test_init_makes_the_root_and_its_tokens(manager: Api) -> None:
+async def test_init_creates_root_certificate_and_join_tokens(manager: Api) -> None:
     before = await manager.get("/swarm")
     assert before["JoinTokens"] == {"Worker": "", "Manager": ""}
     await manager.post("/swarm/init", {})
     swarm = await manager.get("/swarm")
     root = swarm["TLSInfo"]["TrustRoot"]
     for token in swarm["JoinTokens"].values():
-        assert Token.parse(token).root_of(root) == root
+        assert JoinToken.parse(token).find_pinned_root(root) == root
     assert swarm["JoinTokens"]["Worker"] != swarm["JoinTokens"]["Manager"]
     assert swarm["TLSInfo"]["CertIssuerSubject"]
 
 
-async def test_init_answers_a_node_with_its_certificate(manager: Api) -> None:
-    raw = await manager.post("/swarm/init", {"AdvertiseAddr": "10.1.2.3:2377", "CSR": make_key()[1]})
-    answer = msgspec.convert(raw, Certified)
+async def test_init_with_csr_returns_node_certificate(manager: Api) -> None:
+    raw = await manager.post("/swarm/init", {"AdvertiseAddr": "10.1.2.3:2377", "CSR": generate_key_and_csr()[1]})
+    answer = msgspec.convert(raw, CertificateResponse)
     swarm = await manager.get("/swarm")
     check_chain(answer.certificate, swarm["TLSInfo"]["TrustRoot"])
-    assert (holder(answer.certificate).node_id, holder(answer.certificate).role) == (NODE, "manager")
+    assert (certificate_identity(answer.certificate).node_id, certificate_identity(answer.certificate).role) == (
+        NODE,
+        "manager",
+    )
     assert (answer.cluster_id, answer.managers) == (swarm["ID"], ["10.1.2.3:2377"])
     assert answer.cluster_key == manager.vault.key
 
 
-async def test_no_answer_contains_a_key(manager: Api) -> None:
-    pair = make_authority()
+async def test_responses_never_contain_the_ca_key(manager: Api) -> None:
+    pair = make_root_ca()
     await manager.post("/swarm/init", {})
-    await update(manager, SigningCACert=pair.certificate, SigningCAKey=pair.key)
+    await update_ca_config(manager, SigningCACert=pair.certificate, SigningCAKey=pair.key)
     for path in ("/swarm", "/shoal/v1/swarm-info", "/nodes"):
         text = msgspec.json.encode(await manager.get(path)).decode()
         for secret in (pair.key.splitlines()[1], "SigningCA", "RootCA", 'RootRotation"', "SealedKey"):
@@ -61,7 +64,7 @@ async def test_no_answer_contains_a_key(manager: Api) -> None:
 async def test_a_rotation_is_shown(manager: Api) -> None:
     await manager.post("/swarm/init", {})
     before = await manager.get("/swarm")
-    after = await update(manager, ForceRotate=1)
+    after = await update_ca_config(manager, ForceRotate=1)
     assert (before["RootRotationInProgress"], after["RootRotationInProgress"]) == (False, True)
     assert after["Spec"]["CAConfig"]["ForceRotate"] == 1
     assert after["TLSInfo"]["TrustRoot"].endswith(before["TLSInfo"]["TrustRoot"])
@@ -69,8 +72,8 @@ async def test_a_rotation_is_shown(manager: Api) -> None:
     assert (await manager.get("/swarm"))["RootRotationInProgress"]  # the node has not followed
 
 
-async def test_init_with_a_users_root(manager: Api) -> None:
-    pair = make_authority()
+async def test_init_accepts_user_provided_root(manager: Api) -> None:
+    pair = make_root_ca()
     config = {"SigningCACert": pair.certificate, "SigningCAKey": pair.key}
     await manager.post("/swarm/init", {"Spec": {"CAConfig": config}})
     swarm = await manager.get("/swarm")
@@ -92,7 +95,7 @@ async def test_init_with_a_users_root(manager: Api) -> None:
 async def test_a_bad_configuration_is_refused(manager: Api, config: dict[str, Any], sentence: str) -> None:
     await manager.post("/swarm/init", {})
     before = await manager.get("/swarm")
-    assert sentence in await refused(manager, **config)
+    assert sentence in await ca_update_error(manager, **config)
     assert await manager.get("/swarm") == before
 
 
@@ -100,10 +103,10 @@ async def test_a_bad_configuration_is_refused(manager: Api, config: dict[str, An
     ("config", "sentence"),
     [
         ({"ExternalCAs": [{"URL": "https://x"}]}, "cacert=FILE"),
-        ({"SigningCACert": make_authority().certificate}, "needs its key"),
+        ({"SigningCACert": make_root_ca().certificate}, "needs its key"),
     ],
 )
-async def test_a_bad_beginning_is_refused(manager: Api, config: dict[str, Any], sentence: str) -> None:
+async def test_init_with_incomplete_ca_config_is_rejected(manager: Api, config: dict[str, Any], sentence: str) -> None:
     status, message = await manager.refused("POST", "/swarm/init", {"Spec": {"CAConfig": config}})
     assert status == 400
     assert sentence in message

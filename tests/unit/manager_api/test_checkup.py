@@ -7,8 +7,18 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from msgspec.structs import replace
 
-from common.checkup import CLUSTER, ERROR, MEMBERSHIP, REPAIRED, UNKNOWN, WARNING, Finding, clocks, ordered
-from common.doctor import BLOCK, Difference
+from common.checkup import (
+    CLUSTER_CHECKUP_PATH,
+    ERROR,
+    MEMBERSHIP,
+    REPAIRED,
+    UNKNOWN,
+    WARNING,
+    Finding,
+    clock_skew_findings,
+    sort_findings,
+)
+from common.doctor import FORWARDING_BLOCKED, Difference
 from common.model import (
     Node,
     NodeDescription,
@@ -20,23 +30,25 @@ from common.model import (
     Service,
     ServiceSpec,
     UpdateStatus,
-    WebAddress,
     WebCertificate,
     WebCertificateSpec,
+    WebRoute,
 )
 from common.model.node import EngineDescription, ManagerStatus
 from common.wire import NetworkReport
 from manager.api import cluster_checks as checks
-from manager.api.checkup import reached, told
-from manager.api.cluster_checks import Known
-from manager.store.base import Put, Stored
+from manager.api.checkup import check_peer_port, findings_from_report
+from manager.api.cluster_checks import ClusterState
+from manager.store.base import Put, StoredObject
 from manager.store.memory_log import MemoryLog
 from manager.store.store import open_store
 from tests.harness.ports import free_port
 from tests.unit.manager_api.api import NODE, Api
 
 
-def node(name: str, *, version: str = "1", state: str = "ready", manages: str = "", ports: Iterable[str] = ()) -> Node:
+def make_node(
+    name: str, *, version: str = "1", state: str = "ready", manages: str = "", ports: Iterable[str] = ()
+) -> Node:
     """`manages`: its reachability."""
     engine = EngineDescription(engine_version=f"29.0+shoal.{version}")
     return Node(
@@ -48,46 +60,57 @@ def node(name: str, *, version: str = "1", state: str = "ready", manages: str = 
     )
 
 
-async def found(check: checks.Check, *objects: Stored, leads: bool = True, votes: bool = True) -> list[Finding]:
+async def run_check(
+    check: checks.Check, *objects: StoredObject, leads: bool = True, votes: bool = True
+) -> list[Finding]:
     async with open_store(MemoryLog()) as store:
         await store.commit([Put(one) for one in objects])
-        return [*check(Known(store.view(), leads, votes))]
+        return [*check(ClusterState(store.view(), leads, votes))]
 
 
-def managers(*reachable: bool) -> list[Node]:
-    return [node(f"m{n}", manages="reachable" if well else "unreachable") for n, well in enumerate(reachable)]
+def make_managers(*reachable: bool) -> list[Node]:
+    return [make_node(f"m{n}", manages="reachable" if well else "unreachable") for n, well in enumerate(reachable)]
 
 
 @pytest.mark.parametrize(
     ("nodes", "level", "text"),
     [
-        (managers(True), "", ""),
-        (managers(True, True, True), "", ""),
-        (managers(True, True), WARNING, "if one of the two managers fails, nothing can be changed any more"),
-        ([*managers(True), node("a"), node("b")], WARNING, "if the only manager fails,"),
-        (managers(True, True, False), ERROR, "1 of 3 managers cannot be reached (m2): if one more fails, nothing"),
-        (managers(True, True, True, True, False), WARNING, "1 of 5 managers cannot be reached (m4): 1 more may fail"),
+        (make_managers(True), "", ""),
+        (make_managers(True, True, True), "", ""),
+        (make_managers(True, True), WARNING, "if one of the two managers fails, nothing can be changed any more"),
+        ([*make_managers(True), make_node("a"), make_node("b")], WARNING, "if the only manager fails,"),
+        (make_managers(True, True, False), ERROR, "1 of 3 managers cannot be reached (m2): if one more fails, nothing"),
+        (
+            make_managers(True, True, True, True, False),
+            WARNING,
+            "1 of 5 managers cannot be reached (m4): 1 more may fail",
+        ),
     ],
 )
-async def test_the_quorum_at_risk(nodes: list[Node], level: str, text: str) -> None:
-    told = await found(checks.quorum, *nodes)
+async def test_quorum_risk_is_reported(nodes: list[Node], level: str, text: str) -> None:
+    told = await run_check(checks.quorum, *nodes)
     assert [one.level for one in told] == ([level] if level else [])
     assert all(one.text.startswith(text) and one.next for one in told)
-    assert await found(checks.quorum, *nodes, votes=False) == []
+    assert await run_check(checks.quorum, *nodes, votes=False) == []
 
 
-async def test_no_leader() -> None:
-    assert await found(checks.leader) == []
-    (one,) = await found(checks.leader, leads=False)
-    assert (one.level, one.text) == (ERROR, checks.NO_LEADER)
+async def test_missing_leader_is_an_error() -> None:
+    assert await run_check(checks.leader) == []
+    (one,) = await run_check(checks.leader, leads=False)
+    assert (one.level, one.text) == (ERROR, checks.NO_LEADER_MESSAGE)
 
 
 @pytest.mark.parametrize(
     ("check", "bad", "level", "text"),
     [
-        (checks.nodes, node("b", state="down"), ERROR, "this node is down: heartbeat failure"),
-        (checks.versions, node("b", version="2"), WARNING, "the nodes run different versions of Shoal: 1 on a; 2 on b"),
-        (checks.ports, node("b", ports=["22/tcp"]), WARNING, "another program uses port 22/tcp on node b: "),
+        (checks.nodes, make_node("b", state="down"), ERROR, "this node is down: heartbeat failure"),
+        (
+            checks.versions,
+            make_node("b", version="2"),
+            WARNING,
+            "the nodes run different versions of Shoal: 1 on a; 2 on b",
+        ),
+        (checks.ports, make_node("b", ports=["22/tcp"]), WARNING, "another program uses port 22/tcp on node b: "),
         (
             checks.services,
             Service(id="s", spec=ServiceSpec(name="web"), update_status=UpdateStatus(state="paused", message="exit 1")),
@@ -102,9 +125,11 @@ async def test_no_leader() -> None:
         ),
     ],
 )
-async def test_what_differs_among_nodes(check: checks.Check, bad: Stored, level: str, text: str) -> None:
-    assert await found(check, node("a")) == []
-    (one,) = await found(check, node("a"), bad)
+async def test_cluster_check_reports_problem_with_next_step(
+    check: checks.Check, bad: StoredObject, level: str, text: str
+) -> None:
+    assert await run_check(check, make_node("a")) == []
+    (one,) = await run_check(check, make_node("a"), bad)
     assert one.level == level
     assert one.text.startswith(text)
     assert one.next
@@ -113,42 +138,42 @@ async def test_what_differs_among_nodes(check: checks.Check, bad: Stored, level:
 @pytest.mark.parametrize(
     ("lost", "steps"),
     [
-        (node("b", state="down"), "`shoal node rm b`"),
-        (node("b", state="down", manages="unreachable"), "`shoal node demote b`, then `shoal node rm b`"),
+        (make_node("b", state="down"), "`shoal node rm b`"),
+        (make_node("b", state="down", manages="unreachable"), "`shoal node demote b`, then `shoal node rm b`"),
         (
-            replace(node("a", state="down"), id="other"),
+            replace(make_node("a", state="down"), id="other"),
             "`shoal node rm other`",
         ),  # after a restore on a machine of that name
     ],
 )
-async def test_how_a_lost_node_is_removed(lost: Node, steps: str) -> None:
-    (one,) = await found(checks.nodes, node("a"), lost)
+async def test_down_node_finding_suggests_removal_commands(lost: Node, steps: str) -> None:
+    (one,) = await run_check(checks.nodes, make_node("a"), lost)
     assert one.next.endswith(f"if it is lost, {steps}")
 
 
-def test_what_cuts_a_node_off_is_told_first() -> None:
+def test_membership_errors_are_listed_first() -> None:
     quorum, out = (
         Finding(level=ERROR, topic=topic, text="", node=at) for topic, at in (("quorum", ""), (MEMBERSHIP, "a"))
     )
-    assert ordered([quorum, out]) == [out, quorum]
+    assert sort_findings([quorum, out]) == [out, quorum]
 
 
-async def test_a_manager_that_went_back_too_early() -> None:
-    old, receiver = node("b", manages="unreachable"), Receiver(id="r", spec=ReceiverSpec(name="ops"))
-    assert await found(checks.releases, node("a", manages="reachable"), old) == []
-    (one,) = await found(checks.releases, node("a", manages="reachable"), old, receiver)
+async def test_downgraded_manager_is_reported_if_it_lacks_a_feature_in_use() -> None:
+    old, receiver = make_node("b", manages="unreachable"), Receiver(id="r", spec=ReceiverSpec(name="ops"))
+    assert await run_check(checks.releases, make_node("a", manages="reachable"), old) == []
+    (one,) = await run_check(checks.releases, make_node("a", manages="reachable"), old, receiver)
     assert (one.level, one.node) == (ERROR, "b")
     assert "knows no receivers of messages (ops)" in one.text
 
 
-async def test_a_subnet_that_is_the_machines_too(manager: Api) -> None:
+async def test_overlay_subnet_overlapping_host_network_is_reported(manager: Api) -> None:
     view = manager.store.view()
-    assert [*checks.addresses(Known(view))] == []
+    assert [*checks.addresses(ClusterState(view))] == []
     await manager.post(
         "/networks/create", {"Name": "app", "Driver": "overlay", "IPAM": {"Config": [{"Subnet": "10.9.0.0/24"}]}}
     )
     await manager.store.commit([Put(Node(id="b", description=NodeDescription(hostname="b", subnets=["10.9.0.0/16"])))])
-    (one,) = checks.addresses(Known(manager.store.view()))
+    (one,) = checks.addresses(ClusterState(manager.store.view()))
     assert (one.level, one.node) == (WARNING, "b")
     assert "network app has 10.9.0.0/24" in one.text
 
@@ -162,18 +187,18 @@ async def test_a_subnet_that_is_the_machines_too(manager: Api) -> None:
         (-400.0, 400.0, ERROR, "the clock of this node is 400 seconds behind the manager's"),
     ],
 )
-def test_clocks_apart(ahead: float, behind: float, level: str, text: str) -> None:
-    assert [(one.level, one.text) for one in clocks(ahead, behind)] == ([(level, text)] if level else [])
+def test_clock_skew_is_reported(ahead: float, behind: float, level: str, text: str) -> None:
+    assert [(one.level, one.text) for one in clock_skew_findings(ahead, behind)] == ([(level, text)] if level else [])
 
 
-def test_what_a_nodes_answer_means() -> None:
+def test_node_report_is_converted_to_findings() -> None:
     def levels(**fields: object) -> list[tuple[str, str]]:
         report = NetworkReport(**({"id": "x", "began": 100.0, "ended": 101.0} | fields))  # type: ignore[arg-type]
-        return [(one.level, one.topic) for one in told(report, 100.0, 101.0)]
+        return [(one.level, one.topic) for one in findings_from_report(report, 100.0, 101.0)]
 
     own = Finding(level=WARNING, topic="disk", text="full")
     wrong, right = (Difference(thing="bridge", text="is missing", repaired=done) for done in (False, True))
-    wall = Difference(thing=f"{BLOCK} in chain FORWARD", text="should not be there")
+    wall = Difference(thing=f"{FORWARDING_BLOCKED} in chain FORWARD", text="should not be there")
     assert levels() == []
     assert levels(findings=[own]) == [(WARNING, "disk")]
     assert levels(differences=[wrong, right, wall]) == [(ERROR, "network"), (REPAIRED, "network"), (ERROR, "firewall")]
@@ -182,43 +207,43 @@ def test_what_a_nodes_answer_means() -> None:
     assert levels(began=90.0, ended=91.0) == [(WARNING, "clock")]
 
 
-async def test_a_node_without_a_session_is_told(manager: Api) -> None:
-    answer = await manager.post(CLUSTER, {"Repair": True})
+async def test_node_without_session_is_reported_as_unresponsive(manager: Api) -> None:
+    answer = await manager.post(CLUSTER_CHECKUP_PATH, {"Repair": True})
     assert (answer["nodes"], answer["findings"]) == ([], [])
     assert [*answer["silent"]] == [NODE]
     assert answer["silent"][NODE]["text"] == "this node could not be asked: there is no other manager"
 
 
-async def test_a_closed_port_of_a_node() -> None:
+async def test_closed_node_port_is_reported() -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
-        assert await reached(f"127.0.0.1:{server.getsockname()[1]}") == []
-    assert await reached("") == []
+        assert await check_peer_port(f"127.0.0.1:{server.getsockname()[1]}") == []
+    assert await check_peer_port("") == []
     port = free_port()
-    (one,) = await reached(f"127.0.0.1:{port}")
+    (one,) = await check_peer_port(f"127.0.0.1:{port}")
     assert one.level == WARNING
     assert one.text.startswith(f"the manager has no connection to port {port} of this node: ")
     assert one.next.startswith(f"nothing listens at 127.0.0.1:{port}: "), "no port has to be opened for that"
 
 
-def certified(name: str, *, since: int, until: int, trouble: str = "") -> WebCertificate:
+def make_certificate(name: str, *, since: int, until: int, trouble: str = "") -> WebCertificate:
     """In days from now."""
     begin, end = (datetime.now(UTC) + timedelta(days=days) for days in (since, until))
     spec = WebCertificateSpec(name=name, names=[name])
     return WebCertificate(id=name, spec=spec, chain="pem", since=begin, until=end, trouble=trouble)
 
 
-async def test_web_addresses_without_certificates_or_nodes() -> None:
-    away = node("away")
+async def test_route_certificate_and_proxy_failures_are_reported() -> None:
+    away = make_node("away")
     away = replace(away, description=replace(away.description, web="nginx uses port 443"))
-    soon = certified("b.example", since=-80, until=10, trouble="no DNS")
-    late = certified("c.example", since=-90, until=-1, trouble="refused")
-    early = certified("d.example", since=-10, until=80, trouble="no DNS")
+    soon = make_certificate("b.example", since=-80, until=10, trouble="no DNS")
+    late = make_certificate("c.example", since=-90, until=-1, trouble="refused")
+    early = make_certificate("d.example", since=-10, until=80, trouble="no DNS")
     never = WebCertificate(id="a", spec=WebCertificateSpec(name="a.example", names=["a.example"]), trouble="no answer")
-    given = [away, soon, early, certified("e.example", since=-80, until=10)]
-    assert await found(checks.web, *given) == [], "nobody chose an address"
-    given.append(Service(id="s", spec=ServiceSpec(name="web", web=[WebAddress(host="a.example")])))
+    given = [away, soon, early, make_certificate("e.example", since=-80, until=10)]
+    assert await run_check(checks.web, *given) == [], "nobody chose an address"
+    given.append(Service(id="s", spec=ServiceSpec(name="web", web=[WebRoute(host="a.example")])))
 
-    certificates, leads = await found(checks.web, *given)
+    certificates, leads = await run_check(checks.web, *given)
     assert (certificates.level, leads.node, leads.text) == (
         WARNING,
         "away",
@@ -233,5 +258,5 @@ async def test_web_addresses_without_certificates_or_nodes() -> None:
         (never, "they have none yet: no answer"),
     ):
         given.append(further)
-        worst, _ = await found(checks.web, *given)
+        worst, _ = await run_check(checks.web, *given)
         assert (worst.level, worst.text.partition("; ")[2]) == (ERROR, state)

@@ -33,28 +33,28 @@ from common.model import (
     WebCertificate,
     WebCertificateSpec,
 )
-from common.model.beyond import KNOWN, RECEIVERS
+from common.model.beyond import RECEIVERS, SUPPORTED_FEATURES
 from common.model.node import EngineDescription, ManagerStatus, NodeStatus
 from common.model.service import Canary, Schedule
 from common.model.stack import StackSpec
-from manager.api.events import described
+from manager.api.events import change_events
 from manager.api.forgetting import PATH as FORGET
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.state.vault import Vault
-from manager.store.base import KINDS, Changed, Put
-from manager.validation.releases import LATER
+from manager.store.base import KINDS, ObjectChange, Put
+from manager.validation.releases import GATED_KINDS
 from tests.harness.wait import eventually
 from tests.unit.manager_api.api import NODE, Api
 
 SECRET = base64.b64encode(b"top secret").decode()
 
 
-def using(kind: str, id: str) -> dict[str, Any]:
+def service_referencing(kind: str, id: str) -> dict[str, Any]:
     reference = {f"{kind}ID": id, f"{kind}Name": "it", "File": {"Name": "it"}}
     return {"Name": "web", "TaskTemplate": {"ContainerSpec": {"Image": "busybox", f"{kind}s": [reference]}}}
 
 
-async def test_the_cluster_of_one_is_there_and_is_initialized_once(manager: Api) -> None:
+async def test_implicit_cluster_exists_and_can_be_initialized_once(manager: Api) -> None:
     before = await manager.get("/swarm")
     assert await manager.post("/swarm/init", {"ListenAddr": "0.0.0.0:2377", "Spec": {}}) == NODE
     after = await manager.get("/swarm")
@@ -65,7 +65,7 @@ async def test_the_cluster_of_one_is_there_and_is_initialized_once(manager: Api)
     assert message.startswith("This node is already part of a swarm.")
 
 
-async def test_a_part_of_a_pool_is_no_pool_of_its_own(manager: Api) -> None:
+async def test_address_pool_contained_in_another_is_not_listed(manager: Api) -> None:
     """Daemons beside the default one begin with such a part."""
     (cluster,) = manager.store.view().all(Cluster)
     pools = ["10.16.0.0/20", "10.0.0.0/8", "172.20.0.0/16"]
@@ -73,7 +73,7 @@ async def test_a_part_of_a_pool_is_no_pool_of_its_own(manager: Api) -> None:
     assert (await manager.get("/swarm"))["DefaultAddrPool"] == pools[1:]
 
 
-async def test_leaving_erases_everything_and_begins_anew(manager: Api) -> None:
+async def test_leave_resets_cluster_state(manager: Api) -> None:
     await manager.post("/swarm/init", {})
     await manager.post("/secrets/create", {"Name": "it", "Data": SECRET})
     await manager.post("/services/create", {"Name": "web", "TaskTemplate": {"ContainerSpec": {"Image": "busybox"}}})
@@ -105,7 +105,7 @@ async def test_a_bad_init_is_refused(manager: Api, body: dict[str, Any], sentenc
     assert sentence in message
 
 
-async def test_the_cluster_is_updated_in_sequence(manager: Api) -> None:
+async def test_cluster_update_requires_current_version(manager: Api) -> None:
     await manager.post("/swarm/init", {})
     swarm = await manager.get("/swarm")
     seen = str(swarm["Version"]["Index"])
@@ -118,7 +118,7 @@ async def test_the_cluster_is_updated_in_sequence(manager: Api) -> None:
     assert await manager.refused("POST", "/swarm/update", spec, version=seen) == (409, "update out of sequence")
 
 
-async def test_a_cluster_that_nobody_founded_does_not_claim_to_be_locked(manager: Api) -> None:
+async def test_autolock_is_rejected_before_swarm_init(manager: Api) -> None:
     spec, seen = {"EncryptionConfig": {"AutoLockManagers": True}}, (await manager.get("/swarm"))["Version"]["Index"]
     status, message = await manager.refused("POST", "/swarm/update", spec, version=str(seen))
     assert status == 406
@@ -126,7 +126,7 @@ async def test_a_cluster_that_nobody_founded_does_not_claim_to_be_locked(manager
     assert await manager.get("/swarm/unlockkey") == {"UnlockKey": ""}
 
 
-async def test_docker_info_knows_the_cluster(manager: Api) -> None:
+async def test_swarm_info_describes_the_cluster(manager: Api) -> None:
     info = await manager.get("/shoal/v1/swarm-info")
     assert (info["LocalNodeState"], info["ControlAvailable"], info["Nodes"], info["Managers"]) == ("active", True, 1, 1)
     assert "JoinTokens" not in info["Cluster"]
@@ -140,7 +140,7 @@ async def test_previous_daemon_sees_its_session_and_cannot_suspend_the_manager(
     assert await manager.get("/shoal/v1/rest") == {"session": has_session, "idle": False}
 
 
-async def test_a_node_is_updated_and_kept(manager: Api) -> None:
+async def test_node_can_be_updated_but_last_manager_not_demoted_or_removed(manager: Api) -> None:
     node = (await manager.get("/nodes"))[0]
     assert (await manager.get("/nodes/self"))["ID"] == node["ID"] == NODE
     spec = node["Spec"] | {"Labels": {"zone": "a"}, "Availability": "drain"}
@@ -155,7 +155,7 @@ async def test_a_node_is_updated_and_kept(manager: Api) -> None:
     assert (await manager.refused("DELETE", f"/nodes/{NODE}"))[0] == 400
 
 
-async def test_what_a_node_tells_of_itself_stands_in_no_updates_way(manager: Api) -> None:
+async def test_node_description_change_does_not_conflict_with_update(manager: Api) -> None:
     node = await manager.get(f"/nodes/{NODE}")
     seen, spec = str(node["Version"]["Index"]), node["Spec"]
     stored = manager.store.view().get(Node, NODE)
@@ -167,32 +167,32 @@ async def test_what_a_node_tells_of_itself_stands_in_no_updates_way(manager: Api
     assert (await manager.get(f"/nodes/{NODE}"))["Spec"]["Availability"] == "drain"
 
 
-async def test_a_secret_is_sealed_and_never_shown(manager: Api) -> None:
+async def test_secret_is_encrypted_and_never_returned(manager: Api) -> None:
     id = (await manager.post("/secrets/create", {"Name": "it", "Data": SECRET, "Labels": {"a": "b"}}))["ID"]
     shown = await manager.get("/secrets/it")
     assert shown["Spec"] == {"Name": "it", "Labels": {"a": "b"}}
     stored = manager.store.view().get(Secret, id)
     assert stored is not None
     assert b"top secret" not in stored.spec.data
-    assert manager.vault.open(stored).spec.data == b"top secret"
+    assert manager.vault.unseal_secret(stored).spec.data == b"top secret"
 
 
-def test_a_sealed_secret_opens_with_its_own_key_and_id_only() -> None:
+def test_secret_decrypts_only_with_its_own_key_and_id() -> None:
     from common.model import SecretSpec
 
     vault = Vault(bytes(32))
     sealed = Secret(id="a", spec=SecretSpec(name="it", data=vault.seal("a", b"x")))
-    assert vault.open(sealed).spec.data == b"x"
+    assert vault.unseal_secret(sealed).spec.data == b"x"
     for thief, secret in ((Vault(bytes(31) + b"x"), sealed), (vault, Secret(id="b", spec=sealed.spec))):
         with pytest.raises(Unavailable, match="secret it cannot be opened"):
-            thief.open(secret)
+            thief.unseal_secret(secret)
 
 
 @pytest.mark.parametrize("kind", ["Secret", "Config"])
-async def test_what_a_service_uses_stays(manager: Api, kind: str) -> None:
+async def test_secret_or_config_in_use_cannot_be_removed(manager: Api, kind: str) -> None:
     path = f"/{kind.lower()}s"
     id = (await manager.post(f"{path}/create", {"Name": "it", "Data": SECRET}))["ID"]
-    service = (await manager.post("/services/create", using(kind, id)))["ID"]
+    service = (await manager.post("/services/create", service_referencing(kind, id)))["ID"]
     in_use = (400, f"{kind.lower()} 'it' is in use by the following service: web")
     assert await manager.refused("DELETE", f"{path}/it") == in_use
     assert (await manager.refused("POST", f"{path}/create", {"Name": "it", "Data": SECRET}))[0] == 409
@@ -202,7 +202,7 @@ async def test_what_a_service_uses_stays(manager: Api, kind: str) -> None:
 
 
 @pytest.mark.parametrize("kind", ["secret", "config"])
-async def test_only_labels_of_a_file_change(manager: Api, kind: str) -> None:
+async def test_only_labels_of_secret_or_config_can_be_updated(manager: Api, kind: str) -> None:
     id = (await manager.post(f"/{kind}s/create", {"Name": "it", "Data": SECRET}))["ID"]
     seen = str((await manager.get(f"/{kind}s/{id}"))["Version"]["Index"])
     other = base64.b64encode(b"other").decode()
@@ -230,7 +230,7 @@ async def test_bad_secrets_are_refused(manager: Api, body: dict[str, Any]) -> No
     assert (await manager.refused("POST", "/secrets/create", body))[0] == 400
 
 
-async def test_an_overlay_network_has_its_subnet_at_once_and_stays_while_used(manager: Api) -> None:
+async def test_overlay_gets_subnet_on_create_and_cannot_be_removed_in_use(manager: Api) -> None:
     id = (await manager.post("/networks/create", {"Name": "net", "Driver": "overlay", "Attachable": True}))["Id"]
     shown = await manager.get("/networks/net")
     assert shown["IPAM"]["Config"] == [{"Subnet": "10.0.1.0/24", "Gateway": "10.0.1.1"}]
@@ -268,29 +268,29 @@ async def test_bad_networks_are_refused(manager: Api, body: dict[str, Any], stat
     assert sentence in refused[1]
 
 
-async def test_predefined_networks_are_named_but_not_listed(manager: Api) -> None:
+async def test_predefined_networks_can_be_referenced_but_are_not_listed(manager: Api) -> None:
     assert [network["Name"] for network in await manager.get("/networks")] == ["ingress"]
     body = {"Name": "web", "TaskTemplate": {"ContainerSpec": {"Image": "busybox"}, "Networks": [{"Target": "host"}]}}
     await manager.post("/services/create", body)
     assert (await manager.refused("DELETE", "/networks/host"))[0] == 403
 
 
-async def test_events_tell_what_a_user_changed(manager: Api) -> None:
+async def test_events_describe_changes(manager: Api) -> None:
     events = manager.store.watch()
     body = {"Name": "web", "TaskTemplate": {"ContainerSpec": {"Image": "busybox"}}}
     id = (await manager.post("/services/create", body))["ID"]
-    created = [line for changed in (await anext(events)).changes for line in described(changed)]
+    created = [line for changed in (await anext(events)).changes for line in change_events(changed)]
     assert [(e["Type"], e["Action"], e["Actor"]["ID"]) for e in created] == [("service", "create", id)]
     service = manager.store.view().get(Service, id)
     assert service is not None
     scaled = body | {"Mode": {"Replicated": {"Replicas": 4}}}
     await manager.post(f"/services/{id}/update", scaled, version=str(service.version.index))
-    updated = [line for changed in (await anext(events)).changes for line in described(changed)]
+    updated = [line for changed in (await anext(events)).changes for line in change_events(changed)]
     assert updated[0]["Actor"]["Attributes"] == {"name": "web", "replicas.new": "4"}
-    assert list(described(Changed(service, service))) == [], "the system's own record is no news"
+    assert list(change_events(ObjectChange(service, service))) == [], "the system's own record is no news"
     before = WebCertificate(id="c", spec=WebCertificateSpec(name="a.example"), trouble="no DNS")
-    (renewed,) = described(
-        Changed(before, replace(before, chain="pem", until=datetime(2030, 1, 2, tzinfo=UTC), trouble=""))
+    (renewed,) = change_events(
+        ObjectChange(before, replace(before, chain="pem", until=datetime(2030, 1, 2, tzinfo=UTC), trouble=""))
     )
     assert (renewed["Type"], renewed["Actor"]["Attributes"]) == (
         "certificate",
@@ -298,49 +298,49 @@ async def test_events_tell_what_a_user_changed(manager: Api) -> None:
     )
 
 
-async def test_garbage_is_answered_with_a_sentence(manager: Api) -> None:
+async def test_malformed_requests_get_error_messages(manager: Api) -> None:
     assert await manager.refused("GET", "/nothing") == (404, "page not found")
     assert (await manager.refused("POST", "/services/create", ["a", "list"]))[0] == 400
     assert (await manager.refused("POST", "/services/create", {"Name": 5}))[0] == 400
     assert (await manager.refused("DELETE", "/services"))[0] == 405
 
 
-async def test_another_key_of_the_cluster_is_asked_for(manager: Api) -> None:
+async def test_cluster_key_rotation_preconditions(manager: Api) -> None:
     async def rotate() -> Any:
         swarm = await manager.get("/swarm")
         query = {"version": str(swarm["Version"]["Index"]), "rotateClusterKey": "true"}
         status, answer = await manager.call("POST", "/swarm/update", swarm["Spec"], **query)
         return status, answer["message"] if answer else ""
 
-    async def know(*keys: str) -> None:
+    async def report_known_keys(*keys: str) -> None:
         (node,) = manager.store.view().all(Node)
         described = replace(node.description, hostname="one", known_keys=[*keys])
         await manager.store.commit([Put(replace(node, description=described))])
 
     await manager.post("/swarm/init", {})
-    await know()
+    await report_known_keys()
     status, message = await rotate()
     assert (status, message.partition(". ")[0]) == (
         409,
         "managers that cannot take another key of the cluster: one",
     )
-    await know("first")
+    await report_known_keys("first")
     assert await rotate() == (200, "")
     (begun,) = manager.store.view().all(Cluster)
     assert (await manager.get("/swarm"))["KeyRotationAwaits"] == ["one"]
     assert await rotate() == (200, "")  # the first one went with the process that had it
     (cluster,) = manager.store.view().all(Cluster)
     assert cluster.next_key != begun.next_key
-    await know("first", cluster.next_key)
+    await report_known_keys("first", cluster.next_key)
     assert await rotate() == (409, "a change of the cluster's key is under way: try again when it is over")
 
 
-async def test_no_node_becomes_a_manager_that_could_not_read_the_state(manager: Api) -> None:
+async def test_promotion_is_rejected_if_node_cannot_read_stored_kinds(manager: Api) -> None:
     engine = EngineDescription(engine_version="1")
-    known = [field for field in KNOWN if field != RECEIVERS]
+    known = [field for field in SUPPORTED_FEATURES if field != RECEIVERS]
     nodes = {
         id: NodeDescription(hostname=id, engine=engine, task_fields=fields)
-        for id, fields in (("old", known), ("new", KNOWN))
+        for id, fields in (("old", known), ("new", SUPPORTED_FEATURES))
     }
     receivers = [Put(Receiver(id=str(n), spec=ReceiverSpec(name=f"r{n}"))) for n in range(7)]
     await manager.store.commit([*receivers, *(Put(Node(id=id, description=told)) for id, told in nodes.items())])
@@ -364,10 +364,10 @@ async def test_no_node_becomes_a_manager_that_could_not_read_the_state(manager: 
         ("rebalancing", ServiceSpec(name="s"), "rebalancing (swarm update --rebalance)"),
     ],
 )
-async def test_nor_one_that_would_pass_over_what_is_in_use(
+async def test_promotion_is_rejected_if_node_lacks_a_feature_in_use(
     manager: Api, field: str, spec: ServiceSpec, what: str
 ) -> None:
-    known = [one for one in KNOWN if one != field]
+    known = [one for one in SUPPORTED_FEATURES if one != field]
     old = Node(
         id="old",
         description=NodeDescription(hostname="old", engine=EngineDescription(engine_version="1"), task_fields=known),
@@ -379,7 +379,7 @@ async def test_nor_one_that_would_pass_over_what_is_in_use(
     assert await manager.refused("POST", "/nodes/old/update", {"Role": "manager"}, version=version) == (409, said)
 
 
-async def test_what_older_versions_do_not_know_is_forgotten_or_named(manager: Api) -> None:
+async def test_downgrade_preparation_deletes_or_lists_newer_objects(manager: Api) -> None:
     made = (
         Stack(id="s", spec=StackSpec(name="shop")),
         VolumeHome(id="v", spec=VolumeHomeSpec(name="data")),
@@ -408,8 +408,8 @@ async def test_a_node_may_be_removed_as_soon_as_it_was_demoted(manager: Api) -> 
     assert manager.store.view().get(Node, "m") is None
 
 
-def test_each_kind_that_came_later_is_known_as_such() -> None:
+def test_every_kind_added_after_the_first_release_is_registered() -> None:
     """Else managers of an earlier release stop in the middle of an upgrade, and nobody can say why."""
     registry = {RegistryTag, RegistryManifest, RegistryBlob, RegistryContent}
     first = {Cluster, Node, Service, Task, Network, Volume, Secret, Config, *registry}
-    assert {*KINDS} - first == {later.kind for later in LATER}
+    assert {*KINDS} - first == {later.kind for later in GATED_KINDS}

@@ -10,7 +10,7 @@ from manager.api.context import Context
 from manager.store.base import Change
 
 
-class Behind:
+class LaggingStore:
     """A store whose view becomes the present one by a barrier."""
 
     def __init__(self, past: str, present: str) -> None:
@@ -26,7 +26,7 @@ class Behind:
         return 1
 
 
-def _context(store: Behind) -> Context:
+def _context(store: LaggingStore) -> Context:
     given: Any = store
     nothing: Any = None
     return Context(given, nothing, nothing, nothing, "node", ())
@@ -38,10 +38,10 @@ def _build(view: Any) -> tuple[Sequence[Change], str]:
     return [], view
 
 
-async def test_nothing_is_refused_because_of_what_is_out_of_date() -> None:
-    assert await _context(Behind("not there", "there")).transact(_build) == "there"
+async def test_error_from_stale_view_is_retried_after_barrier() -> None:
+    assert await _context(LaggingStore("not there", "there")).transact(_build) == "there"
 
 
-async def test_what_is_so_at_present_is_refused() -> None:
+async def test_error_from_current_view_is_raised() -> None:
     with pytest.raises(NotFound, match="it is gone"):
-        await _context(Behind("not there", "gone")).transact(_build)
+        await _context(LaggingStore("not there", "gone")).transact(_build)

@@ -8,50 +8,52 @@ import pytest
 
 from common.errors import Unavailable
 from common.model import Deployment, Service, Stack
-from common.repository import Found, Wanted
+from common.repository import FetchProjectRequest, FetchProjectResponse
 from manager.api.context import Context
 from manager.dispatcher.dispatcher import Dispatcher
-from manager.following import Follower
-from manager.members import Alone
+from manager.following import GitOpsController
+from manager.members import StandaloneGroup
 from tests.unit.manager_api.api import NODE, POOLS, Api
 
 PATH = "/shoal/v1/cluster/stacks/shop"
 URL = "https://git.example/shop.git"
 
 
-class Repository:
+class FakeRepository:
     """A node's daemon that finds `project` at `commit`, or fails."""
 
     def __init__(self) -> None:
         self.commit, self.image = "1" * 40, "web:1"
         self.error: Exception | None = None
-        self.asked: list[Wanted] = []
+        self.asked: list[FetchProjectRequest] = []
 
-    async def ask(self, wanted: Wanted) -> Found:
+    async def ask(self, wanted: FetchProjectRequest) -> FetchProjectResponse:
         self.asked.append(wanted)
         if self.error:
             raise self.error
         if wanted.known == self.commit:
-            return Found(commit=self.commit)
+            return FetchProjectResponse(commit=self.commit)
         services = {"web": {"image": self.image}} if self.image else {"web": {"image": "x", "tty": "maybe"}}
-        return Found(commit=self.commit, deployment=Deployment(project={"services": services}), hosts="key of the host")
+        return FetchProjectResponse(
+            commit=self.commit, deployment=Deployment(project={"services": services}), hosts="key of the host"
+        )
 
 
-class Leader:
+class GitOpsHarness:
     """A manager that leads, with a clock of its own."""
 
-    def __init__(self, api: Api, repository: Repository) -> None:
+    def __init__(self, api: Api, repository: FakeRepository) -> None:
         self.now = 0.0
         self.store = api.store
-        context = Context(api.store, Dispatcher(api.store), api.vault, Alone(NODE), NODE, POOLS)
-        self.follower = Follower(context, repository.ask, lambda: self.now)
+        context = Context(api.store, Dispatcher(api.store), api.vault, StandaloneGroup(NODE), NODE, POOLS)
+        self.follower = GitOpsController(context, repository.ask, lambda: self.now)
 
     async def look(self, after: float = 0) -> int:
         """How many stacks were due after so many seconds."""
         self.now += after
-        due = self.follower.due()
+        due = self.follower.due_stacks()
         for stack in due:
-            await self.follower.look(stack)
+            await self.follower.sync_stack(stack)
         return len(due)
 
     @property
@@ -62,22 +64,22 @@ class Leader:
 
 
 @pytest.fixture
-def repository() -> Repository:
-    return Repository()
+def repository() -> FakeRepository:
+    return FakeRepository()
 
 
 @pytest.fixture
-def leader(manager: Api, repository: Repository) -> Leader:
-    return Leader(manager, repository)
+def leader(manager: Api, repository: FakeRepository) -> GitOpsHarness:
+    return GitOpsHarness(manager, repository)
 
 
-async def follow(manager: Api, **wanted: Any) -> None:
+async def enable_sync(manager: Api, **wanted: Any) -> None:
     status, answer = await manager.call("POST", f"{PATH}/follow", {"URL": URL, **wanted})
     assert status == 204, answer
 
 
-async def test_each_commit_is_deployed_once(manager: Api, leader: Leader, repository: Repository) -> None:
-    await follow(manager, Branch="main")
+async def test_each_commit_is_deployed_once(manager: Api, leader: GitOpsHarness, repository: FakeRepository) -> None:
+    await enable_sync(manager, Branch="main")
     assert await leader.look() == 1
     assert leader.image == "web:1"
     before = leader.store.view().revision
@@ -99,21 +101,23 @@ async def test_each_commit_is_deployed_once(manager: Api, leader: Leader, reposi
     ]
 
 
-async def test_another_leader_goes_on(manager: Api, leader: Leader, repository: Repository) -> None:
-    await follow(manager)
-    (asked,) = leader.follower.due()
-    other = Leader(manager, repository)
+async def test_stale_sync_is_dropped_after_another_leader_deployed(
+    manager: Api, leader: GitOpsHarness, repository: FakeRepository
+) -> None:
+    await enable_sync(manager)
+    (asked,) = leader.follower.due_stacks()
+    other = GitOpsHarness(manager, repository)
     await other.look()
     before = leader.store.view().revision
-    await leader.follower.look(asked)
+    await leader.follower.sync_stack(asked)
     assert leader.store.view().revision == before, "what was asked for before another one deployed it is dropped"
     assert len((await manager.get(PATH))["Revisions"]) == 1
 
 
-async def test_failures_are_told_and_tried_again_after_growing_pauses(
-    manager: Api, leader: Leader, repository: Repository
+async def test_failures_are_reported_and_retried_with_backoff(
+    manager: Api, leader: GitOpsHarness, repository: FakeRepository
 ) -> None:
-    await follow(manager)
+    await enable_sync(manager)
     repository.error = Unavailable("the host is away")
     assert await leader.look() == 1
     assert (await manager.get(PATH))["Trouble"] == "the host is away"
@@ -128,11 +132,13 @@ async def test_failures_are_told_and_tried_again_after_growing_pauses(
     assert [await leader.look(59), await leader.look(1)] == [0, 1]
 
 
-async def test_a_secret_opens_the_repository(manager: Api, leader: Leader, repository: Repository) -> None:
+async def test_secret_is_used_to_authenticate_to_the_repository(
+    manager: Api, leader: GitOpsHarness, repository: FakeRepository
+) -> None:
     assert (await manager.refused("POST", f"{PATH}/follow", {"URL": URL, "Secret": "token"}))[0] == 404
     data = base64.b64encode(b"hush").decode()
     await manager.post("/secrets/create", {"Name": "token", "Data": data})
-    await follow(manager, Secret="token")
+    await enable_sync(manager, Secret="token")
     await leader.look()
     assert [wanted.key for wanted in repository.asked] == [b"hush"]
     await manager.call("DELETE", "/secrets/token")
@@ -140,13 +146,15 @@ async def test_a_secret_opens_the_repository(manager: Api, leader: Leader, repos
     assert "secret token is not there" in (await manager.get(PATH))["Trouble"]
 
 
-async def test_the_end(manager: Api, leader: Leader) -> None:
-    await follow(manager)
+async def test_disabling_sync_removes_empty_stack_and_keeps_deployed_services(
+    manager: Api, leader: GitOpsHarness
+) -> None:
+    await enable_sync(manager)
     await manager.settle()
     assert leader.store.view().count(Stack) == 1, "it waits for its repository"
     assert (await manager.call("DELETE", f"{PATH}/follow"))[0] == 204
     assert leader.store.view().count(Stack) == 0
-    await follow(manager)
+    await enable_sync(manager)
     await leader.look()
     assert (await manager.call("DELETE", f"{PATH}/follow"))[0] == 204
     assert await leader.look(60) == 0
@@ -167,12 +175,14 @@ async def test_the_end(manager: Api, leader: Leader) -> None:
         ({"Every": 5}, "once a second at most"),
     ],
 )
-async def test_what_cannot_be_followed(manager: Api, wanted: dict[str, Any], sentence: str) -> None:
+async def test_invalid_sync_settings_are_rejected(manager: Api, wanted: dict[str, Any], sentence: str) -> None:
     status, message = await manager.refused("POST", f"{PATH}/follow", {"URL": URL, **wanted})
     assert (status, sentence in message, "hush" in message) == (400, True, False)
 
 
-async def test_accounts_for_its_images_are_kept_sealed(manager: Api, leader: Leader, repository: Repository) -> None:
+async def test_registry_credentials_are_stored_encrypted(
+    manager: Api, leader: GitOpsHarness, repository: FakeRepository
+) -> None:
     account = {"registry.example": {"username": "me", "password": "hush"}}
     header = base64.urlsafe_b64encode(json.dumps(account).encode()).decode()
     status, _ = await manager.call("POST", f"{PATH}/follow", {"URL": URL}, {"X-Registry-Config": header})
@@ -181,6 +191,6 @@ async def test_accounts_for_its_images_are_kept_sealed(manager: Api, leader: Lea
     assert repository.asked[-1].accounts == header
     (stack,) = leader.store.view().all(Stack)
     assert header.encode() not in stack.accounts != b""
-    await follow(manager)
+    await enable_sync(manager)
     await leader.look(60)
     assert repository.asked[-1].accounts == "", "who follows anew says anew which accounts there are"

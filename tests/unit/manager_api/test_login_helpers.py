@@ -6,9 +6,9 @@ import pytest
 
 from common.errors import ShoalError
 from common.parse import parse_header
-from manager.logins.helper import ask
+from manager.logins.helper import fetch_credentials
 
-PROGRAM = """#!/bin/sh
+HELPER_SCRIPT = """#!/bin/sh
 read registry
 echo "a new version is there" >&2
 {then}
@@ -21,14 +21,14 @@ def helper(monkeypatch: pytest.MonkeyPatch, open_path: Path) -> Path:
     return open_path / "docker-credential-cloud"
 
 
-def write(helper: Path, then: str) -> None:
-    helper.write_text(PROGRAM.format(then=then))
+def install_helper(helper: Path, then: str) -> None:
+    helper.write_text(HELPER_SCRIPT.format(then=then))
     helper.chmod(0o755)
 
 
-async def test_warnings_are_no_part_of_the_answer(helper: Path) -> None:
-    write(helper, """echo "{\\"Username\\": \\"$WHO\\", \\"Secret\\": \\"for $registry\\"}" """)
-    header = await ask("cloud", "registry.example.com", {"WHO": "ops"})
+async def test_stderr_is_ignored_on_success(helper: Path) -> None:
+    install_helper(helper, """echo "{\\"Username\\": \\"$WHO\\", \\"Secret\\": \\"for $registry\\"}" """)
+    header = await fetch_credentials("cloud", "registry.example.com", {"WHO": "ops"})
     assert parse_header(header, dict[str, str]) == {
         "username": "ops",
         "password": "for registry.example.com",
@@ -39,7 +39,7 @@ async def test_warnings_are_no_part_of_the_answer(helper: Path) -> None:
 @pytest.mark.parametrize(
     ("then", "reason"), [("echo no role; exit 1", "failed: no role$"), ("exit 1", "failed: a new version is there$")]
 )
-async def test_why_it_fails(helper: Path, then: str, reason: str) -> None:
-    write(helper, then)
+async def test_failure_reports_stdout_or_else_stderr(helper: Path, then: str, reason: str) -> None:
+    install_helper(helper, then)
     with pytest.raises(ShoalError, match=reason):
-        await ask("cloud", "registry.example.com", {})
+        await fetch_credentials("cloud", "registry.example.com", {})

@@ -10,72 +10,76 @@ from msgspec.structs import replace
 from common import caller
 from common.caller import Caller
 from common.errors import ShoalError, Unauthorized, Unavailable
-from common.logins import HEADERS
+from common.logins import REGISTRY_CREDENTIALS_PATH
 from common.model import RegistryAccount, Service, Task
-from common.parse import packed_header, parse_header
+from common.parse import encode_header, parse_header
 from common.reference import parse_reference
 from common.wire import Assignments
-from manager.api.cluster_checks import Known, accounts
+from manager.api.cluster_checks import ClusterState, accounts
 from manager.api.context import Context
-from manager.api.events import described
-from manager.dispatcher.accounts import has_one, told
+from manager.api.events import change_events
+from manager.dispatcher.accounts import credentials_for_service, has_credentials
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.logins.endpoints import PATH
-from manager.logins.keeper import HELPER, Keeper
-from manager.members import Alone
-from manager.notices.judged import of_cluster
-from manager.store.base import Changed, Put
+from manager.logins.keeper import HELPER_REFRESH_INTERVAL, CredentialRefresher
+from manager.members import StandaloneGroup
+from manager.notices.judged import cluster_alerts
+from manager.store.base import ObjectChange, Put
 from tests.unit.manager_api.api import NODE, POOLS, Api
-from tests.unit.manager_api.test_accounts import packed, spec
-from tests.unit.manager_api.test_stacks import body, project, up
-from worker.session.images import accounts_for
+from tests.unit.manager_api.test_accounts import app_service_spec, encode_auth_header
+from tests.unit.manager_api.test_stacks import deploy_request, deploy_stack, project
+from worker.session.images import select_credentials
 
-PLACE = "registry.example.com"
-ACCOUNT = {"Registry": f"https://{PLACE}/v2/", "Username": "robot", "Password": "hush"}
+REGISTRY_HOST = "registry.example.com"
+CREDENTIALS = {"Registry": f"https://{REGISTRY_HOST}/v2/", "Username": "robot", "Password": "hush"}
 
 
-async def service(manager: Api, name: str = "app", headers: dict[str, str] | None = None, **fields: Any) -> Service:
+async def create_service(
+    manager: Api, name: str = "app", headers: dict[str, str] | None = None, **fields: Any
+) -> Service:
     labels = {"com.docker.stack.namespace": name.partition("_")[0]} if "_" in name else {}
-    made = await manager.post("/services/create", spec(**fields) | {"Name": name, "Labels": labels}, headers=headers)
+    made = await manager.post(
+        "/services/create", app_service_spec(**fields) | {"Name": name, "Labels": labels}, headers=headers
+    )
     found = manager.store.view().get(Service, made["ID"])
     assert found is not None
     return found
 
 
-def passwords(manager: Api, service: Service, image: str = f"{PLACE}/app:1") -> list[str]:
+def pull_passwords(manager: Api, service: Service, image: str = f"{REGISTRY_HOST}/app:1") -> list[str]:
     """By which a node tries to pull the image for the service, in turn."""
-    account = told(manager.store.view(), service, manager.vault.unseal)
-    assert (account is not None) is has_one(manager.store.view(), service)
+    account = credentials_for_service(manager.store.view(), service, manager.vault.unseal)
+    assert (account is not None) is has_credentials(manager.store.view(), service)
     given = Assignments(accounts={service.id: account} if account else {})
-    found = accounts_for(Task(id="t", service_id=service.id), given, parse_reference(image))
+    found = select_credentials(Task(id="t", service_id=service.id), given, parse_reference(image))
     return [*dict.fromkeys(account.password for account in found)]
 
 
-async def test_it_is_for_the_nodes_that_run_services_of_its_registry(manager: Api) -> None:
-    assert await manager.post(PATH, ACCOUNT) == {
+async def test_credentials_are_sent_only_for_services_using_the_registry(manager: Api) -> None:
+    assert await manager.post(PATH, CREDENTIALS) == {
         "ID": next(iter(manager.store.view().all(RegistryAccount))).id,
-        "Registry": PLACE,
+        "Registry": REGISTRY_HOST,
     }
-    assert passwords(manager, await service(manager)) == ["hush"]
-    other = await service(manager, "other", image="elsewhere.example.com/app:1")
-    assert (passwords(manager, other), has_one(manager.store.view(), other)) == ([], False)
-    own = await service(manager, "own", headers={"X-Registry-Auth": packed("mine")})
-    assert passwords(manager, own) == ["mine", "hush"], "its own goes first"
-    assert passwords(manager, own, "elsewhere.example.com/app:1") == []
+    assert pull_passwords(manager, await create_service(manager)) == ["hush"]
+    other = await create_service(manager, "other", image="elsewhere.example.com/app:1")
+    assert (pull_passwords(manager, other), has_credentials(manager.store.view(), other)) == ([], False)
+    own = await create_service(manager, "own", headers={"X-Registry-Auth": encode_auth_header("mine")})
+    assert pull_passwords(manager, own) == ["mine", "hush"], "its own goes first"
+    assert pull_passwords(manager, own, "elsewhere.example.com/app:1") == []
 
 
-async def test_it_is_never_shown_and_replaced_by_the_next_one(manager: Api) -> None:
-    await manager.post(PATH, ACCOUNT)
-    await manager.post(PATH, ACCOUNT | {"Password": "newer"})
+async def test_password_is_never_returned_and_can_be_replaced(manager: Api) -> None:
+    await manager.post(PATH, CREDENTIALS)
+    await manager.post(PATH, CREDENTIALS | {"Password": "newer"})
     (stored,) = manager.store.view().all(RegistryAccount)
     (shown,) = await manager.get(PATH)
     assert "hush" not in str(stored)
     assert "newer" not in str((stored, shown))
-    assert (shown["Spec"]["Name"], shown["Spec"]["Username"], shown["Trouble"]) == (PLACE, "robot", "")
-    assert passwords(manager, await service(manager)) == ["newer"]
-    assert await manager.call("DELETE", f"{PATH}/{PLACE}") == (204, None)
-    status, said = await manager.refused("DELETE", f"{PATH}/{PLACE}")
-    assert (status, f"the cluster has no account for {PLACE}" in said) == (404, True)
+    assert (shown["Spec"]["Name"], shown["Spec"]["Username"], shown["Trouble"]) == (REGISTRY_HOST, "robot", "")
+    assert pull_passwords(manager, await create_service(manager)) == ["newer"]
+    assert await manager.call("DELETE", f"{PATH}/{REGISTRY_HOST}") == (204, None)
+    status, said = await manager.refused("DELETE", f"{PATH}/{REGISTRY_HOST}")
+    assert (status, f"the cluster has no account for {REGISTRY_HOST}" in said) == (404, True)
 
 
 @pytest.mark.parametrize(
@@ -89,39 +93,39 @@ async def test_it_is_never_shown_and_replaced_by_the_next_one(manager: Api) -> N
         ({"Username": "", "Password": "", "Helper": "of-nobody"}, 404, "docker-credential-of-nobody is not there"),
     ],
 )
-async def test_what_cannot_work_is_refused(manager: Api, wish: dict[str, Any], status: int, sentence: str) -> None:
-    refused, said = await manager.refused("POST", PATH, ACCOUNT | wish)
+async def test_invalid_credentials_are_rejected(manager: Api, wish: dict[str, Any], status: int, sentence: str) -> None:
+    refused, said = await manager.refused("POST", PATH, CREDENTIALS | wish)
     assert (refused, sentence in said) == (status, True), said
     assert not manager.store.view().count(RegistryAccount)
 
 
-async def test_users_of_stacks_have_it_where_an_admin_shares_it(manager: Api) -> None:
-    caller.enter(Caller("alice", "deploy", ("shop",)))
-    alice = caller.headers()
-    caller.enter(caller.DAEMON)
+async def test_deploy_users_get_credentials_only_if_shared(manager: Api) -> None:
+    caller.set_caller(Caller("alice", "deploy", ("shop",)))
+    alice = caller.caller_headers()
+    caller.set_caller(caller.DAEMON)
     for shared in (False, True):
-        await manager.post(PATH, ACCOUNT | {"Shared": shared})
-        made = await service(manager, f"shop_{shared}", alice)
-        assert passwords(manager, made) == ["hush"] * shared
-        status, known = await manager.call("GET", HEADERS, headers=alice)
-        assert (status, [*known]) == (200, [PLACE] * shared)
+        await manager.post(PATH, CREDENTIALS | {"Shared": shared})
+        made = await create_service(manager, f"shop_{shared}", alice)
+        assert pull_passwords(manager, made) == ["hush"] * shared
+        status, known = await manager.call("GET", REGISTRY_CREDENTIALS_PATH, headers=alice)
+        assert (status, [*known]) == (200, [REGISTRY_HOST] * shared)
 
 
-class Cloud:
+class FakeCloudRegistry:
     """A helper with passwords that expire, a registry that takes the present one, and the clock."""
 
     def __init__(self, manager: Api) -> None:
         self.now, self.password, self.error = 0.0, "one", ""
         self.refuses: Exception | None = None
         self.tried: list[str] = []
-        context = Context(manager.store, Dispatcher(manager.store), manager.vault, Alone(NODE), NODE, POOLS)
-        self.keeper = Keeper(context, self.log_in, self.ask, lambda: self.now)
+        context = Context(manager.store, Dispatcher(manager.store), manager.vault, StandaloneGroup(NODE), NODE, POOLS)
+        self.keeper = CredentialRefresher(context, self.log_in, self.ask, lambda: self.now)
 
     async def ask(self, helper: str, registry: str, environment: Mapping[str, str]) -> str:
-        assert (helper, registry, environment) == ("cloud", PLACE, {"KEY": "hush"})
+        assert (helper, registry, environment) == ("cloud", REGISTRY_HOST, {"KEY": "hush"})
         if self.error:
             raise ShoalError(self.error)
-        return packed_header({"username": "cloud", "password": self.password, "serveraddress": registry})
+        return encode_header({"username": "cloud", "password": self.password, "serveraddress": registry})
 
     async def log_in(self, header: str) -> str:
         self.tried.append(parse_header(header, dict[str, str])["password"])
@@ -131,55 +135,69 @@ class Cloud:
 
     async def pass_time(self, seconds: float) -> None:
         self.now += seconds
-        for account in self.keeper.due():
-            await self.keeper.look(account)
+        for account in self.keeper.due_credentials():
+            await self.keeper.refresh(account)
 
 
-async def test_the_leader_renews_it_and_tells_why_it_fails(manager: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    cloud = Cloud(manager)
-    monkeypatch.setattr("manager.logins.helper.ask", cloud.ask)
-    await manager.post(PATH, {"Registry": PLACE, "Helper": "cloud", "Env": ["KEY=hush"]})
-    app = await service(manager)
+async def test_leader_renews_credentials_and_reports_failures(manager: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    cloud = FakeCloudRegistry(manager)
+    monkeypatch.setattr("manager.logins.helper.fetch_credentials", cloud.ask)
+    await manager.post(PATH, {"Registry": REGISTRY_HOST, "Helper": "cloud", "Env": ["KEY=hush"]})
+    app = await create_service(manager)
 
-    async def after(seconds: float) -> tuple[list[str], str]:
+    async def state_after(seconds: float) -> tuple[list[str], str]:
         await cloud.pass_time(seconds)
-        found = [*accounts(Known(manager.store.view()))]
-        return passwords(manager, app), found[0].text if found else ""
+        found = [*accounts(ClusterState(manager.store.view()))]
+        return pull_passwords(manager, app), found[0].text if found else ""
 
-    assert await after(0) == (["one"], "")
+    assert await state_after(0) == (["one"], "")
     before = manager.store.view().revision
-    assert (await after(HELPER), manager.store.view().revision) == ((["one"], ""), before), "nothing is written"
+    assert (await state_after(HELPER_REFRESH_INTERVAL), manager.store.view().revision) == ((["one"], ""), before), (
+        "nothing is written"
+    )
     cloud.password = "two"
-    assert await after(HELPER - 1) == (["one"], "")
-    assert await after(1) == (["two"], "")
+    assert await state_after(HELPER_REFRESH_INTERVAL - 1) == (["one"], "")
+    assert await state_after(1) == (["two"], "")
     cloud.refuses = Unauthorized("the registry refused the user name or password")
-    assert (await after(HELPER))[1].endswith(f"the registry refused the user name or password (node {NODE})")
+    assert (await state_after(HELPER_REFRESH_INTERVAL))[1].endswith(
+        f"the registry refused the user name or password (node {NODE})"
+    )
     cloud.refuses = Unavailable("registry away")
-    assert "refused the user name" in (await after(HELPER))[1], "a registry that is away says nothing of the account"
+    assert "refused the user name" in (await state_after(HELPER_REFRESH_INTERVAL))[1], (
+        "a registry that is away says nothing of the account"
+    )
     cloud.refuses = None
-    assert await after(HELPER) == (["two"], "")
+    assert await state_after(HELPER_REFRESH_INTERVAL) == (["two"], "")
     cloud.error = "docker-credential-cloud failed: no role"
-    assert "no role" in (await after(HELPER))[1]
-    assert "accounts" in {fault.topic for fault in of_cluster(manager.store.view(), votes=True)}
+    assert "no role" in (await state_after(HELPER_REFRESH_INTERVAL))[1]
+    assert "accounts" in {fault.topic for fault in cluster_alerts(manager.store.view(), votes=True)}
     assert cloud.tried == ["one", "one", "two", "two", "two", "two"]
     assert b"hush" not in msgspec.msgpack.encode([*manager.store.view().all(RegistryAccount)])
 
 
-async def test_plans_services_and_events_tell_of_it(manager: Api) -> None:
-    async def planned() -> list[str]:
-        step = (await up(manager, body(project(app={"image": f"{PLACE}/app:1"})), **{"dry-run": "1"}))["services.app"]
+async def test_credential_status_appears_in_plans_services_and_events(manager: Api) -> None:
+    async def credentials_in_plan() -> list[str]:
+        step = (
+            await deploy_stack(
+                manager, deploy_request(project(app={"image": f"{REGISTRY_HOST}/app:1"})), **{"dry-run": "1"}
+            )
+        )["services.app"]
         return [field["New"] for field in step["Shown"] if field["Name"] == "registry account"]
 
-    assert await planned() == []
-    await manager.post(PATH, ACCOUNT)
-    assert await planned() == [f"the cluster's for {PLACE}"]
+    assert await credentials_in_plan() == []
+    await manager.post(PATH, CREDENTIALS)
+    assert await credentials_in_plan() == [f"the cluster's for {REGISTRY_HOST}"]
     (good,) = manager.store.view().all(RegistryAccount)
     bad = replace(good, trouble="what a helper said")
     await manager.store.commit([Put(bad)])
-    app = await service(manager)
-    fails = f"the cluster's for {PLACE} (it fails: `shoal registry accounts` says why)"
-    assert await planned() == [(await manager.get(f"/services/{app.id}", explain="1"))["RegistryAccount"]] == [fails]
-    (event,) = described(Changed(good, bad))
+    app = await create_service(manager)
+    fails = f"the cluster's for {REGISTRY_HOST} (it fails: `shoal registry accounts` says why)"
+    assert (
+        await credentials_in_plan()
+        == [(await manager.get(f"/services/{app.id}", explain="1"))["RegistryAccount"]]
+        == [fails]
+    )
+    (event,) = change_events(ObjectChange(good, bad))
     assert event["Type"] == "registry"
-    assert event["Actor"]["Attributes"] == {"name": PLACE, "state.old": "ok", "state.new": "failing"}
-    assert [*described(Changed(good, replace(good, sealed=b"renewed")))] == []
+    assert event["Actor"]["Attributes"] == {"name": REGISTRY_HOST, "state.old": "ok", "state.new": "failing"}
+    assert [*change_events(ObjectChange(good, replace(good, sealed=b"renewed")))] == []

@@ -7,12 +7,12 @@ import pytest
 from common.errors import Conflict, InvalidArgument
 from common.model import Node, NodeSpec
 from common.model.node import ManagerStatus
-from manager.api.nodes import refuse_demotion
-from manager.members import DEAD, Watch, statuses, surplus
+from manager.api.nodes import check_demotion
+from manager.members import DEFAULT_REPLACE_AFTER, MemberLiveness, manager_status_updates, members_to_remove
 from manager.raft.membership import Member
 
 
-class Nodes:
+class FakeNodeView:
     """A view of nodes only."""
 
     def __init__(self, *nodes: Node) -> None:
@@ -28,74 +28,78 @@ class Nodes:
         return list(self._nodes.values())
 
 
-def node(id: str, role: str = "manager", reachability: str = "reachable") -> Node:
+def make_node(id: str, role: str = "manager", reachability: str = "reachable") -> Node:
     status = ManagerStatus(reachability=reachability, addr=f"{id}:2377") if reachability else None
     return Node(id=id, spec=NodeSpec(role=role), manager_status=status)
 
 
-def member(id: str, *, leader: bool = False, reachable: bool = True, voter: bool = True) -> Member:
+def make_member(id: str, *, leader: bool = False, reachable: bool = True, voter: bool = True) -> Member:
     return Member(id, f"{id}:2377", voter=voter, leader=leader, reachable=reachable)
 
 
-def view(*nodes: Node) -> Any:
-    return Nodes(*nodes)
+def make_view(*nodes: Node) -> Any:
+    return FakeNodeView(*nodes)
 
 
-def test_statuses_follow_the_group() -> None:
-    nodes = view(node("a"), node("b"), node("c", reachability=""), node("w", "worker", ""))
-    changes = statuses(nodes, [member("a", leader=True), member("b", reachable=False), member("c")])
+def test_manager_statuses_mirror_raft_membership() -> None:
+    nodes = make_view(make_node("a"), make_node("b"), make_node("c", reachability=""), make_node("w", "worker", ""))
+    changes = manager_status_updates(
+        nodes, [make_member("a", leader=True), make_member("b", reachable=False), make_member("c")]
+    )
     found = {c.object.id: c.object.manager_status for c in changes if isinstance(c.object, Node)}
     assert found == {
         "a": ManagerStatus(leader=True, reachability="reachable", addr="a:2377"),
         "b": ManagerStatus(leader=False, reachability="unreachable", addr="b:2377"),
         "c": ManagerStatus(leader=False, reachability="reachable", addr="c:2377"),
     }
-    assert [*statuses(view(node("a")), [member("a")])] == []
+    assert [*manager_status_updates(make_view(make_node("a")), [make_member("a")])] == []
 
 
-def test_members_without_a_managers_role_leave_and_the_leader_last() -> None:
-    nodes = view(node("a", "worker"), node("b", "worker"), node("c"))
-    assert surplus(nodes, [member("a", leader=True), member("b"), member("c"), member("gone")]) == ["b", "gone", "a"]
+def test_members_without_manager_role_are_removed_leader_last() -> None:
+    nodes = make_view(make_node("a", "worker"), make_node("b", "worker"), make_node("c"))
+    assert members_to_remove(
+        nodes, [make_member("a", leader=True), make_member("b"), make_member("c"), make_member("gone")]
+    ) == ["b", "gone", "a"]
 
 
-def test_nobody_leaves_a_cluster_that_only_begins() -> None:
-    assert surplus(view(), [member("a", leader=True)]) == []
+def test_no_member_is_removed_during_bootstrap() -> None:
+    assert members_to_remove(make_view(), [make_member("a", leader=True)]) == []
 
 
-def test_a_dead_manager_goes_once_another_has_come() -> None:
-    watch = Watch()
-    old = [member("a", leader=True), member("b"), member("c", reachable=False)]
-    watch.look(old, 0)
-    watch.look(old, DEAD + 1)
-    assert [*watch.replaced(old, DEAD + 1)] == []
-    new = [*old, member("d")]
-    watch.look(new, DEAD + 2)
-    assert [*watch.replaced(new, DEAD + 2)] == ["c"]
+def test_dead_manager_is_removed_once_a_replacement_joins() -> None:
+    watch = MemberLiveness()
+    old = [make_member("a", leader=True), make_member("b"), make_member("c", reachable=False)]
+    watch.observe(old, 0)
+    watch.observe(old, DEFAULT_REPLACE_AFTER + 1)
+    assert [*watch.find_replaced(old, DEFAULT_REPLACE_AFTER + 1)] == []
+    new = [*old, make_member("d")]
+    watch.observe(new, DEFAULT_REPLACE_AFTER + 2)
+    assert [*watch.find_replaced(new, DEFAULT_REPLACE_AFTER + 2)] == ["c"]
 
 
-def test_a_manager_that_came_back_stays() -> None:
-    watch = Watch()
-    watch.look([member("a", leader=True), member("c", reachable=False)], 0)
-    back = [member("a", leader=True), member("c"), member("d")]
-    watch.look(back, DEAD + 1)
-    assert [*watch.replaced(back, DEAD + 2)] == []
+def test_recovered_manager_is_not_removed() -> None:
+    watch = MemberLiveness()
+    watch.observe([make_member("a", leader=True), make_member("c", reachable=False)], 0)
+    back = [make_member("a", leader=True), make_member("c"), make_member("d")]
+    watch.observe(back, DEFAULT_REPLACE_AFTER + 1)
+    assert [*watch.find_replaced(back, DEFAULT_REPLACE_AFTER + 2)] == []
 
 
-def test_a_newcomer_that_fell_silent_at_once_replaces_nobody() -> None:
-    watch = Watch()
-    watch.look([member("a", leader=True), member("c", reachable=False)], 0)
-    members = [member("a", leader=True), member("c", reachable=False), member("d", reachable=False)]
-    watch.look(members, 1)
-    assert [*watch.replaced(members, DEAD + 2)] == []
+def test_unreachable_new_manager_is_not_a_replacement() -> None:
+    watch = MemberLiveness()
+    watch.observe([make_member("a", leader=True), make_member("c", reachable=False)], 0)
+    members = [make_member("a", leader=True), make_member("c", reachable=False), make_member("d", reachable=False)]
+    watch.observe(members, 1)
+    assert [*watch.find_replaced(members, DEFAULT_REPLACE_AFTER + 2)] == []
 
 
-def test_the_last_manager_stays_one() -> None:
+def test_last_manager_cannot_be_demoted() -> None:
     with pytest.raises(InvalidArgument, match="last manager"):
-        refuse_demotion(view(node("a"), node("w", "worker", "")), node("a"))
+        check_demotion(make_view(make_node("a"), make_node("w", "worker", "")), make_node("a"))
 
 
 def test_a_demotion_that_would_lose_the_quorum_is_refused() -> None:
-    three = view(node("a"), node("b"), node("c", reachability="unreachable"))
+    three = make_view(make_node("a"), make_node("b"), make_node("c", reachability="unreachable"))
     with pytest.raises(Conflict, match="2 managers, of whom 1 can be reached"):
-        refuse_demotion(three, node("b"))
-    refuse_demotion(three, node("c"))
+        check_demotion(three, make_node("b"))
+    check_demotion(three, make_node("c"))

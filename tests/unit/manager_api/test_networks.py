@@ -13,12 +13,12 @@ from common.model import Network, Node, Service, Task, TaskState
 from manager.store.base import Change, Put
 from tests.unit.manager_api.api import NODE, Api
 
-SENTENCE = (
+NOT_ATTACHABLE_MESSAGE = (
     "Could not attach to network {0}: rpc error: code = PermissionDenied desc = network {0} not manually attachable"
 )
 
 
-async def network(manager: Api, name: str, *, attachable: bool = True, subnet: str = "10.9.0.0/29") -> str:
+async def create_network(manager: Api, name: str, *, attachable: bool = True, subnet: str = "10.9.0.0/29") -> str:
     body = {
         "Name": name,
         "Driver": "overlay",
@@ -30,104 +30,104 @@ async def network(manager: Api, name: str, *, attachable: bool = True, subnet: s
     return id
 
 
-def wish(container: str, network: str, *addresses: str) -> dict[str, Any]:
+def attach_request(container: str, network: str, *addresses: str) -> dict[str, Any]:
     return {"node_id": NODE, "container_id": container, "network": network, "addresses": [*addresses]}
 
 
-async def admit(manager: Api, container: str, *addresses: str, network: str = "mesh") -> list[str]:
-    place = await manager.post(places.PATH, wish(container, network, *addresses))
+async def attach_container(manager: Api, container: str, *addresses: str, network: str = "mesh") -> list[str]:
+    place = await manager.post(places.ATTACHMENTS_PATH, attach_request(container, network, *addresses))
     assert place["network"]["Spec"]["Name"] == network
     given: list[str] = place["guest"]["Addresses"]
     return given
 
 
-async def leave(manager: Api, container: str, network_id: str) -> None:
+async def detach_container(manager: Api, container: str, network_id: str) -> None:
     gone = {"node_id": NODE, "container_id": container, "network_id": network_id}
-    assert (await manager.call("DELETE", places.PATH, gone))[0] == 204
+    assert (await manager.call("DELETE", places.ATTACHMENTS_PATH, gone))[0] == 204
 
 
-async def serve(manager: Api, network_id: str, **mode: Any) -> None:
+async def create_service_on(manager: Api, network_id: str, **mode: Any) -> None:
     template = {"ContainerSpec": {"Image": "busybox"}, "Networks": [{"Target": network_id}]}
     await manager.post("/services/create", {"Name": "web", "TaskTemplate": template, **mode})
     await manager.settle()
 
 
-async def test_guests_and_tasks_never_share_an_address(manager: Api) -> None:
-    id = await network(manager, "mesh")
-    assert await admit(manager, "one") == ["10.9.0.2/29"]
-    await serve(manager, id, Mode={"Replicated": {"Replicas": 2}})
+async def test_attached_containers_and_tasks_never_share_an_address(manager: Api) -> None:
+    id = await create_network(manager, "mesh")
+    assert await attach_container(manager, "one") == ["10.9.0.2/29"]
+    await create_service_on(manager, id, Mode={"Replicated": {"Replicas": 2}})
     view = manager.store.view()
     taken = [address for task in view.all(Task) for a in task.networks_attachments for address in a.addresses]
     assert sorted(taken) == ["10.9.0.4/29", "10.9.0.5/29"]
-    assert await admit(manager, "two") == ["10.9.0.6/29"]
-    status, message = await manager.refused("POST", places.PATH, wish("three", "mesh"))
+    assert await attach_container(manager, "two") == ["10.9.0.6/29"]
+    status, message = await manager.refused("POST", places.ATTACHMENTS_PATH, attach_request("three", "mesh"))
     assert (status, message[:36]) == (409, "no address is free on network mesh: ")
-    await leave(manager, "one", id)
-    await leave(manager, "one", id)
-    assert await admit(manager, "three") == ["10.9.0.2/29"]
+    await detach_container(manager, "one", id)
+    await detach_container(manager, "one", id)
+    assert await attach_container(manager, "three") == ["10.9.0.2/29"]
 
 
-async def test_a_task_waits_for_the_address_of_a_guest(manager: Api) -> None:
-    id = await network(manager, "mesh")
+async def test_pending_task_gets_address_released_by_attached_container(manager: Api) -> None:
+    id = await create_network(manager, "mesh")
     for name in "abcde":
-        await admit(manager, name)
-    await serve(manager, id, EndpointSpec={"Mode": "dnsrr"})
+        await attach_container(manager, name)
+    await create_service_on(manager, id, EndpointSpec={"Mode": "dnsrr"})
     [task] = manager.store.view().all(Task)
     assert task.status.err.startswith("no address is free on network mesh")
-    await leave(manager, "c", id)
+    await detach_container(manager, "c", id)
     await manager.settle()
     [task] = manager.store.view().all(Task)
     assert task.networks_attachments[0].addresses == ["10.9.0.4/29"]
 
 
-async def test_a_guest_gets_the_address_it_wishes_and_the_same_one_again(manager: Api) -> None:
-    await network(manager, "mesh")
+async def test_attaching_with_static_address_is_idempotent_and_exclusive(manager: Api) -> None:
+    await create_network(manager, "mesh")
     for _ in range(2):
-        assert await admit(manager, "one", "10.9.0.6") == ["10.9.0.6/29"]
-    assert await manager.refused("POST", places.PATH, wish("two", "mesh", "10.9.0.6")) == (
+        assert await attach_container(manager, "one", "10.9.0.6") == ["10.9.0.6/29"]
+    assert await manager.refused("POST", places.ATTACHMENTS_PATH, attach_request("two", "mesh", "10.9.0.6")) == (
         403, "Address already in use: 10.9.0.6",
     )  # fmt: skip
-    assert (await manager.refused("POST", places.PATH, wish("two", "mesh", "10.8.0.6")))[0] == 400
+    assert (await manager.refused("POST", places.ATTACHMENTS_PATH, attach_request("two", "mesh", "10.8.0.6")))[0] == 400
 
 
-async def test_only_attachable_networks_take_guests(manager: Api) -> None:
-    await network(manager, "mesh", attachable=False)
+async def test_only_attachable_networks_accept_containers(manager: Api) -> None:
+    await create_network(manager, "mesh", attachable=False)
     for name, status, message in (
-        ("mesh", 403, SENTENCE.format("mesh")),
-        ("ingress", 403, SENTENCE.format("ingress")),
+        ("mesh", 403, NOT_ATTACHABLE_MESSAGE.format("mesh")),
+        ("ingress", 403, NOT_ATTACHABLE_MESSAGE.format("ingress")),
         ("host", 404, "network host not found"),
         ("nothing", 404, "network nothing not found"),
     ):
-        assert await manager.refused("POST", places.PATH, wish("one", name)) == (status, message)
+        assert await manager.refused("POST", places.ATTACHMENTS_PATH, attach_request("one", name)) == (status, message)
 
 
-async def test_a_guest_keeps_its_network_and_is_no_business_of_the_nodes_users(manager: Api) -> None:
-    id = await network(manager, "mesh")
-    await admit(manager, "c" * 64)
+async def test_attached_container_blocks_network_removal_and_is_hidden_on_node(manager: Api) -> None:
+    id = await create_network(manager, "mesh")
+    await attach_container(manager, "c" * 64)
     status, message = await manager.refused("DELETE", "/networks/mesh")
     assert (status, message) == (403, f"network {id} is in use by container cccccccccccc on node ")
     assert "Guests" not in await manager.get(f"/nodes/{NODE}")
     assert await manager.get("/networks", filters='{"dangling":["true"],"name":["mesh"]}') == []
-    await leave(manager, "c" * 64, id)
+    await detach_container(manager, "c" * 64, id)
     assert (await manager.call("DELETE", "/networks/mesh"))[0] == 204
 
 
 async def test_services_and_nodes_on_a_network_are_shown(manager: Api) -> None:
-    id = await network(manager, "mesh")
+    id = await create_network(manager, "mesh")
     assert "Peers" not in await manager.get("/networks/mesh")
-    await serve(manager, id)
+    await create_service_on(manager, id)
     plain, verbose = await manager.get("/networks/mesh"), await manager.get("/networks/mesh", verbose="true")
     assert "Services" not in plain
     assert verbose["Services"] == {"web": {"VIP": "10.9.0.2", "Ports": [], "LocalLBIndex": 0, "Tasks": []}}
 
 
-async def test_pruning_takes_what_nothing_is_on(manager: Api) -> None:
-    used = await network(manager, "used")
-    await network(manager, "visited", subnet="10.9.1.0/29")
-    await network(manager, "idle", subnet="10.9.2.0/29")
-    await network(manager, "spared", subnet="10.9.3.0/29")
-    await serve(manager, used)
-    await admit(manager, "one", network="visited")
+async def test_prune_removes_only_unused_networks(manager: Api) -> None:
+    used = await create_network(manager, "used")
+    await create_network(manager, "visited", subnet="10.9.1.0/29")
+    await create_network(manager, "idle", subnet="10.9.2.0/29")
+    await create_network(manager, "spared", subnet="10.9.3.0/29")
+    await create_service_on(manager, used)
+    await attach_container(manager, "one", network="visited")
     assert await manager.post("/networks/prune", None, filters='{"until":["1h"]}') == {"NetworksDeleted": []}
     gone = await manager.post("/networks/prune", None, filters='{"label!":["of=spared"]}')
     assert gone == {"NetworksDeleted": ["idle"]}
@@ -135,7 +135,7 @@ async def test_pruning_takes_what_nothing_is_on(manager: Api) -> None:
     assert left == {"bridge", "host", "none", "ingress", "used", "visited", "spared"}
 
 
-async def test_nodes_have_an_address_on_ingress_from_the_first_published_port_on(manager: Api) -> None:
+async def test_nodes_get_ingress_address_once_a_port_is_published(manager: Api) -> None:
     ingress = manager.store.view().find(Network, "name", "ingress")[0]
     await manager.settle()
     assert [node.attachments for node in manager.store.view().all(Node)] == [[]]
@@ -156,7 +156,7 @@ async def test_nodes_have_an_address_on_ingress_from_the_first_published_port_on
     assert "Attachments" not in await manager.get(f"/nodes/{node.id}")
 
 
-async def test_nodes_without_an_address_on_ingress_say_so_until_there_is_one(manager: Api) -> None:
+async def test_node_reports_ingress_exhaustion_until_an_address_is_free(manager: Api) -> None:
     old = manager.store.view().find(Network, "name", "ingress")[0]
     await manager.call("DELETE", f"/networks/{old.id}")
     ipam = {"Config": [{"Subnet": "10.99.0.0/29"}]}
@@ -195,15 +195,15 @@ async def test_nodes_without_an_address_on_ingress_say_so_until_there_is_one(man
     assert [a.network_id for a in late.attachments] != []
 
 
-async def test_an_mtu_has_two_names_and_is_judged_at_once(manager: Api) -> None:
+async def test_short_mtu_option_is_accepted_and_validated_on_create(manager: Api) -> None:
     await manager.post("/networks/create", {"Name": "small", "Driver": "overlay", "Options": {"mtu": "1300"}})
     body = {"Name": "bad", "Driver": "overlay", "Options": {"mtu": "many"}}
     sentence = "invalid value 'many' of network option 'mtu': a number from 68 to 65535 is needed"
     assert await manager.refused("POST", "/networks/create", body) == (400, sentence)
 
 
-async def test_networks_keep_away_from_where_the_nodes_are(manager: Api) -> None:
-    async def put(subnets: list[str], addr: str) -> None:
+async def test_subnet_allocation_avoids_host_networks(manager: Api) -> None:
+    async def set_host_addresses(subnets: list[str], addr: str) -> None:
         (node,) = manager.store.view().all(Node)
         described = replace(node.description, subnets=subnets)
         await manager.store.commit([Put(replace(node, description=described, status=replace(node.status, addr=addr)))])
@@ -213,21 +213,21 @@ async def test_networks_keep_away_from_where_the_nodes_are(manager: Api) -> None
         return found
 
     assert await subnet("ingress") == "10.0.0.0/24"
-    await put(["10.0.0.0/23", "192.0.2.0/24"], "10.0.0.5")
+    await set_host_addresses(["10.0.0.0/23", "192.0.2.0/24"], "10.0.0.5")
     await manager.post("/swarm/init", {"ListenAddr": "0.0.0.0:2377", "AdvertiseAddr": "10.0.0.5:2377"})
     await manager.settle()
     assert await subnet("ingress") == "10.0.2.0/24", "nobody was on it"
-    await put(["10.0.2.128/25"], "10.0.2.129")
+    await set_host_addresses(["10.0.2.128/25"], "10.0.2.129")
     told = (await manager.get(f"/nodes/{NODE}"))["Status"]["Message"]
     assert "this node's machine is in 10.0.2.128/25, and network ingress has 10.0.2.0/24" in told
-    await put(["10.0.0.0/8"], "10.0.3.5")
+    await set_host_addresses(["10.0.0.0/8"], "10.0.3.5")
     await manager.post("/networks/create", {"Name": "one", "Driver": "overlay"})
     assert await subnet("one") == "10.0.1.0/24", "where all is nearby, at least no node's own address"
     await manager.post("/networks/create", {"Name": "two", "Driver": "overlay"})
     assert await subnet("two") == "10.0.4.0/24"
 
 
-async def test_networks_keep_away_from_the_nodes_own_networks(manager: Api) -> None:
+async def test_subnet_allocation_avoids_node_local_networks(manager: Api) -> None:
     (node,) = manager.store.view().all(Node)
     described = replace(node.description, own_subnets=["10.0.1.0/24", "172.17.0.0/16"])
     await manager.store.commit([Put(replace(node, description=described))])
@@ -235,16 +235,18 @@ async def test_networks_keep_away_from_the_nodes_own_networks(manager: Api) -> N
     assert (await manager.get("/networks/one"))["IPAM"]["Config"][0]["Subnet"] == "10.0.2.0/24"
 
 
-async def test_networks_made_at_the_same_moment_share_nothing(manager: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_concurrently_created_networks_get_distinct_subnets_and_vnis(
+    manager: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
     names = [f"n{number}" for number in range(5)]
     commit, together, waiting = manager.store.commit, asyncio.Barrier(len(names) + 2), iter([*names, "a", "b"])
 
-    async def at_once(changes: Sequence[Change], *, leading: bool = False, record: bytes = b"") -> int:
+    async def commit_after_barrier(changes: Sequence[Change], *, leading: bool = False, record: bytes = b"") -> int:
         if next(waiting, None):  # each has chosen before the first is committed
             await together.wait()
         return await commit(changes, leading=leading, record=record)
 
-    monkeypatch.setattr(manager.store, "commit", at_once)
+    monkeypatch.setattr(manager.store, "commit", commit_after_barrier)
     made = (manager.post("/networks/create", {"Name": name, "Driver": "overlay"}) for name in names)
     stack = {"Project": {"services": {"web": {"image": "busybox"}}}}
     stacks = (manager.post(f"/shoal/v1/cluster/stacks/{name}", stack) for name in "ab")
@@ -255,7 +257,7 @@ async def test_networks_made_at_the_same_moment_share_nothing(manager: Api, monk
     assert len({json.dumps(network["Options"]) for network in networks}) == 7
 
 
-async def test_a_vxlan_id_is_given_once(manager: Api) -> None:
+async def test_duplicate_vxlan_id_is_rejected(manager: Api) -> None:
     options = {"com.docker.network.driver.overlay.vxlanid_list": "77"}
     body = {"Name": "one", "Driver": "overlay", "Options": options}
     await manager.post("/networks/create", body)

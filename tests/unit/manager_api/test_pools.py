@@ -1,7 +1,7 @@
 import pytest
 
 from common.model import IPAMPool
-from manager.allocator.addresses import Pool, to_int
+from manager.allocator.addresses import AddressPool, address_to_int
 
 
 @pytest.mark.parametrize(
@@ -13,12 +13,15 @@ from manager.allocator.addresses import Pool, to_int
         ("10.1.0.0/16", None),
     ],
 )
-def test_an_ipv6_address_ends_with_its_ipv4_address_where_it_can(subnet: str, expected: str | None) -> None:
-    assert Pool(IPAMPool(subnet=subnet)).take_paired(to_int("10.0.1.5/24")) == expected
+def test_ipv6_address_embeds_ipv4_address_if_it_fits(subnet: str, expected: str | None) -> None:
+    assert AddressPool(IPAMPool(subnet=subnet)).allocate_paired(address_to_int("10.0.1.5/24")) == expected
 
 
-def test_a_paired_address_is_given_once_and_within_the_range() -> None:
-    pool = Pool(IPAMPool(subnet="fd00:1::/64", ip_range="fd00:1::/80"))
-    assert pool.take_paired(to_int("10.0.1.5"))
-    assert pool.take_paired(to_int("10.0.1.5")) is None
-    assert Pool(IPAMPool(subnet="fd00:1::/64", ip_range="fd00:1::/104")).take_paired(to_int("10.0.1.5")) is None
+def test_paired_address_is_allocated_once_and_within_the_range() -> None:
+    pool = AddressPool(IPAMPool(subnet="fd00:1::/64", ip_range="fd00:1::/80"))
+    assert pool.allocate_paired(address_to_int("10.0.1.5"))
+    assert pool.allocate_paired(address_to_int("10.0.1.5")) is None
+    assert (
+        AddressPool(IPAMPool(subnet="fd00:1::/64", ip_range="fd00:1::/104")).allocate_paired(address_to_int("10.0.1.5"))
+        is None
+    )

@@ -6,10 +6,10 @@ import pytest
 from msgspec.structs import replace
 
 from common.model import Node
-from common.model.beyond import KNOWN
+from common.model.beyond import SUPPORTED_FEATURES
 from manager.store.base import Put
 from tests.unit.manager_api.api import Api
-from tests.unit.manager_api.test_confinement import alice, spec
+from tests.unit.manager_api.test_confinement import alice, stack_service_spec
 
 __all__ = ["alice"]
 
@@ -21,7 +21,9 @@ RUN = "/shoal/v1/cluster/services/shop_web/run"
 @pytest.fixture(autouse=True)
 async def current_manager(manager: Api) -> None:
     (node,) = manager.store.view().all(Node)
-    await manager.store.commit([Put(replace(node, description=replace(node.description, task_fields=KNOWN)))])
+    await manager.store.commit(
+        [Put(replace(node, description=replace(node.description, task_fields=SUPPORTED_FEATURES)))]
+    )
 
 
 def autoscale(path: str, maximum: int = 2) -> dict[str, Any]:
@@ -37,7 +39,7 @@ async def update(manager: Api, wanted: dict[str, Any], headers: dict[str, str]) 
 async def test_only_admin_runs_privileged_job_with_arguments(
     manager: Api, alice: dict[str, str], args: list[str]
 ) -> None:
-    await manager.post("/services/create", spec(**BIND) | JOB)
+    await manager.post("/services/create", stack_service_spec(**BIND) | JOB)
     status, message = await manager.refused("POST", RUN, {"Args": args}, alice)
     assert status == 403
     assert "may not mount /srv of the node" in message
@@ -47,19 +49,19 @@ async def test_only_admin_runs_privileged_job_with_arguments(
 
 
 async def test_deploy_user_runs_unprivileged_job_with_arguments(manager: Api, alice: dict[str, str]) -> None:
-    await manager.post("/services/create", spec() | JOB, alice)
+    await manager.post("/services/create", stack_service_spec() | JOB, alice)
     assert (await manager.call("POST", RUN, {"Args": ["sh"]}, alice))[0] == 201
 
 
 async def test_only_admin_sets_autoscale_url_of_privileged_service(manager: Api, alice: dict[str, str]) -> None:
-    await manager.post("/services/create", spec(**BIND) | autoscale("queue"))
-    assert await update(manager, spec(**BIND) | autoscale("private"), alice) == 403
+    await manager.post("/services/create", stack_service_spec(**BIND) | autoscale("queue"))
+    assert await update(manager, stack_service_spec(**BIND) | autoscale("private"), alice) == 403
     # The privileged tasks would receive the requests until the rollout replaces them.
-    assert await update(manager, spec() | autoscale("private"), alice) == 403
-    assert await update(manager, spec(**BIND) | autoscale("queue", maximum=3), alice) == 200
-    assert await update(manager, spec(**BIND), alice) == 200
+    assert await update(manager, stack_service_spec() | autoscale("private"), alice) == 403
+    assert await update(manager, stack_service_spec(**BIND) | autoscale("queue", maximum=3), alice) == 200
+    assert await update(manager, stack_service_spec(**BIND), alice) == 200
 
 
 async def test_deploy_user_sets_autoscale_url_of_unprivileged_service(manager: Api, alice: dict[str, str]) -> None:
-    await manager.post("/services/create", spec(), alice)
-    assert await update(manager, spec() | autoscale("queue"), alice) == 200
+    await manager.post("/services/create", stack_service_spec(), alice)
+    assert await update(manager, stack_service_spec() | autoscale("queue"), alice) == 200

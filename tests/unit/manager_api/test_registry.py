@@ -19,48 +19,54 @@ from common.model import (
     ServiceSpec,
     TaskSpec,
 )
-from common.model.registry import in_repository
+from common.model.registry import repository_object_id
 from manager.store.base import Put
 from tests.unit.manager_api.api import NODE, Api
 
 OCI = "application/vnd.oci.image.manifest.v1+json"
 
 
-def digest(name: str) -> str:
+def fake_digest(name: str) -> str:
     return "sha256:" + name.encode().hex().ljust(64, "0")
 
 
-def blob(name: str, size: int = 10) -> registry.Blob:
-    return registry.Blob(digest=digest(name), content=digest(name), size=size)
+def make_blob(name: str, size: int = 10) -> registry.Blob:
+    return registry.Blob(digest=fake_digest(name), content=fake_digest(name), size=size)
 
 
-async def ask(manager: Api, path: str, body: registry.Message, kind: Any = None) -> Any:
+async def call_registry_api(manager: Api, path: str, body: registry.Message, kind: Any = None) -> Any:
     found = await manager.post(path, body)
     return msgspec.convert(found, kind) if kind else found
 
 
 async def put_blob(manager: Api, name: str, repository: str = "app", node: str = NODE) -> None:
-    await ask(manager, registry.PUT_BLOB, registry.PutBlob(node_id=node, repository=repository, blob=blob(name)))
-
-
-async def put_manifest(manager: Api, name: str, *blobs: str, **fields: Any) -> registry.Missing:
-    wanted = {"node_id": NODE, "repository": "app", "blobs": [blob(b) for b in blobs], **fields}
-    made = registry.PutManifest(
-        manifest=registry.Manifest(digest=digest(name), size=20, media_type=OCI, artifact_type="a/b"), **wanted
+    await call_registry_api(
+        manager, registry.PUT_BLOB, registry.PutBlob(node_id=node, repository=repository, blob=make_blob(name))
     )
-    found: registry.Missing = await ask(manager, registry.PUT_MANIFEST, made, registry.Missing)
+
+
+async def put_manifest(manager: Api, name: str, *blobs: str, **fields: Any) -> registry.MissingDigests:
+    wanted = {"node_id": NODE, "repository": "app", "blobs": [make_blob(b) for b in blobs], **fields}
+    made = registry.PutManifest(
+        manifest=registry.Manifest(digest=fake_digest(name), size=20, media_type=OCI, artifact_type="a/b"), **wanted
+    )
+    found: registry.MissingDigests = await call_registry_api(
+        manager, registry.PUT_MANIFEST, made, registry.MissingDigests
+    )
     return found
 
 
-async def find(manager: Api, reference: str, repository: str = "app") -> registry.FoundManifest:
+async def find_manifest(manager: Api, reference: str, repository: str = "app") -> registry.FoundManifest:
     asked = registry.FindManifest(repository=repository, reference=reference)
-    found: registry.FoundManifest = await ask(manager, registry.FIND_MANIFEST, asked, registry.FoundManifest)
+    found: registry.FoundManifest = await call_registry_api(
+        manager, registry.FIND_MANIFEST, asked, registry.FoundManifest
+    )
     return found
 
 
-async def delete(manager: Api, reference: str, *, is_blob: bool = False) -> registry.Deleted:
-    given = registry.Delete(repository="app", reference=reference, blob=is_blob)
-    found: registry.Deleted = await ask(manager, registry.DELETE, given, registry.Deleted)
+async def delete_reference(manager: Api, reference: str, *, is_blob: bool = False) -> registry.DeleteResult:
+    given = registry.DeleteRequest(repository="app", reference=reference, blob=is_blob)
+    found: registry.DeleteResult = await call_registry_api(manager, registry.DELETE, given, registry.DeleteResult)
     return found
 
 
@@ -69,47 +75,47 @@ async def add_node(manager: Api, id: str, state: str = "ready") -> None:
     await manager.store.commit([Put(msgspec.structs.replace(before, status=NodeStatus(state=state)))])
 
 
-def content(manager: Api, name: str) -> RegistryContent:
-    found = manager.store.view().get(RegistryContent, digest(name))
+def stored_content(manager: Api, name: str) -> RegistryContent:
+    found = manager.store.view().get(RegistryContent, fake_digest(name))
     assert found is not None
     return found
 
 
-async def test_a_manifest_needs_what_it_names(manager: Api) -> None:
-    assert (await find(manager, "1")) == registry.FoundManifest(known=False)
+async def test_manifest_requires_its_referenced_blobs_and_children(manager: Api) -> None:
+    assert (await find_manifest(manager, "1")) == registry.FoundManifest(known=False)
     await put_blob(manager, "layer")
     missing = await put_manifest(manager, "image", "config", "layer", tags=["1"])
-    assert missing.digests == [digest("config")]
-    assert (await find(manager, "1")) == registry.FoundManifest(known=True)
+    assert missing.digests == [fake_digest("config")]
+    assert (await find_manifest(manager, "1")) == registry.FoundManifest(known=True)
     await put_blob(manager, "config")
     assert not (await put_manifest(manager, "image", "config", "layer", tags=["1"])).digests
-    assert (await put_manifest(manager, "index", children=[digest("other")])).digests == [digest("other")]
-    assert not (await put_manifest(manager, "index", children=[digest("image")])).digests
-    found = (await find(manager, "1")).manifest
+    assert (await put_manifest(manager, "index", children=[fake_digest("other")])).digests == [fake_digest("other")]
+    assert not (await put_manifest(manager, "index", children=[fake_digest("image")])).digests
+    found = (await find_manifest(manager, "1")).manifest
     assert found is not None
-    assert (found.digest, found.media_type, found.size) == (digest("image"), OCI, 20)
+    assert (found.digest, found.media_type, found.size) == (fake_digest("image"), OCI, 20)
 
 
-async def test_a_tag_moves_and_what_it_meant_stays(manager: Api) -> None:
+async def test_moving_a_tag_keeps_the_old_manifest(manager: Api) -> None:
     await put_manifest(manager, "one", tags=["1"])
     await put_manifest(manager, "two", tags=["1"])
-    found = (await find(manager, "1")).manifest
+    found = (await find_manifest(manager, "1")).manifest
     assert found is not None
-    assert found.digest == digest("two")
-    assert (await find(manager, digest("one"))).manifest is not None
+    assert found.digest == fake_digest("two")
+    assert (await find_manifest(manager, fake_digest("one"))).manifest is not None
 
 
-async def test_deleting_takes_tags_along_and_keeps_blobs_that_are_named(manager: Api) -> None:
+async def test_deleting_manifest_removes_tags_and_referenced_blobs_are_protected(manager: Api) -> None:
     await put_blob(manager, "layer")
     await put_manifest(manager, "image", "layer", tags=["1"])
-    assert (await delete(manager, digest("layer"), is_blob=True)).users == [digest("image")]
-    assert (await delete(manager, "1")).done
-    assert (await find(manager, digest("image"))).manifest is not None
+    assert (await delete_reference(manager, fake_digest("layer"), is_blob=True)).users == [fake_digest("image")]
+    assert (await delete_reference(manager, "1")).done
+    assert (await find_manifest(manager, fake_digest("image"))).manifest is not None
     await put_manifest(manager, "image", "layer", tags=["1"])
-    assert (await delete(manager, digest("image"))).done
-    assert (await find(manager, "1")).manifest is None
-    assert (await delete(manager, digest("layer"), is_blob=True)).done
-    assert not (await delete(manager, digest("layer"), is_blob=True)).done
+    assert (await delete_reference(manager, fake_digest("image"))).done
+    assert (await find_manifest(manager, "1")).manifest is None
+    assert (await delete_reference(manager, fake_digest("layer"), is_blob=True)).done
+    assert not (await delete_reference(manager, fake_digest("layer"), is_blob=True)).done
     await manager.settle()
     assert not manager.store.view().count(RegistryContent)
 
@@ -118,57 +124,69 @@ async def test_pages_of_tags_are_in_lexical_order(manager: Api) -> None:
     for tag in ("b", "A", "a", "C"):
         await put_manifest(manager, "image", tags=[tag])
 
-    async def page(**fields: Any) -> registry.Names:
-        found: registry.Names = await ask(
-            manager, registry.TAGS, registry.Page(repository="app", **fields), registry.Names
+    async def page(**fields: Any) -> registry.NameList:
+        found: registry.NameList = await call_registry_api(
+            manager, registry.TAGS, registry.ListRequest(repository="app", **fields), registry.NameList
         )
         return found
 
     assert (await page()).names == ["A", "a", "b", "C"]
-    assert await page(limit=2) == registry.Names(names=["A", "a"], more=True)
-    assert await page(limit=2, last="a") == registry.Names(names=["b", "C"])
-    assert await page(limit=0) == registry.Names()
-    assert await page(last="B") == registry.Names(names=["b", "C"])
+    assert await page(limit=2) == registry.NameList(names=["A", "a"], more=True)
+    assert await page(limit=2, last="a") == registry.NameList(names=["b", "C"])
+    assert await page(limit=0) == registry.NameList()
+    assert await page(last="B") == registry.NameList(names=["b", "C"])
 
 
-async def test_referrers_are_found_before_their_subject_is_there(manager: Api) -> None:
-    await put_manifest(manager, "signature", subject=digest("image"))
-    asked = registry.FindReferrers(repository="app", subject=digest("image"))
-    found = await ask(manager, registry.REFERRERS, asked, registry.Referrers)
-    assert [(m.digest, m.artifact_type) for m in found.manifests] == [(digest("signature"), "a/b")]
+async def test_referrers_are_found_before_their_subject_exists(manager: Api) -> None:
+    await put_manifest(manager, "signature", subject=fake_digest("image"))
+    asked = registry.FindReferrers(repository="app", subject=fake_digest("image"))
+    found = await call_registry_api(manager, registry.REFERRERS, asked, registry.Referrers)
+    assert [(m.digest, m.artifact_type) for m in found.manifests] == [(fake_digest("signature"), "a/b")]
     asked = msgspec.structs.replace(asked, artifact_type="c/d")
-    assert not (await ask(manager, registry.REFERRERS, asked, registry.Referrers)).manifests
+    assert not (await call_registry_api(manager, registry.REFERRERS, asked, registry.Referrers)).manifests
 
 
-async def test_blobs_are_on_two_nodes_and_another_takes_the_part_of_a_lost_one(manager: Api) -> None:
+async def test_blob_has_two_replicas_and_is_re_replicated_after_node_loss(manager: Api) -> None:
     for id in (NODE, "b", "c"):
         await add_node(manager, id)
-    await ask(manager, registry.CONFIGURE, registry.Configure(patience=0))
+    await call_registry_api(manager, registry.CONFIGURE, registry.ConfigureRequest(patience=0))
     await put_blob(manager, "layer")
     await manager.settle()
-    wanted = content(manager, "layer").wanted
+    wanted = stored_content(manager, "layer").wanted
     assert len(wanted) == 2
     assert NODE in wanted
     other = next(id for id in wanted if id != NODE)
-    copies = registry.Copies(digests=[digest("layer")])
-    assert (await ask(manager, registry.COPIES, copies, registry.Spread)).waiting == [digest("layer")]
-    await ask(manager, registry.HELD, registry.Held(node_id=other, digests=[digest("layer")]))
+    copies = registry.CheckReplication(digests=[fake_digest("layer")])
+    assert (
+        await call_registry_api(manager, registry.CHECK_REPLICATION, copies, registry.ReplicationStatus)
+    ).waiting == [fake_digest("layer")]
+    await call_registry_api(
+        manager, registry.REPORT_HELD, registry.HeldContent(node_id=other, digests=[fake_digest("layer")])
+    )
     await manager.settle()
-    assert content(manager, "layer").wanted == wanted
-    assert not (await ask(manager, registry.COPIES, copies, registry.Spread)).waiting
+    assert stored_content(manager, "layer").wanted == wanted
+    assert not (
+        await call_registry_api(manager, registry.CHECK_REPLICATION, copies, registry.ReplicationStatus)
+    ).waiting
 
     await add_node(manager, other, "down")
     await manager.settle()
-    assert sorted(content(manager, "layer").wanted) == sorted(
+    assert sorted(stored_content(manager, "layer").wanted) == sorted(
         [NODE, "b", "c"]
     )  # what the lost one has is not given up yet
     third = ({"b", "c"} - {other}).pop()
-    await ask(manager, registry.HELD, registry.Held(node_id=third, digests=[digest("layer")]))
+    await call_registry_api(
+        manager, registry.REPORT_HELD, registry.HeldContent(node_id=third, digests=[fake_digest("layer")])
+    )
     await manager.settle()
-    assert content(manager, "layer").wanted == sorted([NODE, third]) == sorted(content(manager, "layer").holders)
+    assert (
+        stored_content(manager, "layer").wanted
+        == sorted([NODE, third])
+        == sorted(stored_content(manager, "layer").holders)
+    )
 
 
-async def test_a_node_that_is_down_for_a_moment_keeps_its_part(manager: Api) -> None:
+async def test_briefly_down_node_keeps_its_replicas(manager: Api) -> None:
     for id in (NODE, "b", "c"):
         await add_node(manager, id)
     await put_blob(manager, "layer")
@@ -176,62 +194,71 @@ async def test_a_node_that_is_down_for_a_moment_keeps_its_part(manager: Api) -> 
     await manager.settle()
     await add_node(manager, "b", "down")
     await manager.settle()
-    assert content(manager, "layer").wanted == sorted([NODE, "b"])
+    assert stored_content(manager, "layer").wanted == sorted([NODE, "b"])
 
 
-async def test_more_copies_are_made_when_the_setting_or_a_node_comes(manager: Api) -> None:
+async def test_replicas_are_added_when_nodes_join_or_the_setting_rises(manager: Api) -> None:
     await add_node(manager, NODE)
     await put_blob(manager, "layer")
     await manager.settle()
-    assert content(manager, "layer").wanted == [NODE]
+    assert stored_content(manager, "layer").wanted == [NODE]
     await add_node(manager, "b")
     await add_node(manager, "c")
     await manager.settle()
-    assert len(content(manager, "layer").wanted) == 2
-    await ask(manager, registry.CONFIGURE, registry.Configure(copies=3))
+    assert len(stored_content(manager, "layer").wanted) == 2
+    await call_registry_api(manager, registry.CONFIGURE, registry.ConfigureRequest(copies=3))
     await manager.settle()
-    assert content(manager, "layer").wanted == sorted([NODE, "b", "c"])
-    assert (await manager.refused("POST", registry.CONFIGURE, registry.Configure(copies=0)))[0] == 400
+    assert stored_content(manager, "layer").wanted == sorted([NODE, "b", "c"])
+    assert (await manager.refused("POST", registry.CONFIGURE, registry.ConfigureRequest(copies=0)))[0] == 400
 
 
-async def test_collecting_spares_what_tags_indexes_and_services_lead_to(manager: Api) -> None:
+async def test_gc_keeps_content_referenced_by_tags_indexes_and_services(manager: Api) -> None:
     for name in ("a", "b", "c", "idle"):
         await put_blob(manager, name)
     await put_manifest(manager, "child", "a")
-    await put_manifest(manager, "index", children=[digest("child")], tags=["1"])
+    await put_manifest(manager, "index", children=[fake_digest("child")], tags=["1"])
     await put_manifest(manager, "pinned", "b")
     await put_manifest(manager, "loose", "c")
-    await put_manifest(manager, "about", subject=digest("index"))
-    task = TaskSpec(container_spec=ContainerSpec(image=f"localhost:5000/app:1@{digest('pinned')}"))
+    await put_manifest(manager, "about", subject=fake_digest("index"))
+    task = TaskSpec(container_spec=ContainerSpec(image=f"localhost:5000/app:1@{fake_digest('pinned')}"))
     await manager.store.commit([Put(Service(id="s", spec=ServiceSpec(name="s", task_template=task)))])
-    told = await ask(manager, registry.COLLECT, registry.Collect(grace=3600, untagged=True), registry.Collected)
-    assert told == registry.Collected()
-    told = await ask(manager, registry.COLLECT, registry.Collect(grace=0, untagged=True), registry.Collected)
-    assert told == registry.Collected(manifests=1, blobs=2, size=40)
+    told = await call_registry_api(
+        manager, registry.COLLECT, registry.CollectGarbage(grace=3600, untagged=True), registry.CollectionResult
+    )
+    assert told == registry.CollectionResult()
+    told = await call_registry_api(
+        manager, registry.COLLECT, registry.CollectGarbage(grace=0, untagged=True), registry.CollectionResult
+    )
+    assert told == registry.CollectionResult(manifests=1, blobs=2, size=40)
     view = manager.store.view()
     left = {manifest.digest for manifest in view.all(RegistryManifest)}
-    assert left == {digest(name) for name in ("child", "index", "pinned", "about")}
-    assert view.get(RegistryBlob, in_repository("app", digest("idle"))) is None
+    assert left == {fake_digest(name) for name in ("child", "index", "pinned", "about")}
+    assert view.get(RegistryBlob, repository_object_id("app", fake_digest("idle"))) is None
     await manager.settle()
     assert manager.store.view().count(RegistryContent) == 6
 
 
-async def test_a_pull_through_cache_knows_blobs_before_it_has_them(manager: Api) -> None:
+async def test_pull_through_cache_registers_blobs_before_fetching_them(manager: Api) -> None:
     assert not (await put_manifest(manager, "image", "layer", tags=["1"], lacking=True)).digests
-    found = await ask(
-        manager, registry.FIND_BLOB, registry.FindBlob(repository="app", digest=digest("layer")), registry.FoundBlob
+    found = await call_registry_api(
+        manager,
+        registry.FIND_BLOB,
+        registry.FindBlob(repository="app", digest=fake_digest("layer")),
+        registry.FoundBlob,
     )
-    assert found.blob == blob("layer")
-    assert content(manager, "layer").holders == []
+    assert found.blob == make_blob("layer")
+    assert stored_content(manager, "layer").holders == []
 
 
-async def test_usage_tells_each_blob_once(manager: Api) -> None:
+async def test_usage_counts_each_blob_once(manager: Api) -> None:
     await add_node(manager, NODE)
     await put_blob(manager, "layer")
-    await ask(manager, registry.MOUNT, registry.Mount(repository="other", digest=digest("layer"), source="app"))
+    await call_registry_api(
+        manager, registry.MOUNT, registry.MountBlob(repository="other", digest=fake_digest("layer"), source="app")
+    )
     await put_manifest(manager, "image", "layer", tags=["1"])
     await manager.settle()
-    told = await ask(manager, registry.USAGE, registry.Message(), registry.Usage)
+    told = await call_registry_api(manager, registry.USAGE, registry.Message(), registry.RegistryUsage)
     assert (told.size, told.blobs, told.idle, told.thin) == (30, 2, 10, 0)
     assert [(r.name, r.tags, r.manifests, r.blobs, r.size) for r in told.repositories] == [
         ("app", 1, 1, 1, 30),
@@ -241,10 +268,10 @@ async def test_usage_tells_each_blob_once(manager: Api) -> None:
 
 
 @pytest.mark.parametrize("source", ["app", ""])
-async def test_a_blob_is_mounted_from_where_it_is(manager: Api, source: str) -> None:
+async def test_blob_is_mounted_only_from_a_repository_that_has_it(manager: Api, source: str) -> None:
     await put_blob(manager, "layer")
-    given = registry.Mount(repository="new", digest=digest("layer"), source=source)
-    assert await ask(manager, registry.MOUNT, given) == msgspec.to_builtins(blob("layer"))
-    given = registry.Mount(repository="new", digest=digest("layer"), source="elsewhere")
-    assert await ask(manager, registry.MOUNT, given) is None
+    given = registry.MountBlob(repository="new", digest=fake_digest("layer"), source=source)
+    assert await call_registry_api(manager, registry.MOUNT, given) == msgspec.to_builtins(make_blob("layer"))
+    given = registry.MountBlob(repository="new", digest=fake_digest("layer"), source="elsewhere")
+    assert await call_registry_api(manager, registry.MOUNT, given) is None
     assert not manager.store.view().count(RegistryTag)

@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from common.compose.names import AS_PROJECT, RENEWED
-from common.compose.service import PLACE
-from common.ids import mark
+from common.compose.names import COMPOSE_MODE_LABEL, VOLUMES_RENEWED_LABEL
+from common.compose.service import PINNED_NODE_KEY
+from common.ids import options_fingerprint
 from common.model import (
     Config,
     Network,
@@ -23,7 +23,7 @@ from common.model import (
     TaskStatus,
     Volume,
 )
-from common.model.beyond import KNOWN
+from common.model.beyond import SUPPORTED_FEATURES
 from common.model.node import EngineDescription
 from manager.api import stacks
 from manager.stacks import revisions
@@ -38,25 +38,27 @@ def project(**services: Any) -> dict[str, Any]:
     return {"services": {name: {"image": "busybox", **service} for name, service in services.items()}}
 
 
-def body(project: dict[str, Any], **contents: bytes) -> dict[str, Any]:
+def deploy_request(project: dict[str, Any], **contents: bytes) -> dict[str, Any]:
     """`contents` by "secrets_key"."""
     packed = {name.replace("_", ".", 1): base64.b64encode(data).decode() for name, data in contents.items()}
     return {"Project": project, "Contents": packed, "By": "me@laptop"}
 
 
-def shop(password: bytes = b"one", **web: Any) -> dict[str, Any]:
+def shop_request(password: bytes = b"one", **web: Any) -> dict[str, Any]:
     found = project(web={"secrets": ["key"], "configs": ["conf"], "networks": ["front"], **web}, db={})
     found |= {"networks": {"front": {}}, "secrets": {"key": {}}, "configs": {"conf": {}}}
-    return body(found, secrets_key=password, configs_conf=b"conf")
+    return deploy_request(found, secrets_key=password, configs_conf=b"conf")
 
 
-async def up(manager: Api, wanted: dict[str, Any], name: str = "shop", **query: str) -> dict[str, dict[str, Any]]:
+async def deploy_stack(
+    manager: Api, wanted: dict[str, Any], name: str = "shop", **query: str
+) -> dict[str, dict[str, Any]]:
     """What is said of each object that the file names, by its place there; of others by kind and name."""
     plan = await manager.post(f"{PATH}/{name}", wanted, **query)
     return {step.get("Key") or f"{step['Kind']} {step['Name']}": step for step in plan["Steps"]}
 
 
-async def run(manager: Api) -> None:
+async def converge_tasks(manager: Api) -> None:
     """All tasks that are wanted to run do, the others end."""
     await manager.settle()
     for task in manager.store.view().all(Task):
@@ -67,18 +69,18 @@ async def run(manager: Api) -> None:
     await manager.settle()
 
 
-def names(manager: Api, kind: Any) -> list[str]:
+def shop_object_names(manager: Api, kind: Any) -> list[str]:
     return sorted(found.spec.name for found in manager.store.view().all(kind) if "shop" in found.spec.name)
 
 
-async def test_a_project_becomes_what_it_says_in_one_transaction(manager: Api) -> None:
+async def test_deploy_creates_all_objects_in_one_transaction(manager: Api) -> None:
     before = manager.store.view().revision
-    steps = await up(manager, shop())
+    steps = await deploy_stack(manager, shop_request())
     assert manager.store.view().revision == before + 1
     assert {place: step["Action"] for place, step in steps.items()} == dict.fromkeys(
         ["networks.default", "networks.front", "secrets.key", "configs.conf", "services.web", "services.db"], "create"
     )
-    assert names(manager, Service) == ["shop_db", "shop_web"]
+    assert shop_object_names(manager, Service) == ["shop_db", "shop_web"]
     web = await manager.get("/services/shop_web")
     (secret,) = web["Spec"]["TaskTemplate"]["ContainerSpec"]["Secrets"]
     assert secret["SecretID"] == (await manager.get("/secrets/shop_key"))["ID"]
@@ -86,17 +88,17 @@ async def test_a_project_becomes_what_it_says_in_one_transaction(manager: Api) -
     assert [(revision["Number"], revision["By"]) for revision in found] == [(1, "me@laptop")]
 
 
-async def test_networks_that_another_client_named_at_the_top_are_no_change(manager: Api) -> None:
-    await up(manager, shop())
+async def test_top_level_networks_set_by_another_client_are_not_a_change(manager: Api) -> None:
+    await deploy_stack(manager, shop_request())
     await manager.settle()
     seen = await manager.get("/services/shop_web")
     same = seen["Spec"] | {"Networks": seen["Spec"]["TaskTemplate"]["Networks"]}
     await manager.post("/services/shop_web/update", same, version=str(seen["Version"]["Index"]))
     assert (await manager.get("/services/shop_web"))["Spec"]["Networks"] == same["Networks"]
-    assert {step["Action"] for step in (await up(manager, shop())).values()} == {"keep"}
+    assert {step["Action"] for step in (await deploy_stack(manager, shop_request())).values()} == {"keep"}
 
 
-async def test_no_part_is_deployed_where_one_is_wrong(manager: Api) -> None:
+async def test_deploy_with_any_invalid_service_changes_nothing(manager: Api) -> None:
     before = manager.store.view().revision
     wrong = project(
         web={"ports": ["80:80"], "deploy": {"placement": {"constraints": ["nonsense"]}}},
@@ -105,120 +107,126 @@ async def test_no_part_is_deployed_where_one_is_wrong(manager: Api) -> None:
         fourth={"networks": ["ext"]},
     )
     wrong |= {"secrets": {"ext": {"external": True}}, "networks": {"ext": {"external": True}}}
-    status, answer = await manager.call("POST", f"{PATH}/shop", body(wrong))
+    status, answer = await manager.call("POST", f"{PATH}/shop", deploy_request(wrong))
     assert status == 400
     assert [fault["Where"] for fault in answer["Faults"]] == ["services.other.tty", "services.web"]
     assert "true or false is needed" in answer["message"]
     assert manager.store.view().revision == before
 
 
-async def test_what_a_service_names_must_be_there(manager: Api) -> None:
+async def test_missing_external_secret_is_rejected(manager: Api) -> None:
     wanted = project(web={"secrets": ["ext"]}) | {"secrets": {"ext": {"external": True}}}
-    _, answer = await manager.call("POST", f"{PATH}/shop", body(wanted))
+    _, answer = await manager.call("POST", f"{PATH}/shop", deploy_request(wanted))
     assert [fault["Where"] for fault in answer["Faults"]] == ["services.web.secrets"]
     assert "secret ext is not there: create it" in answer["message"]
 
 
-async def test_an_external_volume_must_be_where_the_service_may_run(
-    manager: Api, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(stacks, "SIGNS", 1)
-    deploy = {"labels": {AS_PROJECT: "true"}, "placement": {"constraints": ["node.labels.disk==ssd"]}}
+async def test_external_volume_must_exist_on_an_eligible_node(manager: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(stacks, "MAX_VOLUME_RETRIES", 1)
+    deploy = {"labels": {COMPOSE_MODE_LABEL: "true"}, "placement": {"constraints": ["node.labels.disk==ssd"]}}
     wanted = project(db={"volumes": ["old:/d"], "deploy": deploy}) | {"volumes": {"old": {"external": True}}}
     (node,) = manager.store.view().all(Node)
     told = replace(node.description, hostname="here", volumes=["other"])
     await manager.store.commit([Put(replace(node, description=told))])
     sentence = 'services.db.volumes: external volume "old" not found'
-    assert await manager.refused("POST", f"{PATH}/shop", body(wanted)) == (400, sentence)
-    assert names(manager, Service) == []
+    assert await manager.refused("POST", f"{PATH}/shop", deploy_request(wanted)) == (400, sentence)
+    assert shop_object_names(manager, Service) == []
     (node,) = manager.store.view().all(Node)
     await manager.store.commit([Put(replace(node, description=replace(told, volumes=["old"])))])
-    refused = await manager.refused("POST", f"{PATH}/shop", body(wanted))
+    refused = await manager.refused("POST", f"{PATH}/shop", deploy_request(wanted))
     assert refused == (400, f"{sentence} where the service may run: it is on here")
     deploy["placement"] = {}
-    await up(manager, body(wanted))
+    await deploy_stack(manager, deploy_request(wanted))
 
 
-async def test_a_volume_keeps_the_options_that_it_was_made_with(manager: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(stacks, "SIGNS", 0)
+async def test_changing_driver_opts_of_an_existing_volume_is_rejected(
+    manager: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(stacks, "MAX_VOLUME_RETRIES", 0)
 
-    def wanted(**options: str) -> dict[str, Any]:
-        return body(project(db={"volumes": ["data:/d"]}) | {"volumes": {"data": {"driver_opts": options}}})
+    def make_request(**options: str) -> dict[str, Any]:
+        return deploy_request(project(db={"volumes": ["data:/d"]}) | {"volumes": {"data": {"driver_opts": options}}})
 
-    async def told(marks: dict[str, str] | None, *volumes: str) -> None:
+    async def report_volumes(marks: dict[str, str] | None, *volumes: str) -> None:
         (node,) = manager.store.view().all(Node)
         description = replace(node.description, hostname="here", volumes=[*volumes], volume_marks=marks)
         await manager.store.commit([Put(replace(node, description=description))])
 
     before, after = ({"type": "nfs", "device": f":/{name}", "o": "addr=192.0.2.1"} for name in ("old", "new"))
-    await up(manager, wanted(**before))
-    await told({"shop_data": mark(before)}, "shop_data")
-    status, sentence = await manager.refused("POST", f"{PATH}/shop?dry-run=true", wanted(**after))
+    await deploy_stack(manager, make_request(**before))
+    await report_volumes({"shop_data": options_fingerprint(before)}, "shop_data")
+    status, sentence = await manager.refused("POST", f"{PATH}/shop?dry-run=true", make_request(**after))
     assert (status, "volume shop_data is there with other driver_opts (on here)" in sentence) == (400, True)
-    assert (await up(manager, wanted(**before)))["services.db"]["Action"] == "keep"
-    await told({}, "shop_data")
-    assert (await manager.refused("POST", f"{PATH}/shop", wanted(**after)))[0] == 400, "it was made without any"
-    await told(None, "shop_data")  # a node of an earlier release
-    assert (await up(manager, wanted(**after)))["services.db"]["Action"] == "update"
-    await told({"shop_data": mark(before)}, "shop_data")
-    assert (await up(manager, wanted(**after)))["services.db"]["Action"] == "keep", "nothing stops for it"
-    await up(manager, wanted(**before))
-    await told({})
-    await up(manager, wanted(**after))
+    assert (await deploy_stack(manager, make_request(**before)))["services.db"]["Action"] == "keep"
+    await report_volumes({}, "shop_data")
+    assert (await manager.refused("POST", f"{PATH}/shop", make_request(**after)))[0] == 400, "it was made without any"
+    await report_volumes(None, "shop_data")  # a node of an earlier release
+    assert (await deploy_stack(manager, make_request(**after)))["services.db"]["Action"] == "update"
+    await report_volumes({"shop_data": options_fingerprint(before)}, "shop_data")
+    assert (await deploy_stack(manager, make_request(**after)))["services.db"]["Action"] == "keep", (
+        "nothing stops for it"
+    )
+    await deploy_stack(manager, make_request(**before))
+    await report_volumes({})
+    await deploy_stack(manager, make_request(**after))
 
 
 async def test_services_may_swap_their_ports(manager: Api) -> None:
-    await up(manager, body(project(a={"ports": ["80:80"]}, b={"ports": ["81:80"]}, c={"ports": ["82:80"]})))
+    await deploy_stack(
+        manager, deploy_request(project(a={"ports": ["80:80"]}, b={"ports": ["81:80"]}, c={"ports": ["82:80"]}))
+    )
     await manager.settle()
-    await up(manager, body(project(a={"ports": ["81:80"]}, b={"ports": ["80:80"]}, d={"ports": ["82:80"]})))
+    await deploy_stack(
+        manager, deploy_request(project(a={"ports": ["81:80"]}, b={"ports": ["80:80"]}, d={"ports": ["82:80"]}))
+    )
     await manager.settle()
     found = {name: (await manager.get(f"/services/shop_{name}"))["Endpoint"]["Ports"][0] for name in "abd"}
     assert {name: port["PublishedPort"] for name, port in found.items()} == {"a": 81, "b": 80, "d": 82}
 
 
-async def test_changed_content_makes_a_new_secret_and_the_old_one_goes_when_nothing_needs_it(manager: Api) -> None:
-    await up(manager, shop(b"one"))
-    await run(manager)
+async def test_changed_secret_is_replaced_and_old_one_removed_when_unused(manager: Api) -> None:
+    await deploy_stack(manager, shop_request(b"one"))
+    await converge_tasks(manager)
     old = (await manager.get("/secrets/shop_key"))["ID"]
-    steps = await up(manager, shop(b"two"))
+    steps = await deploy_stack(manager, shop_request(b"two"))
     assert steps["secrets.key"]["Action"] == "update"
     assert (steps["services.web"]["Restarts"], steps["services.web"]["Why"]) == (1, ["secrets.shop_key"])
     assert steps["services.db"]["Action"] == "keep"
-    await run(manager)
+    await converge_tasks(manager)
     secret = manager.store.view().find(Secret, "name", "shop_key")[0]
     assert secret.id != old
-    assert manager.vault.open(secret).spec.data == b"two"
-    assert len(names(manager, Secret)) == 2, "the service may go back to the old one"
-    await up(manager, shop(b"two", hostname="other"))
-    await run(manager)
-    await run(manager)
-    assert names(manager, Secret) == ["shop_key"]
+    assert manager.vault.unseal_secret(secret).spec.data == b"two"
+    assert len(shop_object_names(manager, Secret)) == 2, "the service may go back to the old one"
+    await deploy_stack(manager, shop_request(b"two", hostname="other"))
+    await converge_tasks(manager)
+    await converge_tasks(manager)
+    assert shop_object_names(manager, Secret) == ["shop_key"]
 
 
-async def test_what_the_file_has_no_more_goes(manager: Api) -> None:
-    await up(manager, shop())
-    await run(manager)
-    steps = await up(manager, body(project(db={})))
+async def test_objects_dropped_from_the_file_are_removed(manager: Api) -> None:
+    await deploy_stack(manager, shop_request())
+    await converge_tasks(manager)
+    steps = await deploy_stack(manager, deploy_request(project(db={})))
     gone = {place for place, step in steps.items() if step["Action"] == "remove"}
     assert gone == {"service shop_web", "network shop_front", "secret shop_key", "config shop_conf"}
-    await run(manager)
-    await run(manager)
-    assert names(manager, Network) == ["shop_default"]
-    assert names(manager, Secret) == names(manager, Config) == []
+    await converge_tasks(manager)
+    await converge_tasks(manager)
+    assert shop_object_names(manager, Network) == ["shop_default"]
+    assert shop_object_names(manager, Secret) == shop_object_names(manager, Config) == []
 
 
-async def test_a_rollback_brings_back_all_of_a_revision(manager: Api) -> None:
-    await up(manager, shop(b"one"))
-    await run(manager)
+async def test_rollback_restores_services_and_secrets_of_a_revision(manager: Api) -> None:
+    await deploy_stack(manager, shop_request(b"one"))
+    await converge_tasks(manager)
     none = "stack shop has no earlier revision: kept are 1"
     assert await manager.refused("POST", f"{PATH}/shop/rollback") == (404, none)
-    await up(manager, shop(b"two", hostname="new"))
-    await run(manager)
+    await deploy_stack(manager, shop_request(b"two", hostname="new"))
+    await converge_tasks(manager)
     plan = await manager.post(f"{PATH}/shop/rollback", None, by="you@laptop")
     assert plan["Revision"] == 3
-    await run(manager)
+    await converge_tasks(manager)
     secret = manager.store.view().find(Secret, "name", "shop_key")[0]
-    assert manager.vault.open(secret).spec.data == b"one"
+    assert manager.vault.unseal_secret(secret).spec.data == b"one"
     assert "Hostname" not in (await manager.get("/services/shop_web"))["Spec"]["TaskTemplate"]["ContainerSpec"]
     last = (await manager.get(f"{PATH}/shop"))["Revisions"][-1]
     assert (last["Number"], last["By"], last["Note"]) == (3, "you@laptop", "rollback to 1")
@@ -228,10 +236,10 @@ async def test_a_rollback_brings_back_all_of_a_revision(manager: Api) -> None:
     )
 
 
-async def test_secrets_lie_nowhere_in_the_clear(manager: Api) -> None:
+async def test_secrets_are_never_stored_or_returned_in_plaintext(manager: Api) -> None:
     import msgspec
 
-    await up(manager, shop(b"hunter2hunter2"))
+    await deploy_stack(manager, shop_request(b"hunter2hunter2"))
     stored = msgspec.msgpack.encode([*manager.store.view().all(Stack), *manager.store.view().all(Secret)])
     assert b"hunter2" not in stored
     shown = msgspec.json.encode([await manager.get(f"{PATH}/shop"), await manager.get(PATH)])
@@ -239,23 +247,23 @@ async def test_secrets_lie_nowhere_in_the_clear(manager: Api) -> None:
     assert base64.b64encode(b"hunter2hunter2") not in shown
 
 
-async def test_a_stack_goes_with_its_services(manager: Api) -> None:
-    await up(manager, shop())
-    await run(manager)
+async def test_removing_a_stack_removes_all_its_objects(manager: Api) -> None:
+    await deploy_stack(manager, shop_request())
+    await converge_tasks(manager)
     gone = await manager.call("DELETE", f"{PATH}/shop")
     assert gone[0] == 200
     assert len(gone[1]["Steps"]) == 6
     ending = await manager.get("/tasks", filters='{"label": ["com.docker.stack.namespace=shop"]}')
     assert [task["DesiredState"] for task in ending] == ["remove", "remove"]
-    await run(manager)
-    await run(manager)
+    await converge_tasks(manager)
+    await converge_tasks(manager)
     for kind in (Service, Network, Secret, Config, Stack):
-        assert names(manager, kind) == []
+        assert shop_object_names(manager, kind) == []
     assert (await manager.refused("DELETE", f"{PATH}/shop"))[0] == 404
 
 
-async def test_stacks_that_other_clients_remove_are_gone(manager: Api) -> None:
-    await up(manager, body(project(web={}, db={})))
+async def test_stack_disappears_when_its_last_service_is_removed(manager: Api) -> None:
+    await deploy_stack(manager, deploy_request(project(web={}, db={})))
     await manager.settle()
     for name in ("web", "db"):
         assert [stack["Services"] for stack in await manager.get(PATH)] == [2 if name == "web" else 1]
@@ -266,30 +274,30 @@ async def test_stacks_that_other_clients_remove_are_gone(manager: Api) -> None:
 
 async def test_200_services_are_one_transaction(manager: Api) -> None:
     services = {f"s{number}": {"ports": [f"{10000 + number}:80"], "secrets": ["key"]} for number in range(200)}
-    wanted = body(project(**services) | {"secrets": {"key": {}}}, secrets_key=b"x")
+    wanted = deploy_request(project(**services) | {"secrets": {"key": {}}}, secrets_key=b"x")
     before, begin = manager.store.view().revision, time.process_time()
-    await up(manager, wanted)
+    await deploy_stack(manager, wanted)
     took = time.process_time() - begin
     assert manager.store.view().revision == before + 1
-    assert len(names(manager, Service)) == 200
+    assert len(shop_object_names(manager, Service)) == 200
     assert took < 20, "seconds of processor time, where one is usual"
 
 
-async def test_a_plan_says_which_tasks_restart_why_and_whether_they_fit(manager: Api) -> None:
-    def wanted(**db: Any) -> dict[str, Any]:
+async def test_plan_reports_restarts_their_causes_and_scheduling_errors(manager: Api) -> None:
+    def make_request(**db: Any) -> dict[str, Any]:
         web = {"environment": {"MODE": "fast"}, "deploy": {"replicas": 2, "labels": {"a": "b"}}}
-        return body(project(web=web, db=db))
+        return deploy_request(project(web=web, db=db))
 
     node = manager.store.view().get(Node, NODE)
     assert node is not None
     await manager.store.commit([Put(replace(node, status=replace(node.status, state="ready")))])
-    await up(manager, wanted())
-    await run(manager)
-    after = wanted(deploy={"replicas": 3, "placement": {"constraints": ["node.labels.disk==ssd"]}})
+    await deploy_stack(manager, make_request())
+    await converge_tasks(manager)
+    after = make_request(deploy={"replicas": 3, "placement": {"constraints": ["node.labels.disk==ssd"]}})
     after["Project"]["services"]["web"]["environment"] = {"MODE": "slow", "MORE": 1}
     after["Images"] = {"web": {"Digest": DIGEST}}
     before = manager.store.view().revision
-    steps = await up(manager, after, **{"dry-run": "1"})
+    steps = await deploy_stack(manager, after, **{"dry-run": "1"})
     assert manager.store.view().revision == before, "a plan changes nothing"
     web, db = steps["services.web"], steps["services.db"]
     assert web["Fields"] == [
@@ -302,21 +310,21 @@ async def test_a_plan_says_which_tasks_restart_why_and_whether_they_fit(manager:
     assert db["Trouble"] == "no suitable node (no node has node.labels.disk==ssd)"
 
 
-async def test_a_plan_shows_services_as_files_write_them(manager: Api) -> None:
-    def wanted(**more: Any) -> dict[str, Any]:
+async def test_plan_shows_service_fields_in_compose_syntax(manager: Api) -> None:
+    def make_request(**more: Any) -> dict[str, Any]:
         volumes = ["data:/data", "ext:/ext", "/srv:/srv:ro", "/own"]
         web = {"environment": {"PASSWORD": "x"}, "volumes": volumes, "ports": ["8080:80", "53/udp"], "secrets": ["key"]}
         sections = {"volumes": {"data": {}, "ext": {"external": True}}, "secrets": {"key": {}}}
-        return body(project(web=web | more) | sections, secrets_key=b"x")
+        return deploy_request(project(web=web | more) | sections, secrets_key=b"x")
 
-    def told(step: dict[str, Any]) -> dict[str, tuple[str, str]]:
+    def field_changes(step: dict[str, Any]) -> dict[str, tuple[str, str]]:
         return {field["Name"]: (field.get("Old", ""), field.get("New", "")) for field in step["Shown"]}
 
-    plan = await manager.post(f"{PATH}/shop", wanted(), **{"dry-run": "1"})
+    plan = await manager.post(f"{PATH}/shop", make_request(), **{"dry-run": "1"})
     assert [step["Name"] for step in plan["Steps"] if step["Kind"] == "volume"] == ["shop_data"]
-    there = await manager.post(f"{PATH}/shop", wanted() | {"Volumes": ["shop_data"]}, **{"dry-run": "1"})
+    there = await manager.post(f"{PATH}/shop", make_request() | {"Volumes": ["shop_data"]}, **{"dry-run": "1"})
     assert "volume" not in [step["Kind"] for step in there["Steps"]]
-    assert told(plan["Steps"][-1]) == {
+    assert field_changes(plan["Steps"][-1]) == {
         "image": ("", "busybox:latest"),
         "deploy.replicas": ("", "1"),
         "ports": ("", "53/udp, 8080:80"),
@@ -324,9 +332,11 @@ async def test_a_plan_shows_services_as_files_write_them(manager: Api) -> None:
         "volumes": ("", "shop_data:/data, ext:/ext, /srv:/srv:ro, /own"),
         "secrets": ("", "shop_key"),
     }
-    await up(manager, wanted())
-    plan = await manager.post(f"{PATH}/shop", wanted(volumes=["data:/data"], ports=["8081:80"]), **{"dry-run": "1"})
-    assert told(plan["Steps"][-1]) == {
+    await deploy_stack(manager, make_request())
+    plan = await manager.post(
+        f"{PATH}/shop", make_request(volumes=["data:/data"], ports=["8081:80"]), **{"dry-run": "1"}
+    )
+    assert field_changes(plan["Steps"][-1]) == {
         "ports": ("53/udp, 8080:80", "8081:80"),
         "volumes./ext": ("ext:/ext", ""),
         "volumes./srv": ("/srv:/srv:ro", ""),
@@ -334,19 +344,19 @@ async def test_a_plan_shows_services_as_files_write_them(manager: Api) -> None:
     }
 
 
-async def test_volumes_are_wanted_gone_until_all_nodes_say_so(manager: Api) -> None:
-    as_project = {"labels": {AS_PROJECT: "true"}}
+async def test_volume_removal_stays_pending_until_nodes_confirm(manager: Api) -> None:
+    as_project = {"labels": {COMPOSE_MODE_LABEL: "true"}}
     wanted = project(web={"volumes": ["data:/data", "ext:/ext", "/anonymous"], "deploy": as_project})
     wanted |= {"volumes": {"data": {}, "unused": {"name": "own"}, "ext": {"external": True}}}
-    await up(manager, body(wanted))
-    await run(manager)
+    await deploy_stack(manager, deploy_request(wanted))
+    await converge_tasks(manager)
     gone = (await manager.call("DELETE", f"{PATH}/shop", volumes="1"))[1]["Steps"]
     assert [step["Name"] for step in gone if step["Kind"] == "volume"] == ["own", "shop_data"]
-    await run(manager)
+    await converge_tasks(manager)
     wishes = {volume.spec.name: volume.id for volume in manager.store.view().all(Volume)}
     assert set(wishes) == {"own", "shop_data", "shop_*"}, "the last one stands for the anonymous ones"
-    await up(manager, body(wanted))
-    await run(manager)
+    await deploy_stack(manager, deploy_request(wanted))
+    await converge_tasks(manager)
     assert [volume.spec.name for volume in manager.store.view().all(Volume)] == ["own"], "a service wants the others"
     node = manager.store.view().get(Node, NODE)
     assert node is not None
@@ -356,9 +366,9 @@ async def test_volumes_are_wanted_gone_until_all_nodes_say_so(manager: Api) -> N
     assert manager.store.view().count(Volume) == 0
 
 
-async def test_volumes_of_all_slots_go(manager: Api) -> None:
+async def test_removing_a_stack_with_volumes_covers_every_slot(manager: Api) -> None:
     wanted = project(db={"volumes": ["data:/data"]}) | {"volumes": {"data": {"name": "db-{{.Task.Slot}}"}}}
-    await up(manager, body(wanted))
+    await deploy_stack(manager, deploy_request(wanted))
     node = manager.store.view().get(Node, NODE)
     assert node is not None
     told = replace(node.description, volumes=["db-1", "db-12", "db-", "db-x", "mydb-3"])
@@ -367,30 +377,33 @@ async def test_volumes_of_all_slots_go(manager: Api) -> None:
     assert [step["Name"] for step in gone if step["Kind"] == "volume"] == ["db-1", "db-12"]
 
 
-async def test_replaced_tasks_may_have_new_anonymous_volumes(manager: Api) -> None:
-    def wanted(level: int, **more: Any) -> dict[str, Any]:
-        deploy = {"labels": {AS_PROJECT: "true"}}
-        return {**body(project(db={"volumes": ["/d"], "environment": {"LEVEL": level}, "deploy": deploy})), **more}
+async def test_anonymous_volumes_are_renewed_only_when_tasks_are_replaced(manager: Api) -> None:
+    def make_request(level: int, **more: Any) -> dict[str, Any]:
+        deploy = {"labels": {COMPOSE_MODE_LABEL: "true"}}
+        return {
+            **deploy_request(project(db={"volumes": ["/d"], "environment": {"LEVEL": level}, "deploy": deploy})),
+            **more,
+        }
 
-    async def renewed() -> Any:
-        return (await manager.get("/services/shop_db"))["Spec"]["Labels"].get(RENEWED)
+    async def renewal_label() -> Any:
+        return (await manager.get("/services/shop_db"))["Spec"]["Labels"].get(VOLUMES_RENEWED_LABEL)
 
-    await up(manager, wanted(1))
-    await run(manager)
-    assert not (await manager.post(f"{PATH}/shop", wanted(1, RenewVolumes=True)))["Changed"]
-    assert await renewed() is None, "no task is replaced"
-    (field,) = (await up(manager, wanted(2, RenewVolumes=True)))["services.db"]["Fields"]
-    assert (field["Name"], await renewed()) == ("environment.LEVEL", "2")
-    await run(manager)
-    await up(manager, wanted(3))
-    assert await renewed() == "2"
+    await deploy_stack(manager, make_request(1))
+    await converge_tasks(manager)
+    assert not (await manager.post(f"{PATH}/shop", make_request(1, RenewVolumes=True)))["Changed"]
+    assert await renewal_label() is None, "no task is replaced"
+    (field,) = (await deploy_stack(manager, make_request(2, RenewVolumes=True)))["services.db"]["Fields"]
+    assert (field["Name"], await renewal_label()) == ("environment.LEVEL", "2")
+    await converge_tasks(manager)
+    await deploy_stack(manager, make_request(3))
+    assert await renewal_label() == "2"
 
 
-async def test_it_is_said_what_stays_on_its_node(manager: Api) -> None:
+async def test_plan_notes_node_bound_services_and_volumes(manager: Api) -> None:
     """Not where there is only one."""
-    deploy = {"labels": {AS_PROJECT: "true"}}
-    places = {name: {PLACE: {"id": "n", "reason": f"./{name} is a folder of node n"}} for name in ("a", "b")}
-    wanted = body(project(db={"volumes": ["/d"], "deploy": deploy}, web={"deploy": deploy}, **places))
+    deploy = {"labels": {COMPOSE_MODE_LABEL: "true"}}
+    places = {name: {PINNED_NODE_KEY: {"id": "n", "reason": f"./{name} is a folder of node n"}} for name in ("a", "b")}
+    wanted = deploy_request(project(db={"volumes": ["/d"], "deploy": deploy}, web={"deploy": deploy}, **places))
     assert not (await manager.post(f"{PATH}/shop", wanted, **{"dry-run": "1"}))["Notes"]
     (node,) = manager.store.view().all(Node)
     await manager.store.commit([Put(Node(id="other", description=node.description, status=node.status))])
@@ -399,47 +412,47 @@ async def test_it_is_said_what_stays_on_its_node(manager: Api) -> None:
     assert kept.startswith("service db: anonymous volumes stay on their node")
 
 
-async def test_numbers_that_cannot_be_kept_are_refused(manager: Api) -> None:
-    wanted = body(project(web={"environment": {"A": 1 << 70}}))
+async def test_oversized_integer_is_rejected(manager: Api) -> None:
+    wanted = deploy_request(project(web={"environment": {"A": 1 << 70}}))
     status, message = await manager.refused("POST", f"{PATH}/shop", wanted)
     assert (status, "number" in message or "integer" in message.lower()) == (400, True)
 
 
-async def test_ten_revisions_are_kept_or_fewer_large_ones(manager: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_revision_history_is_limited_by_count_and_size(manager: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     for number in range(12):
-        await up(manager, shop(b"%d" % number))
+        await deploy_stack(manager, shop_request(b"%d" % number))
     kept = (await manager.get(f"{PATH}/shop"))["Revisions"]
     assert [revision["Number"] for revision in kept] == [*range(3, 13)]
-    monkeypatch.setattr(revisions, "SPACE", 400_000)
+    monkeypatch.setattr(revisions, "MAX_REVISIONS_SIZE", 400_000)
     for number in range(6):
-        wanted = shop()
+        wanted = shop_request()
         wanted["Contents"]["configs.conf"] = base64.b64encode(b"%d" % number * 90_000).decode()
-        await up(manager, wanted)
+        await deploy_stack(manager, wanted)
     kept = (await manager.get(f"{PATH}/shop"))["Revisions"]
     assert [revision["Number"] for revision in kept] == [*range(15, 19)]
     (stack,) = manager.store.view().all(Stack)
     assert set(stack.contents) == {key for revision in stack.revisions for key in revision.contents.values()}
 
 
-async def test_a_cluster_with_a_manager_of_an_earlier_release_keeps_no_revisions(manager: Api) -> None:
+async def test_no_revisions_are_stored_while_a_manager_is_outdated(manager: Api) -> None:
     node = manager.store.view().get(Node, NODE)
     assert node is not None
     old = NodeDescription(hostname="old", engine=EngineDescription(engine_version="1"))
     await manager.store.commit([Put(replace(node, description=old))])
-    plan = await manager.post(f"{PATH}/shop", shop())
+    plan = await manager.post(f"{PATH}/shop", shop_request())
     assert plan["Notes"] == ["manager old is of an earlier release, which knows no revisions: none is kept"]
-    assert (names(manager, Service), names(manager, Stack)) == (["shop_db", "shop_web"], [])
+    assert (shop_object_names(manager, Service), shop_object_names(manager, Stack)) == (["shop_db", "shop_web"], [])
     status, said = await manager.refused("POST", f"{PATH}/shop/follow", {"URL": "https://git.example/x.git"})
     assert (status, said) == (409, "manager old is of an earlier release, which knows no stacks: upgrade it first")
 
 
-async def test_some_services_with_what_they_use(manager: Api) -> None:
-    await up(manager, shop())
+async def test_partial_deploy_changes_only_named_services_and_their_dependencies(manager: Api) -> None:
+    await deploy_stack(manager, shop_request())
     before = {name: await manager.get(f"/services/shop_{name}") for name in ("web", "db")}
     found = project(web={"command": "new"}, db={"command": "new", "secrets": ["more"]}, cache={})
     found |= {"networks": {"front": {"internal": True}}, "secrets": {"key": {}, "more": {}}}
-    wanted = {**body(found, secrets_key=b"two", secrets_more=b"more"), "Only": ["db"]}
-    steps = await up(manager, wanted)
+    wanted = {**deploy_request(found, secrets_key=b"two", secrets_more=b"more"), "Only": ["db"]}
+    steps = await deploy_stack(manager, wanted)
     assert {place: step["Action"] for place, step in steps.items()} == {
         "networks.default": "keep",
         "secrets.more": "create",
@@ -447,7 +460,7 @@ async def test_some_services_with_what_they_use(manager: Api) -> None:
     }
     assert await manager.get("/services/shop_web") == before["web"]
     assert (await manager.get("/services/shop_db"))["Version"] != before["db"]["Version"]
-    assert names(manager, Secret) == ["shop_key", "shop_more"]
+    assert shop_object_names(manager, Secret) == ["shop_key", "shop_more"]
     present = (await manager.get(f"{PATH}/shop"))["Revisions"][-1]["Project"]
     assert present["services"]["web"]["networks"] == ["front"], "as it was"
     assert (present["services"]["db"]["command"], sorted(present["services"]), present["networks"]) == (
@@ -458,15 +471,17 @@ async def test_some_services_with_what_they_use(manager: Api) -> None:
     assert step["Name"] == "shop_db"
 
 
-async def test_services_stay_whose_profile_is_off_now(manager: Api) -> None:
+async def test_services_of_an_inactive_profile_are_kept(manager: Api) -> None:
     tool = {"secrets": ["key"], "networks": ["tools"]}
-    await up(
+    await deploy_stack(
         manager,
-        body(project(web={}, tool=tool) | {"secrets": {"key": {}}, "networks": {"tools": {}}}, secrets_key=b"x"),
+        deploy_request(
+            project(web={}, tool=tool) | {"secrets": {"key": {}}, "networks": {"tools": {}}}, secrets_key=b"x"
+        ),
     )
     before = await manager.get("/services/shop_tool")
-    later = {**body(project(web={"command": "new"})), "Inactive": ["tool", "never_ran"]}
-    steps = await up(manager, later)
+    later = {**deploy_request(project(web={"command": "new"})), "Inactive": ["tool", "never_ran"]}
+    steps = await deploy_stack(manager, later)
     assert {place: step["Action"] for place, step in steps.items()} == {
         "networks.default": "keep",
         "services.web": "update",
@@ -475,75 +490,80 @@ async def test_services_stay_whose_profile_is_off_now(manager: Api) -> None:
     present = (await manager.get(f"{PATH}/shop"))["Revisions"][-1]["Project"]
     assert (sorted(present["services"]), present["networks"]) == (["tool", "web"], {"tools": {}})
     assert not (await manager.post(f"{PATH}/shop", later))["Changed"]
-    assert (await up(manager, {**later, "Inactive": []}))["service shop_tool"]["Action"] == "remove"
+    assert (await deploy_stack(manager, {**later, "Inactive": []}))["service shop_tool"]["Action"] == "remove"
 
 
-async def test_services_that_cannot_be_deployed_alone(manager: Api) -> None:
-    refused = await manager.refused("POST", f"{PATH}/shop", {**shop(), "Only": ["x"]})
+async def test_invalid_partial_deploys_are_rejected(manager: Api) -> None:
+    refused = await manager.refused("POST", f"{PATH}/shop", {**shop_request(), "Only": ["x"]})
     assert refused == (400, "the project has no service x")
-    wrong = {**body(project(web={"secrets": 5}, db={})), "Only": ["web"]}
+    wrong = {**deploy_request(project(web={"secrets": 5}, db={})), "Only": ["web"]}
     assert (await manager.refused("POST", f"{PATH}/shop", wrong))[0] == 400
-    await up(manager, shop())
+    await deploy_stack(manager, shop_request())
     (stack,) = manager.store.view().all(Stack)
     await manager.store.commit([Delete(stack)])
-    status, said = await manager.refused("POST", f"{PATH}/shop", {**shop(), "Only": ["web"]})
+    status, said = await manager.refused("POST", f"{PATH}/shop", {**shop_request(), "Only": ["web"]})
     assert (status, "deploy it once without naming services" in said) == (409, True)
 
 
-async def test_a_stack_of_docker_is_taken_over_and_keeps_what_the_file_does_not_name(manager: Api) -> None:
-    await up(manager, shop())
+async def test_partial_deploy_adopts_a_docker_stack_and_keeps_other_services(manager: Api) -> None:
+    await deploy_stack(manager, shop_request())
     (stack,) = manager.store.view().all(Stack)
     await manager.store.commit([Delete(stack)])
     for command, secret in (("one", "create"), ("two", "keep")):
         named = {"networks": {"default": {"internal": True}}, "secrets": {"new": {}}}
-        wanted = body(project(db={"command": command}) | named, secrets_new=b"new")
-        steps = await up(manager, {**wanted, "Only": ["db"], "KeepNetworks": True})
+        wanted = deploy_request(project(db={"command": command}) | named, secrets_new=b"new")
+        steps = await deploy_stack(manager, {**wanted, "Only": ["db"], "KeepNetworks": True})
         assert [step["Action"] for step in steps.values()] == ["keep", secret, "update"], steps
     gone = [step for step in (await manager.post(f"{PATH}/shop/rollback", None))["Steps"] if step["Action"] == "remove"]
-    assert (gone, names(manager, Service)) == ([], ["shop_db", "shop_web"])
+    assert (gone, shop_object_names(manager, Service)) == ([], ["shop_db", "shop_web"])
 
 
-async def test_tasks_hear_of_other_content_unless_a_node_does_not_know_how(manager: Api) -> None:
+async def test_on_change_avoids_restart_only_if_nodes_support_it(manager: Api) -> None:
     own = {"x-shoal": {"on_change": "hup"}}
-    await up(manager, shop(**own))
-    await run(manager)
-    before = await tasks_of(manager)
-    step = (await up(manager, shop(b"two", **own)))["services.web"]
+    await deploy_stack(manager, shop_request(**own))
+    await converge_tasks(manager)
+    before = await live_web_task_ids(manager)
+    step = (await deploy_stack(manager, shop_request(b"two", **own)))["services.web"]
     assert (step["Restarts"], step["Action"]) == (1, "update"), "the node says nothing of itself"
-    await run(manager)
-    assert await tasks_of(manager) != before
+    await converge_tasks(manager)
+    assert await live_web_task_ids(manager) != before
     (node,) = manager.store.view().all(Node)
-    await manager.store.commit([Put(replace(node, description=NodeDescription(task_fields=KNOWN)))])
-    before = await tasks_of(manager)
-    step = (await up(manager, shop(b"three", **own)))["services.web"]
+    await manager.store.commit([Put(replace(node, description=NodeDescription(task_fields=SUPPORTED_FEATURES)))])
+    before = await live_web_task_ids(manager)
+    step = (await deploy_stack(manager, shop_request(b"three", **own)))["services.web"]
     assert (step.get("Restarts", 0), step["Fields"]) == (
         0, [{"Name": "secrets.shop_key", "Old": "old content", "New": "new content"}],
     )  # fmt: skip
-    await run(manager)
-    assert await tasks_of(manager) == before
-    assert names(manager, Secret)[0] == "shop_key"
+    await converge_tasks(manager)
+    assert await live_web_task_ids(manager) == before
+    assert shop_object_names(manager, Secret)[0] == "shop_key"
 
 
-async def tasks_of(manager: Api) -> set[str]:
+async def live_web_task_ids(manager: Api) -> set[str]:
     (service,) = [s for s in manager.store.view().all(Service) if s.spec.name == "shop_web"]
     tasks = manager.store.view().find(Task, "service", service.id)
     return {task.id for task in tasks if task.desired_state is TaskState.RUNNING}
 
 
-async def test_a_plan_shows_schedules_autoscaling_and_canaries_in_the_files_words(manager: Api) -> None:
-    async def shown(hours: int) -> dict[str, tuple[str, str]]:
+async def test_plan_shows_schedule_autoscale_and_canary_in_compose_syntax(manager: Api) -> None:
+    async def field_changes(hours: int) -> dict[str, tuple[str, str]]:
         time = f"{hours}h"
         schedule = {"cron": "0 3 * * *", "timezone": "Europe/Berlin", "start_deadline": time}
         deploy = {
             "autoscale": {"max": 3 * hours, "cpu": "70%", "down_after": time},
             "update_config": {"canary": 1, "then": time},
         }
-        steps = await up(manager, body(project(backup={"x-shoal": {"schedule": schedule}}, web={"deploy": deploy})))
+        steps = await deploy_stack(
+            manager, deploy_request(project(backup={"x-shoal": {"schedule": schedule}}, web={"deploy": deploy}))
+        )
         fields = (field for step in steps.values() for field in step.get("Shown", ()))
         return {field["Name"]: (field.get("Old", ""), field["New"]) for field in fields}
 
-    new = await shown(1)
+    new = await field_changes(1)
     assert new["x-shoal.schedule"] == ("", "0 3 * * * (Europe/Berlin)")
     assert (new["deploy.autoscale"], new["deploy.update_config.canary"]) == (("", "1 to 3 tasks"), ("", "1"))
     durations = ("x-shoal.schedule.start_deadline", "deploy.autoscale.down_after", "deploy.update_config.then")
-    assert await shown(2) == {"deploy.autoscale.max": ("3", "6"), **dict.fromkeys(durations, ("1h0m0s", "2h0m0s"))}
+    assert await field_changes(2) == {
+        "deploy.autoscale.max": ("3", "6"),
+        **dict.fromkeys(durations, ("1h0m0s", "2h0m0s")),
+    }

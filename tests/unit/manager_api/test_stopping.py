@@ -6,39 +6,43 @@ from common.model import Node, NodeDescription, Service, Task
 from common.model.node import EngineDescription
 from manager.store.base import Put
 from tests.unit.manager_api.api import Api
-from tests.unit.manager_api.test_services import create, spec, version
+from tests.unit.manager_api.test_services import create_and_settle, current_service_version, make_service_spec
 
 PATH = "/shoal/v1/cluster/services/web"
 
 
-async def counts(manager: Api) -> tuple[int, bool]:
+async def desired_and_stopped(manager: Api) -> tuple[int, bool]:
     """The tasks that are wanted, and whether it says that it is stopped."""
     [found] = await manager.get("/services", status="1")
     return found["ServiceStatus"]["DesiredTasks"], found.get("Stopped", False)
 
 
 async def test_a_stopped_service_keeps_its_specification(manager: Api) -> None:
-    id = await create(manager, Mode={"Replicated": {"Replicas": 3}})
+    id = await create_and_settle(manager, Mode={"Replicated": {"Replicas": 3}})
     assert await manager.call("POST", f"{PATH}/stop") == (204, None)
     await manager.settle()
-    assert await counts(manager) == (0, True)
+    assert await desired_and_stopped(manager) == (0, True)
     assert not manager.store.view().find(Task, "service", id)
     assert (await manager.get("/services/web"))["Spec"]["Mode"] == {"Replicated": {"Replicas": 3}}
     assert await manager.call("POST", f"{PATH}/start") == (204, None)
     await manager.settle()
-    assert await counts(manager) == (3, False)
+    assert await desired_and_stopped(manager) == (3, False)
     assert len(manager.store.view().find(Task, "service", id)) == 3
 
 
-async def test_an_update_starts_it(manager: Api) -> None:
-    id = await create(manager)
+async def test_update_starts_a_stopped_service(manager: Api) -> None:
+    id = await create_and_settle(manager)
     assert await manager.call("POST", f"{PATH}/stop") == (204, None)
-    await manager.post(f"/services/{id}/update", spec(Labels={"a": "b"}), version=await version(manager, id))
-    assert await counts(manager) == (1, False)
+    await manager.post(
+        f"/services/{id}/update",
+        make_service_spec(Labels={"a": "b"}),
+        version=await current_service_version(manager, id),
+    )
+    assert await desired_and_stopped(manager) == (1, False)
 
 
-async def test_managers_of_an_earlier_release_would_start_it(manager: Api) -> None:
-    await create(manager)
+async def test_stop_is_rejected_while_a_manager_is_outdated(manager: Api) -> None:
+    await create_and_settle(manager)
     [node] = manager.store.view().all(Node)
     old = NodeDescription(hostname="old", engine=EngineDescription(engine_version="1"))
     await manager.store.commit([Put(replace(node, description=old))])

@@ -7,35 +7,37 @@ from msgspec.structs import replace
 
 from common.model import BackupPlan, BackupTarget, Node, VolumeHome, VolumeHomeSpec
 from common.model.node import NodeStatus
-from common.saving import HOME, TARGETS, WORK
+from common.saving import BACKUP_SITE_PATH, RESTORED_VOLUME_PATH, TARGETS_PATH
 from manager.store.base import Put
 from tests.unit.manager_api.api import NODE, Api
 
 OFFSITE = {"name": "offsite", "repository": "rest:http://me:hush@nas/", "environment": {"A": "hush"}, "key": "hush"}
 
 
-async def test_a_target_is_sealed_and_never_shown(manager: Api) -> None:
-    await manager.post(TARGETS, OFFSITE)
-    assert await manager.get(TARGETS) == [{"Name": "offsite", "Repository": "rest:http://***@nas/", "Variables": ["A"]}]
+async def test_target_credentials_are_encrypted_and_never_returned(manager: Api) -> None:
+    await manager.post(TARGETS_PATH, OFFSITE)
+    assert await manager.get(TARGETS_PATH) == [
+        {"Name": "offsite", "Repository": "rest:http://***@nas/", "Variables": ["A"]}
+    ]
     (stored,) = manager.store.view().all(BackupTarget)
     assert "hush" not in str(stored)
-    assert await manager.refused("POST", TARGETS, OFFSITE) == (
+    assert await manager.refused("POST", TARGETS_PATH, OFFSITE) == (
         409,
         "a target named offsite is there already: remove it first, or choose another name",
     )
     home = VolumeHome(id="h", spec=VolumeHomeSpec(name="data", backup=BackupPlan(to="offsite")))
     await manager.store.commit([Put(home)])
-    status, said = await manager.refused("DELETE", f"{TARGETS}/offsite", None)
+    status, said = await manager.refused("DELETE", f"{TARGETS_PATH}/offsite", None)
     assert (status, "by a plan (data)" in said) == (409, True)
     found = manager.store.view().get(VolumeHome, "h")
     assert found is not None
     await manager.store.commit([Put(replace(found, spec=VolumeHomeSpec(name="data")))])
-    assert await manager.call("DELETE", f"{TARGETS}/offsite") == (204, None)
-    assert (await manager.refused("DELETE", f"{TARGETS}/offsite", None))[0] == 404
+    assert await manager.call("DELETE", f"{TARGETS_PATH}/offsite") == (204, None)
+    assert (await manager.refused("DELETE", f"{TARGETS_PATH}/offsite", None))[0] == 404
 
 
-async def test_the_node_with_the_volume_does_the_work(manager: Api) -> None:
-    await manager.post(TARGETS, OFFSITE)
+async def test_backup_runs_on_the_node_that_has_the_volume(manager: Api) -> None:
+    await manager.post(TARGETS_PATH, OFFSITE)
     own = manager.store.view().get(Node, NODE)
     assert own is not None
     others = [
@@ -51,35 +53,35 @@ async def test_the_node_with_the_volume_does_the_work(manager: Api) -> None:
     home = VolumeHome(id="h", spec=VolumeHomeSpec(name="data", backup=plan), node_id="n3")
     await manager.store.commit([*map(Put, others), Put(home)])
 
-    async def site(**work: Any) -> tuple[str, str]:
-        found = await manager.post(WORK, work)
+    async def resolve_node_and_key(**work: Any) -> tuple[str, str]:
+        found = await manager.post(BACKUP_SITE_PATH, work)
         place, target = found["place"], found["target"]
         return place and place["node_id"], target and target["key"]
 
-    assert await site(volume="data", strict=True) == ("n3", "hush")
-    assert await site(volume="data", node="n2", target="other") == ("n2", None)
-    assert await site(volume="nowhere", target="offsite") == (None, "hush")
-    status, said = await manager.refused("POST", WORK, {"volume": "twice", "strict": True})
+    assert await resolve_node_and_key(volume="data", strict=True) == ("n3", "hush")
+    assert await resolve_node_and_key(volume="data", node="n2", target="other") == ("n2", None)
+    assert await resolve_node_and_key(volume="nowhere", target="offsite") == (None, "hush")
+    status, said = await manager.refused("POST", BACKUP_SITE_PATH, {"volume": "twice", "strict": True})
     assert (status, "choose one by --on: n2, n3" in said) == (409, True)
     assert msgspec.json.encode(await manager.get("/shoal/v1/cluster/volumes")).count(b"hush") == 0
 
 
-async def test_a_restored_volume_is_at_home_where_it_is_if_its_home_was_lost(manager: Api) -> None:
+async def test_restore_changes_the_primary_only_if_the_old_primary_is_down(manager: Api) -> None:
     own = manager.store.view().get(Node, NODE)
     assert own is not None
     own = replace(own, status=NodeStatus(state="ready"))
     lost = replace(own, id="n2", version=type(own.version)(), description=replace(own.description, hostname="n2"))
     home = VolumeHome(id="h", spec=VolumeHomeSpec(name="data"), node_id="n2")
     await manager.store.commit([Put(own), Put(lost), Put(home)])
-    status, said = await manager.refused("POST", HOME, {"volume": "data", "node_id": NODE})
+    status, said = await manager.refused("POST", RESTORED_VOLUME_PATH, {"volume": "data", "node_id": NODE})
     assert (status, "is at home on node n2: restore it there" in said) == (409, True)
     found = manager.store.view().get(Node, "n2")
     assert found is not None
     await manager.store.commit([Put(replace(found, status=NodeStatus(state="down")))])
-    status, said = await manager.refused("POST", WORK, {"volume": "data", "restored": "data"})
+    status, said = await manager.refused("POST", BACKUP_SITE_PATH, {"volume": "data", "restored": "data"})
     assert (status, said) == (409, "node n2 is down: choose another one by --on")
     for _ in range(2):
-        assert await manager.call("POST", HOME, {"volume": "data", "node_id": NODE}) == (204, None)
+        assert await manager.call("POST", RESTORED_VOLUME_PATH, {"volume": "data", "node_id": NODE}) == (204, None)
         after = manager.store.view().get(VolumeHome, "h")
         assert after is not None
         assert (after.node_id, after.number, [*after.states]) == (NODE, 2, ["n2"])

@@ -9,62 +9,71 @@ from aiohttp.test_utils import TestClient, TestServer
 
 from common import caller
 from common.caller import DEPLOY, Caller
-from common.compose.names import NAMESPACE
+from common.compose.names import STACK_LABEL
 from common.model import Service, ServiceSpec
 from common.wire import Usage
-from manager.api.server import application
-from manager.api.usage import PATH, History
+from manager.api.server import create_local_app
+from manager.api.usage import PATH, UsageHistoryApi
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.remote.managers import NoManagers
-from manager.usage.points import FINE, Point
-from manager.usage.recorder import Recorder
-from tests.harness.manager import OWN, manager
+from manager.usage.points import SAMPLE_INTERVAL, UsagePoint
+from manager.usage.recorder import UsageRecorder
+from tests.harness.manager import MANAGER_ID, manager
 from tests.unit.manager_api.api import Api
 
-AT = int(time.time()) // FINE * FINE
+INTERVAL_START = int(time.time()) // SAMPLE_INTERVAL * SAMPLE_INTERVAL
 
 
-class Others(NoManagers):
-    async def usage(self, since: int, step: int, services: frozenset[str] | None) -> Mapping[str, list[Point] | None]:
-        return {"m2:2377": [Point(AT, FINE, {"web": (1.0, 5, 5)}, {"n2": (1.0, 1, 1)})], "m3:2377": None}
+class FakePeerManagers(NoManagers):
+    async def usage(
+        self, since: int, step: int, services: frozenset[str] | None
+    ) -> Mapping[str, list[UsagePoint] | None]:
+        return {
+            "m2:2377": [UsagePoint(INTERVAL_START, SAMPLE_INTERVAL, {"web": (1.0, 5, 5)}, {"n2": (1.0, 1, 1)})],
+            "m3:2377": None,
+        }
 
 
 @pytest.fixture
 async def api() -> AsyncIterator[Api]:
     async with manager() as made:
         stacks = {"web": "shop", "db": "bank"}
-        specs = {id: ServiceSpec(name=f"{stack}_{id}", labels={NAMESPACE: stack}) for id, stack in stacks.items()}
+        specs = {id: ServiceSpec(name=f"{stack}_{id}", labels={STACK_LABEL: stack}) for id, stack in stacks.items()}
         await made.put(*(Service(id=id, spec=spec) for id, spec in specs.items()))
-        usage = Recorder()
-        usage.put(OWN, Usage(at=AT, node=(2.0, 2, 2), services={"web": (0.5, 1, 1), "db": (0.1, 1, 1)}))
-        context = replace(made.context, dispatcher=Dispatcher(made.store, others=Others(made.store), usage=usage))
-        async with TestClient(TestServer(application(History(context).routes(), made.store))) as client:
+        usage = UsageRecorder()
+        usage.add_report(
+            MANAGER_ID, Usage(at=INTERVAL_START, node=(2.0, 2, 2), services={"web": (0.5, 1, 1), "db": (0.1, 1, 1)})
+        )
+        context = replace(
+            made.context, dispatcher=Dispatcher(made.store, others=FakePeerManagers(made.store), usage=usage)
+        )
+        async with TestClient(TestServer(create_local_app(UsageHistoryApi(context).routes(), made.store))) as client:
             yield Api(made.store, client, made.context.vault)
 
 
-async def test_what_all_managers_know_is_added_up(api: Api) -> None:
+async def test_usage_is_summed_across_managers(api: Api) -> None:
     found = await api.get(PATH)
     assert {one["Name"]: [point[2:] for point in one["Points"]] for one in found["Services"]} == {
         "bank_db": [[0.1, 1, 1]],
         "shop_web": [[1.5, 6, 6]],
     }
-    assert [(one["ID"], one["Points"][0][2:]) for one in found["Nodes"]] == [(OWN, [2.0, 2, 2])]
+    assert [(one["ID"], one["Points"][0][2:]) for one in found["Nodes"]] == [(MANAGER_ID, [2.0, 2, 2])]
     assert found["Missing"] == ["m3:2377"]
     named = await api.get(PATH, service="shop_web")
     assert ([one["ID"] for one in named["Services"]], named["Nodes"]) == (["web"], [])
 
 
 async def test_a_user_of_a_stack_sees_its_services_only(api: Api) -> None:
-    caller.enter(Caller("alice", DEPLOY, stacks=("shop",)))
-    headers = caller.headers()
-    caller.enter(caller.DAEMON)
+    caller.set_caller(Caller("alice", DEPLOY, stacks=("shop",)))
+    headers = caller.caller_headers()
+    caller.set_caller(caller.DAEMON)
     status, found = await api.call("GET", PATH, headers=headers)
     assert status == 200
     assert ([one["ID"] for one in found["Services"]], found["Nodes"]) == (["web"], [])
     assert (await api.refused("GET", PATH, headers=headers, service="bank_db"))[0] == 404
 
 
-async def test_times_are_checked(api: Api) -> None:
+async def test_invalid_since_parameter_is_rejected(api: Api) -> None:
     assert (await api.refused("GET", PATH, since="soon"))[0] == 400
-    assert (await api.refused("GET", PATH, since=str(AT + 9 * FINE)))[0] == 400
+    assert (await api.refused("GET", PATH, since=str(INTERVAL_START + 9 * SAMPLE_INTERVAL)))[0] == 400
     assert (await api.get(PATH, since="0"))["Since"] > 0

@@ -12,13 +12,13 @@ from msgspec.structs import replace
 from common import users
 from common.identity import requests
 from common.model import Node, NodeDescription, NodeSpec, User
-from common.model.beyond import KNOWN
+from common.model.beyond import SUPPORTED_FEATURES
 from common.model.node import EngineDescription
 from common.version import NODE_VERSION
 from manager.api.routes import routes
-from manager.api.server import application
+from manager.api.server import create_local_app
 from manager.api.users import PATH
-from manager.state.credentials import every
+from manager.state.credentials import iter_credentials
 from tests.harness.manager import CLUSTER, Manager, manager
 from tests.unit.manager_api.api import Api
 
@@ -31,7 +31,7 @@ async def server() -> AsyncIterator[Manager]:
 
 @pytest.fixture
 async def api(server: Manager) -> AsyncIterator[Api]:
-    app = application(routes(server.context), server.store)
+    app = create_local_app(routes(server.context), server.store)
     async with TestClient(TestServer(app)) as client:
         yield Api(server.store, client, server.context.vault)
 
@@ -43,7 +43,7 @@ def _user(api: Api, name: str) -> User:
 async def test_a_token_is_shown_once_and_kept_as_its_digest(api: Api) -> None:
     made = await api.post(PATH, {"Name": "alice", "Role": "deploy", "Stacks": ["shop", "blog", "shop"]})
     user = _user(api, "alice")
-    assert user.token.digest == users.digest(made["Token"].encode())
+    assert user.token.digest == users.credential_digest(made["Token"].encode())
     (shown,) = await api.get(PATH)
     assert shown == await api.get(f"{PATH}/alice")
     assert shown["Spec"] == {"Name": "alice", "Role": "deploy", "Stacks": ["blog", "shop"], "Web": []}
@@ -52,8 +52,8 @@ async def test_a_token_is_shown_once_and_kept_as_its_digest(api: Api) -> None:
     assert made["Token"] not in str(shown)
 
 
-async def test_a_certificate_can_pass_for_no_node_and_no_server(api: Api) -> None:
-    _, csr = requests.make_key()
+async def test_user_certificate_cannot_authenticate_a_node_or_server(api: Api) -> None:
+    _, csr = requests.generate_key_and_csr()
     made = await api.post(PATH, {"Name": "shoal-manager", "Role": "view", "CSR": csr, "Expires": 3600})
     certificate = x509.load_pem_x509_certificate(made["Certificate"].encode())
     assert certificate.subject.rfc4514_string() == f"O={CLUSTER},OU=shoal-user,CN={made['ID']}"
@@ -63,14 +63,14 @@ async def test_a_certificate_can_pass_for_no_node_and_no_server(api: Api) -> Non
     assert names.get_values_for_type(x509.DNSName) == ["shoal-user", made["ID"]]
 
 
-async def test_renewing_ends_what_was_before(api: Api) -> None:
+async def test_renewal_revokes_the_previous_token(api: Api) -> None:
     first = await api.post(PATH, {"Name": "ci", "Role": "view"})
     second = await api.post(f"{PATH}/ci/renew", {})
     assert first["Token"] != second["Token"]
-    assert _user(api, "ci").token.digest == users.digest(second["Token"].encode())
+    assert _user(api, "ci").token.digest == users.credential_digest(second["Token"].encode())
 
 
-async def test_a_change_leaves_the_rest_as_it_is(api: Api) -> None:
+async def test_update_preserves_unspecified_fields(api: Api) -> None:
     await api.post(PATH, {"Name": "ci", "Role": "deploy", "Stacks": ["shop"]})
     before = _user(api, "ci")
     assert (await api.call("POST", f"{PATH}/ci/update", {"Stacks": ["blog"]}))[0] == 204
@@ -99,7 +99,7 @@ async def test_a_change_leaves_the_rest_as_it_is(api: Api) -> None:
         ({"Name": "taken"}, 409, "user taken already exists"),
     ],
 )
-async def test_what_is_refused(api: Api, wish: dict[str, Any], status: int, sentence: str) -> None:
+async def test_invalid_user_request_is_rejected(api: Api, wish: dict[str, Any], status: int, sentence: str) -> None:
     await api.post(PATH, {"Name": "taken", "Role": "view"})
     found, message = await api.refused("POST", PATH, {"Name": "new", "Role": "view", **wish})
     assert found == status
@@ -124,8 +124,8 @@ async def test_a_user_has_several_tokens_each_with_a_name(api: Api) -> None:
         ("build", "token", False),
         ("night run", "token", False),
     ]
-    assert {one.digest for _, one in every(_user(api, "ci"))} == {
-        users.digest(text.encode()) for text in (first, *(one["Token"] for one in made))
+    assert {one.digest for _, one in iter_credentials(_user(api, "ci"))} == {
+        users.credential_digest(text.encode()) for text in (first, *(one["Token"] for one in made))
     }
     assert (await api.call("DELETE", f"{PATH}/ci/tokens/{listed[1]['ID']}"))[0] == 204
     assert (await api.call("DELETE", f"{PATH}/ci/tokens/{listed[0]['ID']}"))[0] == 204
@@ -141,7 +141,7 @@ async def test_a_user_has_several_tokens_each_with_a_name(api: Api) -> None:
         assert (found, sentence in message) == (status, True), message
 
 
-async def test_managers_of_an_earlier_release_would_lose_further_tokens(api: Api, server: Manager) -> None:
+async def test_additional_tokens_are_rejected_while_a_manager_is_outdated(api: Api, server: Manager) -> None:
     """So the page goes on with the token that it has until all are upgraded."""
     token = (await api.post(PATH, {"Name": "ann", "Role": "admin"}))["Token"]
     engine = EngineDescription(engine_version="0.1")
@@ -152,9 +152,11 @@ async def test_managers_of_an_earlier_release_would_lose_further_tokens(api: Api
     await server.put(newer)
     status, message = await api.refused("POST", f"{PATH}/ann/tokens", {"Name": "x"})
     assert (status, "manager old is of an earlier release" in message) == (409, True)
-    await server.put(replace(server.node("new"), description=replace(newer.description, task_fields=KNOWN)))
-    asked = {"user": _user(api, "ann").id, "digest": b64encode(users.digest(token.encode())).decode()}
-    assert await api.post(users.PAGE, asked) == {"token": ""}
-    upgraded = replace(older.description, task_fields=KNOWN)
+    await server.put(
+        replace(server.node("new"), description=replace(newer.description, task_fields=SUPPORTED_FEATURES))
+    )
+    asked = {"user": _user(api, "ann").id, "digest": b64encode(users.credential_digest(token.encode())).decode()}
+    assert await api.post(users.DASHBOARD_TOKEN_PATH, asked) == {"token": ""}
+    upgraded = replace(older.description, task_fields=SUPPORTED_FEATURES)
     await server.put(replace(server.node("old"), description=upgraded))
-    assert (await api.post(users.PAGE, asked))["token"]
+    assert (await api.post(users.DASHBOARD_TOKEN_PATH, asked))["token"]

@@ -6,11 +6,13 @@ import pytest
 
 from common import limits
 from tests.unit.manager_api.api import Api
-from tests.unit.manager_api.test_confinement import spec
+from tests.unit.manager_api.test_confinement import stack_service_spec
 
 
 def spec_with_volumes(count: int) -> dict[str, Any]:
-    return spec(Mounts=[{"Type": "volume", "Source": f"v{number}", "Target": f"/v{number}"} for number in range(count)])
+    return stack_service_spec(
+        Mounts=[{"Type": "volume", "Source": f"v{number}", "Target": f"/v{number}"} for number in range(count)]
+    )
 
 
 async def test_service_with_too_many_volumes_is_rejected(manager: Api) -> None:
@@ -23,7 +25,7 @@ async def test_service_over_the_limit_can_be_updated_but_not_grow(
     manager: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await manager.post("/services/create", spec_with_volumes(3))
-    monkeypatch.setattr(limits, "_present", limits.Limits(volumes=2))
+    monkeypatch.setattr(limits, "_current", limits.Limits(volumes=2))
     for count, expected in ((4, 400), (3, 200)):
         version = str((await manager.get("/services/shop_web"))["Version"]["Index"])
         status, _ = await manager.call("POST", "/services/shop_web/update", spec_with_volumes(count), version=version)

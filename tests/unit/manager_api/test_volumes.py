@@ -7,7 +7,7 @@ from typing import Any, cast
 import pytest
 from msgspec.structs import replace
 
-from common.compose.names import AS_PROJECT, NAMESPACE
+from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
 from common.model import (
     Cluster,
     Node,
@@ -20,27 +20,27 @@ from common.model import (
     VolumeSpec,
     VolumeState,
 )
-from common.model.beyond import KNOWN
+from common.model.beyond import SUPPORTED_FEATURES
 from manager.api import volume_checks
-from manager.api.events import described
+from manager.api.events import change_events
 from manager.api.volumes import PATH
-from manager.store.base import Changed, Put, View
+from manager.store.base import ObjectChange, Put, View
 from tests.unit.manager_api.api import NODE, Api
 from tests.unit.manager_api.test_confinement import ALICE
-from tests.unit.manager_api.test_services import spec
-from tests.unit.manager_api.test_walk import by
+from tests.unit.manager_api.test_services import make_service_spec
+from tests.unit.manager_api.test_walk import forwarded_headers
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 
 
-def mounting(name: str, stack: str, source: str) -> dict[str, Any]:
+def spec_with_volume(name: str, stack: str, source: str) -> dict[str, Any]:
     mount = {"Type": "volume", "Source": source, "Target": "/data"}
     template = {"ContainerSpec": {"Image": "busybox", "Mounts": [mount]}}
-    return spec(name, Labels={NAMESPACE: stack, AS_PROJECT: ""}, TaskTemplate=template)
+    return make_service_spec(name, Labels={STACK_LABEL: stack, COMPOSE_MODE_LABEL: ""}, TaskTemplate=template)
 
 
-async def test_volumes_with_their_homes_nodes_and_services(manager: Api) -> None:
-    await manager.post("/services/create", mounting("shop_db", "shop", "shop_data"))
+async def test_list_shows_primary_nodes_and_services_of_each_volume(manager: Api) -> None:
+    await manager.post("/services/create", spec_with_volume("shop_db", "shop", "shop_data"))
     node = manager.store.view().get(Node, NODE)
     assert node is not None
     description = replace(node.description, volumes=["blog_data", "shop_data"])
@@ -50,18 +50,18 @@ async def test_volumes_with_their_homes_nodes_and_services(manager: Api) -> None
     where = [{"Name": NODE, "State": node.status.state}]
     assert shop == {"Name": "shop_data", "Home": shop["Home"], "Nodes": where, "Services": ["shop_db"]}
     assert (blog["Name"], blog["Home"], blog["Services"]) == ("blog_data", "", [])
-    status, seen = await manager.call("GET", PATH, headers=by(ALICE))
+    status, seen = await manager.call("GET", PATH, headers=forwarded_headers(ALICE))
     assert (status, [volume["Name"] for volume in seen]) == (200, ["shop_data"])
 
 
-async def with_copies(manager: Api) -> None:
+async def add_replicated_volume(manager: Api) -> None:
     """Volume shop_data is on node1, with a copy on node2; node3 has neither."""
     nodes = [
         Node(
             id=f"node{number}",
             spec=NodeSpec(labels={"disk": "fast"} if number < 4 else {}),
             status=NodeStatus(state="ready" if number < 5 else "down"),
-            description=NodeDescription(hostname=f"host{number}", task_fields=KNOWN),
+            description=NodeDescription(hostname=f"host{number}", task_fields=SUPPORTED_FEATURES),
         )
         for number in range(1, 6)
     ]
@@ -81,16 +81,16 @@ async def with_copies(manager: Api) -> None:
     await manager.store.commit([*map(Put, nodes), Put(home)])
 
 
-async def test_what_nodes_have_of_a_volume(manager: Api) -> None:
-    await with_copies(manager)
+async def test_list_shows_size_replicas_and_preserved_data(manager: Api) -> None:
+    await add_replicated_volume(manager)
     (found,) = await manager.get(PATH)
     assert (found["Home"], found["Size"], found["Wanted"]) == ("host1", 4096, 1)
     assert found["Copies"] == [{"Node": "host2", "State": "ready", "Taken": "2026-01-01T00:00:00Z"}]
     assert found["Aside"] == [{"Node": "host3", "Name": "shop_data.before-2"}]
 
 
-async def test_a_volume_is_sent_to_another_node_and_back(manager: Api) -> None:
-    await with_copies(manager)
+async def test_volume_move_can_be_redirected_and_canceled(manager: Api) -> None:
+    await add_replicated_volume(manager)
     for node, moving in (("host3", "host3"), ("host2", "host2"), ("host1", "")):
         assert (await manager.call("POST", f"{PATH}/shop_data/move", {"Node": node}))[0] == 204
         (found,) = await manager.get(PATH)
@@ -106,17 +106,17 @@ async def test_a_volume_is_sent_to_another_node_and_back(manager: Api) -> None:
         ("nothing", "host2", "no such volume: nothing"),
     ],
 )
-async def test_where_a_volume_cannot_go(manager: Api, volume: str, node: str, words: str) -> None:
-    await with_copies(manager)
-    service = mounting("shop_db", "shop", "shop_data")
+async def test_invalid_volume_move_is_rejected(manager: Api, volume: str, node: str, words: str) -> None:
+    await add_replicated_volume(manager)
+    service = spec_with_volume("shop_db", "shop", "shop_data")
     service["TaskTemplate"]["Placement"] = {"Constraints": ["node.labels.disk == fast"]}
     await manager.post("/services/create", service)
     _, said = await manager.refused("POST", f"{PATH}/{volume}/move", {"Node": node})
     assert words in said
 
 
-async def test_a_volume_does_not_go_where_it_has_no_room(manager: Api) -> None:
-    await with_copies(manager)
+async def test_move_to_a_node_without_enough_space_is_rejected(manager: Api) -> None:
+    await add_replicated_volume(manager)
     node = manager.store.view().get(Node, "node3")
     assert node is not None
     await manager.store.commit([Put(replace(node, description=replace(node.description, room=3000)))])
@@ -124,48 +124,50 @@ async def test_a_volume_does_not_go_where_it_has_no_room(manager: Api) -> None:
     assert said == "node host3 has no room for the volume: it takes 4.1kB, about 3kB may be used there"
 
 
-async def test_all_services_may_follow_their_data(manager: Api) -> None:
+async def test_placement_tracking_can_be_enabled_for_all_services(manager: Api) -> None:
     assert (await manager.call("POST", PATH, {"Homes": True}))[0] == 204
     (cluster,) = manager.store.view().all(Cluster)
     assert cluster.homes
 
 
-async def found(manager: Api, hours: float) -> list[str]:
+async def replica_findings(manager: Api, hours: float) -> list[str]:
     """What the doctor says of copies so long after they were taken."""
     view = manager.store.view()
     later = cast(View, SimpleNamespace(all=view.all, get=view.get, find=view.find, now=NOW + timedelta(hours=hours)))
-    return [finding.text for finding in volume_checks.copies(later)]
+    return [finding.text for finding in volume_checks.check_replicas(later)]
 
 
-async def test_the_doctor_tells_of_copies_that_are_old_or_missing(manager: Api) -> None:
-    await with_copies(manager)
+async def test_doctor_reports_stale_or_missing_replicas(manager: Api) -> None:
+    await add_replicated_volume(manager)
     (home,) = manager.store.view().all(VolumeHome)
     age = (home.created_at - NOW).total_seconds() / 3600  # of the volume itself
-    assert await found(manager, age) == []
-    assert "no copy that is younger than" in (await found(manager, age + 1))[0]
+    assert await replica_findings(manager, age) == []
+    assert "no copy that is younger than" in (await replica_findings(manager, age + 1))[0]
     troubled = home.states | {"node2": VolumeState(trouble="no space left on node host2")}
     await manager.store.commit([Put(replace(home, states=troubled))])
-    assert await found(manager, age + 1) == ["volume shop_data has none of 1 copies: no space left on node host2"]
+    assert await replica_findings(manager, age + 1) == [
+        "volume shop_data has none of 1 copies: no space left on node host2"
+    ]
     more = replace(home, spec=replace(home.spec, copies=2))
     await manager.store.commit([Put(replace(more, version=manager.store.view().get(VolumeHome, home.id).version))])  # type: ignore[union-attr]
-    (said,) = await found(manager, age + 1)
+    (said,) = await replica_findings(manager, age + 1)
     assert said.startswith("volume shop_data has 1 of 2 copies: no other node can have a copy: ")
     assert "not ready: host5" in said
 
 
-async def test_a_volumes_way_to_another_node_is_told_as_events(manager: Api) -> None:
-    await with_copies(manager)
+async def test_primary_change_emits_a_volume_event(manager: Api) -> None:
+    await add_replicated_volume(manager)
     (home,) = manager.store.view().all(VolumeHome)
-    (event,) = described(Changed(home, replace(home, node_id="node2", number=3)))
+    (event,) = change_events(ObjectChange(home, replace(home, node_id="node2", number=3)))
     told = {"name": "shop_data", "home.new": "node2", "home.old": "node1"}
     assert (event["Type"], event["Action"], event["Actor"]["Attributes"]) == ("volume", "update", told)
-    assert [*described(Changed(home, replace(home, states={})))] == []
-    assert [*described(Changed(None, home))] == []
+    assert [*change_events(ObjectChange(home, replace(home, states={})))] == []
+    assert [*change_events(ObjectChange(None, home))] == []
 
 
-async def test_a_volume_that_no_service_uses_goes_from_all_nodes(manager: Api) -> None:
-    await with_copies(manager)
-    await manager.post("/services/create", mounting("shop_db", "shop", "shop_data"))
+async def test_volume_can_be_removed_cluster_wide_only_when_unused(manager: Api) -> None:
+    await add_replicated_volume(manager)
+    await manager.post("/services/create", spec_with_volume("shop_db", "shop", "shop_data"))
     _, said = await manager.refused("DELETE", f"{PATH}/shop_data")
     assert said == "volume shop_data is in use by service shop_db: remove it first"
     assert (await manager.call("DELETE", "/services/shop_db"))[0] == 200

@@ -9,15 +9,15 @@ from aiohttp import ClientTimeout
 from msgspec.structs import replace
 
 from common.model import ContainerStatus, Node, Task, TaskState, TaskStatus
-from common.model.task import AGAIN
+from common.model.task import RESTARTING_MESSAGE
 from manager.api import watch
 from manager.store.base import Put
 from tests.unit.manager_api.api import NODE, Api
 from tests.unit.manager_api.test_stacks import PATH as STACKS
-from tests.unit.manager_api.test_stacks import body, project
+from tests.unit.manager_api.test_stacks import deploy_request, project
 
 
-class Lines:
+class WatchReader:
     def __init__(self, content: Any) -> None:
         self._content = content
 
@@ -34,10 +34,10 @@ class Lines:
 
 
 @asynccontextmanager
-async def following(manager: Api) -> AsyncIterator[Lines]:
+async def open_watch(manager: Api) -> AsyncIterator[WatchReader]:
     async with manager.client.get(watch.PATH, timeout=ClientTimeout(total=30)) as response:
         assert response.status == 200
-        yield Lines(response.content)
+        yield WatchReader(response.content)
 
 
 async def create(manager: Api, name: str = "web", replicas: int = 1, **fields: Any) -> str:
@@ -50,11 +50,11 @@ async def create(manager: Api, name: str = "web", replicas: int = 1, **fields: A
     return (await manager.post("/services/create", spec))["ID"]
 
 
-async def test_the_first_line_has_everything(manager: Api) -> None:
+async def test_first_line_is_a_full_snapshot(manager: Api) -> None:
     ports = [{"TargetPort": 8080, "PublishedPort": 80}]
     id = await create(manager, replicas=1200, EndpointSpec={"Ports": ports})
     await manager.settle()
-    async with following(manager) as lines:
+    async with open_watch(manager) as lines:
         first = await lines.next()
     assert first["type"] == "all"
     assert first["revision"] == manager.store.view().revision
@@ -90,13 +90,13 @@ async def test_the_first_line_has_everything(manager: Api) -> None:
 
 
 async def test_an_empty_cluster_is_one_line(manager: Api) -> None:
-    async with following(manager) as lines:
+    async with open_watch(manager) as lines:
         first = await lines.next()
     assert (first["services"], first["tasks"], first["stacks"]) == ([], [], [])
 
 
-async def test_a_task_is_followed_to_its_end(manager: Api) -> None:
-    async with following(manager) as lines:
+async def test_task_changes_are_streamed_until_removal(manager: Api) -> None:
+    async with open_watch(manager) as lines:
         await lines.next()
         id = await create(manager)
         assert (await lines.until("services"))["id"] == id
@@ -112,7 +112,7 @@ async def test_a_task_is_followed_to_its_end(manager: Api) -> None:
         assert (running["container"], running["healthy"], running["error"]) == ("c0ffee", False, "")
         assert (service["health"]["running"], service["health"]["why"]) == (1, "its health check fails")
         [task] = manager.store.view().find(Task, "service", id)
-        await manager.store.commit([Put(replace(task, status=replace(status, message=AGAIN)))])
+        await manager.store.commit([Put(replace(task, status=replace(status, message=RESTARTING_MESSAGE)))])
         assert (await lines.until("tasks", healthy=None))["state"] == "running"
         assert lines.last["services"][0]["health"]["why"] == "a program starts again in its container"
         [task] = manager.store.view().find(Task, "service", id)
@@ -129,10 +129,10 @@ async def test_a_task_is_followed_to_its_end(manager: Api) -> None:
         assert task.id in gone["tasks"]
 
 
-async def test_what_is_not_shown_makes_no_line(manager: Api) -> None:
+async def test_change_to_an_unreported_field_emits_no_line(manager: Api) -> None:
     id = await create(manager)
     await manager.settle()
-    async with following(manager) as lines:
+    async with open_watch(manager) as lines:
         await lines.next()
         [task] = manager.store.view().find(Task, "service", id)
         await manager.store.commit([Put(replace(task, restarts=(task.created_at,)))])
@@ -142,10 +142,10 @@ async def test_what_is_not_shown_makes_no_line(manager: Api) -> None:
     assert "tasks" not in change
 
 
-async def test_a_stack_comes_with_its_first_service_and_goes_with_its_last(manager: Api) -> None:
-    async with following(manager) as lines:
+async def test_stack_appears_with_first_service_and_disappears_with_last(manager: Api) -> None:
+    async with open_watch(manager) as lines:
         await lines.next()
-        await manager.post(f"{STACKS}/shop", body(project(web={})))
+        await manager.post(f"{STACKS}/shop", deploy_request(project(web={})))
         stack = await lines.until("stacks")
         assert stack | {"at": 0} == {"name": "shop", "revision": 1, "by": "me@laptop", "at": 0}
         await create(manager, "old_web", Labels={"com.docker.stack.namespace": "old"})
@@ -159,9 +159,9 @@ async def test_a_stack_comes_with_its_first_service_and_goes_with_its_last(manag
         assert gone == ["old"]
 
 
-async def test_a_node_with_trouble_is_told_of(manager: Api, monkeypatch: Any) -> None:
-    monkeypatch.setattr(watch, "BEAT", 0.01)
-    async with following(manager) as lines:
+async def test_node_problem_is_streamed_with_its_reason(manager: Api, monkeypatch: Any) -> None:
+    monkeypatch.setattr(watch, "KEEPALIVE_INTERVAL", 0.01)
+    async with open_watch(manager) as lines:
         await lines.next()
         assert (await lines.next())["type"] == "still"
         node = manager.store.view().get(Node, NODE)

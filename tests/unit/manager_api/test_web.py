@@ -12,24 +12,24 @@ from common.model import Node, Secret, Service, Task, TaskState, TaskStatus
 from manager.api.web import PATH
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.store.base import Put
-from tests.harness.certificates import Authority
+from tests.harness.certificates import CertificateAuthority
 from tests.unit.manager_api.api import NODE, Api
-from tests.unit.manager_api.test_services import spec
+from tests.unit.manager_api.test_services import make_service_spec
 
 SHOP = {"Host": "shop.example.com"}
 NO_TASK = "no task is ready: no suitable node (1 node is unknown)"
 
 
 async def create(manager: Api, name: str, **more: Any) -> str:
-    answer = await manager.post("/services/create", spec(name, **more))
+    answer = await manager.post("/services/create", make_service_spec(name, **more))
     await manager.settle()
     return answer["ID"]
 
 
-async def test_an_address_is_one_services_unless_both_share_it_by_weight(manager: Api) -> None:
+async def test_route_is_exclusive_unless_all_services_set_a_weight(manager: Api) -> None:
     await create(manager, "web", Web=[SHOP])
     for same in ({"Web": [SHOP]}, {"Labels": {"shoal.web": "shop.example.com"}}, {"Web": [{**SHOP, "Weight": 1}]}):
-        status, text = await manager.refused("POST", "/services/create", spec("other", **same))
+        status, text = await manager.refused("POST", "/services/create", make_service_spec("other", **same))
         assert status == 400
         assert text.startswith("web address shop.example.com is already in use by service 'web'")
     await create(manager, "api", Web=[{**SHOP, "Path": "/api"}])
@@ -53,36 +53,36 @@ async def test_an_address_is_one_services_unless_both_share_it_by_weight(manager
         ({**SHOP, "Errors": {"200": "page"}}, "there is no own page for status '200'"),
     ],
 )
-async def test_settings_that_make_no_sense_are_refused(manager: Api, address: dict[str, Any], sentence: str) -> None:
-    status, text = await manager.refused("POST", "/services/create", spec(Web=[address]))
+async def test_invalid_route_settings_are_rejected(manager: Api, address: dict[str, Any], sentence: str) -> None:
+    status, text = await manager.refused("POST", "/services/create", make_service_spec(Web=[address]))
     assert status == 400
     assert sentence in text
 
 
-async def test_the_ports_of_the_web_stay_with_who_had_them(manager: Api) -> None:
+async def test_ports_80_and_443_stay_with_their_first_user(manager: Api) -> None:
     http = {"EndpointSpec": {"Ports": [{"TargetPort": 80, "PublishedPort": 80}]}}
     await create(manager, "here", Web=[{"Host": "web.shop.localhost"}])
     first = await create(manager, "first", **http)
     await create(manager, "web", Web=[SHOP])
     found = await manager.get(f"/services/{first}")
-    again = {**spec("first", **http), "Labels": {"a": "b"}}
+    again = {**make_service_spec("first", **http), "Labels": {"a": "b"}}
     await manager.post(f"/services/{first}/update", again, version=str(found["Version"]["Index"]))
     http["EndpointSpec"]["Ports"][0]["PublishedPort"] = 443
-    status, text = await manager.refused("POST", "/services/create", spec("late", **http))
+    status, text = await manager.refused("POST", "/services/create", make_service_spec("late", **http))
     assert status == 400
     assert text.startswith(
         "port '443/tcp' is already in use by the web addresses of service 'web', for shop.example.com"
     )
 
 
-async def test_who_asks_whether_nodes_lead_there_waits_for_them(manager: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_ready_endpoint_waits_for_nodes_to_catch_up(manager: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     called, done = asyncio.Event(), asyncio.Event()
 
     async def caught_up(_: Dispatcher) -> None:
         called.set()
         await done.wait()
 
-    monkeypatch.setattr(Dispatcher, "caught_up", caught_up)
+    monkeypatch.setattr(Dispatcher, "wait_for_endpoints_applied", caught_up)
     asked = asyncio.create_task(manager.call("GET", f"{PATH}/ready"))
     await called.wait()
     assert not asked.done()
@@ -90,7 +90,7 @@ async def test_who_asks_whether_nodes_lead_there_waits_for_them(manager: Api, mo
     assert await asked == (200, {})
 
 
-async def test_addresses_of_one_service_name_the_same_files(manager: Api) -> None:
+async def test_config_shared_by_two_routes_is_released_with_the_service(manager: Api) -> None:
     page = (await manager.post("/configs/create", {"Name": "page", "Data": "PGI+"}))["ID"]
     errors = {"Errors": {"503": page, "404": page}}
     id = await create(manager, "web", Web=[{**SHOP, **errors}, {"Host": "www.example.com", **errors}])
@@ -99,7 +99,7 @@ async def test_addresses_of_one_service_name_the_same_files(manager: Api) -> Non
     assert await manager.call("DELETE", f"/configs/{page}") == (204, None)
 
 
-async def test_refused_raw_lines_are_told_of_their_own_address_alone(manager: Api) -> None:
+async def test_rejected_raw_lines_are_reported_only_for_their_route(manager: Api) -> None:
     await create(manager, "good", Web=[SHOP])
     await create(manager, "bad", Web=[{"Host": "bad.example.com", "Raw": ["no such thing"]}])
     node = next(iter(manager.store.view().all(Node)))
@@ -110,14 +110,16 @@ async def test_refused_raw_lines_are_told_of_their_own_address_alone(manager: Ap
     assert not any("raw lines" in trouble for trouble in told["good"])
 
 
-async def test_tasks_get_a_way_from_all_nodes_with_the_first_address_or_port(manager: Api) -> None:
+async def test_only_the_first_route_or_port_replaces_tasks(manager: Api) -> None:
     """Those that run are on no network by which others lead to them."""
     id = await create(manager, "web")
     versions = []
     for more in ({"Web": [SHOP]}, {"Web": [SHOP], "EndpointSpec": {"Ports": [{"TargetPort": 80}]}}, {}):
         found = await manager.get(f"/services/{id}")
         version = str(found["Version"]["Index"])
-        await manager.post(f"/services/{id}/update", spec(**more), {"User-Agent": "shoal"}, version=version)
+        await manager.post(
+            f"/services/{id}/update", make_service_spec(**more), {"User-Agent": "shoal"}, version=version
+        )
         await manager.settle()
         service = manager.store.view().get(Service, id)
         assert service is not None
@@ -125,7 +127,7 @@ async def test_tasks_get_a_way_from_all_nodes_with_the_first_address_or_port(man
     assert versions == [2, 2, 2]
 
 
-async def test_the_list_says_where_addresses_lead_and_what_is_wrong(manager: Api) -> None:
+async def test_route_list_shows_targets_and_errors(manager: Api) -> None:
     id = await create(manager, "web", Web=[SHOP], Labels={"shoal.web": "web.internal", "shoal.web.port": "8000"})
     shop, internal = await manager.get(PATH)
     assert (shop["URL"], shop["Service"], shop["Port"]) == ("https://shop.example.com", "web", 0)
@@ -146,7 +148,7 @@ async def test_the_list_says_where_addresses_lead_and_what_is_wrong(manager: Api
     assert "let DNS name other nodes" in internal["Steps"]["node node0: nginx uses port 443"]
 
 
-async def test_the_list_says_what_is_in_the_way_and_shows_names_in_their_letters(manager: Api) -> None:
+async def test_route_list_shows_pending_health_check_and_unicode_names(manager: Api) -> None:
     plain, shop = {"Host": "10.0.0.1", "TLS": "off"}, {"Host": "xn--bcher-kva.example", "Path": "/neu"}
     id = await create(manager, "web", Web=[plain, shop])
     (task,) = manager.store.view().find(Task, "service", id)
@@ -157,32 +159,32 @@ async def test_the_list_says_what_is_in_the_way_and_shows_names_in_their_letters
     assert (shop["URL"], shop["Shown"]) == ("https://xn--bcher-kva.example/neu", "https://bücher.example/neu")
 
 
-async def test_an_address_with_a_certificate_of_its_own(manager: Api, tmp_path: Path) -> None:
+async def test_route_with_custom_certificate_reports_its_status(manager: Api, tmp_path: Path) -> None:
     """Its owner hears in time that it ends; who looks at the list sees no key and no password."""
-    authority = Authority(tmp_path / "ca")
+    authority = CertificateAuthority(tmp_path / "ca")
 
-    async def shown(text: str, **more: Any) -> Any:
+    async def create_route(text: str, **more: Any) -> Any:
         name = f"pair{len(manager.store.view().all(Secret))}"
         await manager.post("/secrets/create", {"Name": name, "Data": b64encode(text.encode()).decode()})
         await create(manager, name, Web=[{"Host": f"{name}.example.com", "Certificate": name, **more}])
         return (await manager.get(PATH))[-1]
 
-    def issued(name: str, days: tuple[int, int]) -> str:
+    def issue_pem(name: str, days: tuple[int, int]) -> str:
         return "".join(file.read_text() for file in reversed(authority.issue(name, use="server", days=days)))
 
-    good = await shown(issued("good", (1, 89)), Strip=True, Rate="20/s", Users=["ann:$2y$05$x"])
+    good = await create_route(issue_pem("good", (1, 89)), Strip=True, Rate="20/s", Users=["ann:$2y$05$x"])
     assert good["Settings"] == {"Certificate": "pair0", "Strip": True, "Rate": "20/s", "Users": ["ann"]}
     assert good["Certificate"]["Issuer"] == "test CA"
     assert good["Certificate"]["Until"] == good["Until"]
     assert good["Troubles"] == [NO_TASK]
-    ending = await shown(issued("ending", (80, 10)))
+    ending = await create_route(issue_pem("ending", (80, 10)))
     assert ending["Troubles"][1].startswith("the certificate of secret pair1 ends in 10 days: ")
-    none = await shown("no certificate")
+    none = await create_route("no certificate")
     assert none["Certificate"] is None
     assert none["Troubles"][1].startswith("secret pair2 has no certificate")
 
 
-async def test_services_show_where_they_are_reached_while_a_node_leads_there(manager: Api) -> None:
+async def test_service_lists_urls_only_while_a_node_serves_them(manager: Api) -> None:
     await create(manager, "web", Web=[SHOP, {"Host": "web.internal", "TLS": "off", "Path": "/a"}])
     urls = ["https://shop.example.com", "http://web.internal/a"]
     assert (await manager.get("/services/web"))["URLs"] == urls
@@ -194,66 +196,70 @@ async def test_services_show_where_they_are_reached_while_a_node_leads_there(man
     assert "URLs" not in await manager.get("/services/web")
 
 
-async def test_a_plan_shows_addresses(manager: Api) -> None:
-    async def shown(**web: Any) -> dict[str, tuple[str, str]]:
+async def test_plan_shows_routes(manager: Api) -> None:
+    async def field_changes(**web: Any) -> dict[str, tuple[str, str]]:
         body = {"Project": {"services": {"web": {"image": "busybox", **web}}}}
         plan = await manager.post("/shoal/v1/cluster/stacks/shop", body)
         return {field["Name"]: (field.get("Old", ""), field.get("New", "")) for field in plan["Steps"][-1]["Shown"]}
 
-    assert (await shown(**{"x-shoal": {"web": "shop.example.com"}}))["x-shoal.web"] == ("", "https://shop.example.com")
+    assert (await field_changes(**{"x-shoal": {"web": "shop.example.com"}}))["x-shoal.web"] == (
+        "",
+        "https://shop.example.com",
+    )
     labels = {"shoal.web": "shop.example.com, http://shop.example.com/old"}
-    changed = await shown(deploy={"labels": labels})
+    changed = await field_changes(deploy={"labels": labels})
     assert changed["x-shoal.web"] == (
         "https://shop.example.com",
         "https://shop.example.com, http://shop.example.com/old",
     )
 
 
-def by_traefik(host: str, **more: str) -> dict[str, str]:
+def traefik_labels(host: str, **more: str) -> dict[str, str]:
     return {"traefik.enable": "true", "traefik.http.routers.r.rule": f"Host(`{host}`)"} | {
         f"traefik.http.{name.replace('__', '.')}": value for name, value in more.items()
     }
 
 
-async def count(manager: Api, labels: str) -> None:
+async def set_label_source(manager: Api, labels: str) -> None:
     await manager.call("POST", f"{PATH}/settings", {"Labels": labels})
     await manager.settle()
 
 
-async def test_labels_of_traefik_count_while_the_cluster_wants_that(manager: Api) -> None:
+async def test_traefik_labels_create_routes_only_while_enabled(manager: Api) -> None:
     """The tasks join the network by which nodes lead to them, so new ones take over."""
-    id = await create(manager, "web", Labels=by_traefik("shop.example.com"))
+    id = await create(manager, "web", Labels=traefik_labels("shop.example.com"))
     await create(
-        manager, "old", TaskTemplate={"ContainerSpec": {"Image": "x", "Labels": by_traefik("old.example.com")}}
+        manager, "old", TaskTemplate={"ContainerSpec": {"Image": "x", "Labels": traefik_labels("old.example.com")}}
     )
     await create(manager, "other", Labels={"a": "b"})
-    await create(manager, "same", Labels=by_traefik("old.example.com"))
+    await create(manager, "same", Labels=traefik_labels("old.example.com"))
 
     def version(name: str) -> int:
         return next(found for found in manager.store.view().all(Service) if found.spec.name == name).spec_version.index
 
     assert await manager.get(PATH) == []
-    await count(manager, "traefik")
+    await set_label_source(manager, "traefik")
     old, same, shop = await manager.get(PATH)
     assert [one["URL"] for one in (old, same, shop)] == [*["https://old.example.com"] * 2, "https://shop.example.com"]
     assert old["Troubles"][-1] == "service same has this address, too"
     await manager.call("DELETE", "/services/same")
     assert [version(name) for name in ("web", "old", "other")] == [2, 2, 1]
-    status, text = await manager.refused("POST", "/services/create", spec("more", Web=[SHOP]))
+    status, text = await manager.refused("POST", "/services/create", make_service_spec("more", Web=[SHOP]))
     assert (status, text.partition(":")[0]) == (
         400,
         f"web address shop.example.com is already in use by service 'web' ({id})",
     )
     made = await manager.post(
-        "/services/create", spec("new", Labels=by_traefik("new.example.com", routers__r__service="a@file"))
+        "/services/create",
+        make_service_spec("new", Labels=traefik_labels("new.example.com", routers__r__service="a@file")),
     )
     router = "traefik.http.routers.r gives no web address: service a@file is none of these labels"
     assert made["Warnings"] == [router, "so it has no web address by its labels"]
 
     found = await manager.get(f"/services/{id}")
-    await manager.post(f"/services/{id}/update", spec("web"), version=str(found["Version"]["Index"]))
-    await count(manager, "")
+    await manager.post(f"/services/{id}/update", make_service_spec("web"), version=str(found["Version"]["Index"]))
+    await set_label_source(manager, "")
     assert await manager.get(PATH) == []
     back = str((await manager.get(f"/services/{id}"))["Version"]["Index"])
-    await manager.post(f"/services/{id}/update", spec("web"), version=back, rollback="previous")
+    await manager.post(f"/services/{id}/update", make_service_spec("web"), version=back, rollback="previous")
     assert await manager.get(PATH) == [], "a rollback brings the labels back, not what they meant"

@@ -7,12 +7,12 @@ import pytest
 from common.errors import InvalidArgument
 from common.model import Service, ServiceSpec, Task, TaskState, TaskStatus
 from common.model.task import ContainerStatus
-from manager.api.whereabouts import task_of
+from manager.api.whereabouts import resolve_task
 from manager.store.base import Put
 from manager.store.memory_log import MemoryLog
 from manager.store.store import open_store
 
-OLD, NEW, EVERYWHERE, COMING = "0a" * 12, "0b" * 12, "0a" * 6 + "0c" * 6, "0d" * 12
+OLD, NEW, GLOBAL_TASK, PENDING_TASK = "0a" * 12, "0b" * 12, "0a" * 6 + "0c" * 6, "0d" * 12
 
 
 def task(id: str, service: str, slot: int, container: str, *, live: bool = True) -> Task:
@@ -35,21 +35,39 @@ async def test_a_container_is_found_by_each_of_its_names() -> None:
                 *(Put(Service(id=name, spec=ServiceSpec(name=name))) for name in ("web", "shop.all")),
                 Put(task(NEW, "web", 1, "e1" * 32)),
                 Put(task(OLD, "web", 1, "e2" * 32, live=False)),
-                Put(task(COMING, "web", 2, "")),
-                Put(task(EVERYWHERE, "shop.all", 0, "e3" * 32)),
+                Put(task(PENDING_TASK, "web", 2, "")),
+                Put(task(GLOBAL_TASK, "shop.all", 0, "e3" * 32)),
             ]
         )
         view = store.view()
 
-        def found(name: str) -> str | None:
-            task = task_of(view, name)
+        def resolve_task_id(name: str) -> str | None:
+            task = resolve_task(view, name)
             return task.id if task is not None else None
 
-        assert found("web.1") == found("/web.1") == NEW
-        assert found("shop.all.n1") == EVERYWHERE
+        assert resolve_task_id("web.1") == resolve_task_id("/web.1") == NEW
+        assert resolve_task_id("shop.all.n1") == GLOBAL_TASK
         for id, name, container in ((OLD, f"web.1.{OLD}", "e2" * 32), (NEW, f"web.1.{NEW}", "e1" * 32)):
-            assert found(id) == found(name) == found(container) == found(container[:12]) == id
-        for name in ("", "web", "web.", ".1", "web.2", "web.3", "Web.1", COMING, f"other.1.{NEW}", "e1e1", "e1" * 33):
-            assert found(name) is None, name
+            assert (
+                resolve_task_id(id)
+                == resolve_task_id(name)
+                == resolve_task_id(container)
+                == resolve_task_id(container[:12])
+                == id
+            )
+        for name in (
+            "",
+            "web",
+            "web.",
+            ".1",
+            "web.2",
+            "web.3",
+            "Web.1",
+            PENDING_TASK,
+            f"other.1.{NEW}",
+            "e1e1",
+            "e1" * 33,
+        ):
+            assert resolve_task_id(name) is None, name
         with pytest.raises(InvalidArgument, match="2 tasks' containers begin with"):
-            found(OLD[:12])
+            resolve_task_id(OLD[:12])

@@ -12,28 +12,28 @@ from msgspec.structs import replace
 import common.within
 from common.identity import IdentityFile
 from common.settings import Settings
-from tests.harness.identities import Root
+from tests.harness.identities import RootIssuer
 from tests.harness.manager import manager
-from tests.harness.serving import working
+from tests.harness.serving import background_tasks
 from tests.harness.wait import eventually
 from worker.membership import membership as module
-from worker.membership.membership import PAUSE, Membership
+from worker.membership.membership import MIN_RENEWAL_INTERVAL, Membership
 
 
-@pytest.mark.parametrize(("life", "least"), [(timedelta(days=90), 86400), (timedelta(seconds=30), PAUSE)])
-def test_certificates_that_are_past_their_half_life_at_once_are_not_renewed_without_end(
-    tmp_path: Path, life: timedelta, least: float
-) -> None:
+@pytest.mark.parametrize(
+    ("life", "least"), [(timedelta(days=90), 86400), (timedelta(seconds=30), MIN_RENEWAL_INTERVAL)]
+)
+def test_backdated_certificate_does_not_cause_a_renewal_loop(tmp_path: Path, life: timedelta, least: float) -> None:
     """They begin two days ago."""
     nobody: Any = None
-    identity = Root().identity("node1", life=life)
+    identity = RootIssuer().identity("node1", life=life)
     membership = Membership(Settings(root=tmp_path, state=tmp_path), IdentityFile(tmp_path), identity, nobody)
-    left = membership._until_renewal()
+    left = membership._seconds_until_renewal()
     assert left is not None
     assert left >= least
 
 
-async def test_a_running_node_whose_clock_is_put_forward_renews(
+async def test_certificate_is_renewed_after_the_clock_jumps_forward(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     ahead, looks = 0.0, 0
@@ -44,13 +44,13 @@ async def test_a_running_node_whose_clock_is_put_forward_renews(
         return time.time() + ahead
 
     monkeypatch.setattr(module, "time", SimpleNamespace(time=clock))
-    monkeypatch.setattr(common.within, "LOOK", 0.01)
+    monkeypatch.setattr(common.within, "CLOCK_POLL_INTERVAL", 0.01)
     child: Any = SimpleNamespace(update=lambda identity: None)
     (tmp_path / "swarm").mkdir()
     async with manager() as server:
         identity = replace(await server.join(), managers=[server.address])
         node = Membership(Settings(root=tmp_path, state=tmp_path), IdentityFile(tmp_path), identity, child)
-        async with working(node.run()):
+        async with background_tasks(node.run()):
             await eventually(lambda: looks > 10)
             assert node.identity.certificate == identity.certificate, "nothing is due yet"
             ahead = 60 * 86400

@@ -7,13 +7,13 @@ from ipaddress import ip_address
 import pytest
 
 from common.identity import Identity
-from worker.membership.addresses import CHOSEN, FOREIGN, OWN, Interfaces
-from worker.membership.whereabouts import Finding, look
+from worker.membership.addresses import ADDRESS_AUTOMATIC, ADDRESS_EXTERNAL, ADDRESS_LOCAL, Interfaces
+from worker.membership.whereabouts import AddressCheckResult, check_advertised_address
 
 OLD = {"eth0": [ip_address("192.0.2.7")]}
 NEW = {"eth0": [ip_address("192.0.2.8")]}
-SIX = {"eth0": [ip_address("2001:db8::7")]}
-TWO = {**NEW, "eth1": [ip_address("198.51.100.7")]}
+IPV6_ONLY = {"eth0": [ip_address("2001:db8::7")]}
+TWO_INTERFACES = {**NEW, "eth1": [ip_address("198.51.100.7")]}
 
 
 def _identity(kind: str, role: str = "manager", advertise: str = "192.0.2.7:4000") -> Identity:
@@ -21,28 +21,32 @@ def _identity(kind: str, role: str = "manager", advertise: str = "192.0.2.7:4000
     return Identity(node_id="n1", role=role, advertise=advertise, address_kind=kind, managers=managers)
 
 
-def _look(identity: Identity, interfaces: Interfaces, holder: str = "", source: str = "") -> Finding:
-    async def found(_: str) -> str:
+def _check_address(
+    identity: Identity, interfaces: Interfaces, holder: str = "", source: str = ""
+) -> AddressCheckResult:
+    async def node_at_address(_: str) -> str:
         return holder
 
-    async def towards(_: Sequence[str]) -> str:
+    async def source_address(_: Sequence[str]) -> str:
         return source
 
-    return asyncio.run(look(identity, interfaces, found, towards))
+    return asyncio.run(check_advertised_address(identity, interfaces, node_at_address, source_address))
 
 
-@pytest.mark.parametrize("kind", [CHOSEN, OWN, FOREIGN])
-def test_an_address_that_is_there_stays(kind: str) -> None:
-    assert _look(_identity(kind), OLD, "n1") == Finding(_identity(kind))
+@pytest.mark.parametrize("kind", [ADDRESS_AUTOMATIC, ADDRESS_LOCAL, ADDRESS_EXTERNAL])
+def test_address_is_kept_while_the_host_has_it(kind: str) -> None:
+    assert _check_address(_identity(kind), OLD, "n1") == AddressCheckResult(_identity(kind))
 
 
 @pytest.mark.parametrize("advertise", ["manager1.example:2377", "127.0.0.1:2377"])
-def test_names_and_the_loopback_are_always_there(advertise: str) -> None:
-    assert _look(_identity(OWN, advertise=advertise), NEW) == Finding(_identity(OWN, advertise=advertise))
+def test_hostname_and_loopback_addresses_are_always_kept(advertise: str) -> None:
+    assert _check_address(_identity(ADDRESS_LOCAL, advertise=advertise), NEW) == AddressCheckResult(
+        _identity(ADDRESS_LOCAL, advertise=advertise)
+    )
 
 
-def test_a_chosen_address_follows_the_machine() -> None:
-    found = _look(_identity(CHOSEN), NEW)
+def test_automatically_chosen_address_follows_the_host() -> None:
+    found = _check_address(_identity(ADDRESS_AUTOMATIC), NEW)
     assert (found.identity.advertise, found.identity.managers) == (
         "192.0.2.8:4000",
         ["192.0.2.1:2377", "192.0.2.8:4000"],
@@ -50,36 +54,41 @@ def test_a_chosen_address_follows_the_machine() -> None:
     assert (found.trouble, found.double) == ("", False)
 
 
-def test_an_address_that_leads_here_from_elsewhere_is_none_of_the_machines() -> None:
-    assert _look(_identity(FOREIGN), NEW) == Finding(_identity(FOREIGN))
+def test_external_address_is_kept_although_no_interface_has_it() -> None:
+    assert _check_address(_identity(ADDRESS_EXTERNAL), NEW) == AddressCheckResult(_identity(ADDRESS_EXTERNAL))
 
 
 @pytest.mark.parametrize(
     ("kind", "interfaces", "reason"),
     [
-        (OWN, NEW, "set by --advertise-addr"),
-        (CHOSEN, TWO, "198.51.100.7 on eth1"),
-        (CHOSEN, {}, "could not find"),
-        (CHOSEN, SIX, "could not find"),
+        (ADDRESS_LOCAL, NEW, "set by --advertise-addr"),
+        (ADDRESS_AUTOMATIC, TWO_INTERFACES, "198.51.100.7 on eth1"),
+        (ADDRESS_AUTOMATIC, {}, "could not find"),
+        (ADDRESS_AUTOMATIC, IPV6_ONLY, "could not find"),
     ],
 )
-def test_a_manager_that_cannot_choose_says_what_to_do(kind: str, interfaces: Interfaces, reason: str) -> None:
-    found = _look(_identity(kind), interfaces)
+def test_manager_that_cannot_choose_an_address_reports_the_remedy(
+    kind: str, interfaces: Interfaces, reason: str
+) -> None:
+    found = _check_address(_identity(kind), interfaces)
     assert found.identity == _identity(kind)
     assert "the address 192.0.2.7, at which" in found.trouble
     assert reason in found.trouble
     assert "leave and join again" in found.trouble
 
 
-@pytest.mark.parametrize("kind", [CHOSEN, OWN])
-def test_a_worker_is_where_its_way_to_the_managers_begins(kind: str) -> None:
-    assert _look(_identity(kind, "worker"), TWO, source="192.0.2.8").identity.advertise == "192.0.2.8:4000"
-    assert _look(_identity(kind, "worker"), SIX) == Finding(_identity(kind, "worker"))
+@pytest.mark.parametrize("kind", [ADDRESS_AUTOMATIC, ADDRESS_LOCAL])
+def test_worker_advertises_its_source_address_toward_the_managers(kind: str) -> None:
+    assert (
+        _check_address(_identity(kind, "worker"), TWO_INTERFACES, source="192.0.2.8").identity.advertise
+        == "192.0.2.8:4000"
+    )
+    assert _check_address(_identity(kind, "worker"), IPV6_ONLY) == AddressCheckResult(_identity(kind, "worker"))
 
 
-@pytest.mark.parametrize("kind", [CHOSEN, OWN, FOREIGN])
-def test_a_copy_of_a_manager_does_not_take_its_place(kind: str) -> None:
-    found = _look(_identity(kind), NEW, "n1")
+@pytest.mark.parametrize("kind", [ADDRESS_AUTOMATIC, ADDRESS_LOCAL, ADDRESS_EXTERNAL])
+def test_cloned_manager_is_detected_and_keeps_the_old_address(kind: str) -> None:
+    found = _check_address(_identity(kind), NEW, "n1")
     assert (found.double, found.identity) == (True, _identity(kind))
     assert "another machine is node n1 too" in found.trouble
-    assert not _look(_identity(kind), NEW, "n2").double
+    assert not _check_address(_identity(kind), NEW, "n2").double

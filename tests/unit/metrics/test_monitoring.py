@@ -16,48 +16,50 @@ from common import http
 from common.identity.identity import Identity
 from common.model import Autoscale, BackupPlan, Cluster, Node, Service, ServiceMode, ServiceSpec, Task, TaskState
 from common.model.node import NodeDescription, NodeStatus
-from common.model.service import JobStatus, ReplicatedJob, Run, Scaling, Schedule
+from common.model.service import JobRun, JobStatus, ReplicatedJob, ScalingStatus, Schedule
 from common.model.task import TaskStatus
 from common.settings import Settings
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.loops.all import all_loops
-from manager.loops.driver import Driver
-from manager.members import Alone
-from manager.metrics import Measures, Metrics
-from manager.raft.numbers import Numbers
-from manager.raft.peers.peers import Counts
-from manager.store.base import Put, Stored
+from manager.loops.driver import LoopDriver
+from manager.members import StandaloneGroup
+from manager.metrics import LatencyHistograms, MetricsEndpoint
+from manager.raft.numbers import RaftStats
+from manager.raft.peers.peers import TransportStats
+from manager.store.base import Put, StoredObject
 from manager.store.memory_log import MemoryLog
 from manager.store.store import open_store
-from tests.harness.certificates import Authority
+from tests.harness.certificates import CertificateAuthority
 from worker.api import metrics as workers
 from worker.backups import telling
-from worker.backups.plans import Followed
-from worker.backups.timing import Saved
-from worker.session.measures import Measures as SessionMeasures
+from worker.backups.plans import ActivePlan
+from worker.backups.timing import BackupStatus
+from worker.session.measures import SessionMetrics as SessionMeasures
 from worker.web.proxy import WebProxy
 
-FOLDER = Path(__file__).parents[3] / "packaging" / "monitoring"
-PANELS: list[dict[str, Any]] = json.loads((FOLDER / "dashboard.json").read_text())["panels"]
-SAVED = {"data": Followed(BackupPlan(to="offsite"), Saved(target="offsite", since=1.0))}
-PARTS = re.compile(r"_(bucket|sum|count)$")  # of a histogram
+MONITORING_DIR = Path(__file__).parents[3] / "packaging" / "monitoring"
+PANELS: list[dict[str, Any]] = json.loads((MONITORING_DIR / "dashboard.json").read_text())["panels"]
+BACKUP_STATUS = {"data": ActivePlan(BackupPlan(to="offsite"), BackupStatus(target="offsite", since=1.0))}
+HISTOGRAM_SUFFIX = re.compile(r"_(bucket|sum|count)$")  # of a histogram
 
 
-async def of_a_manager(*objects: Stored) -> str:
+async def manager_metrics(*objects: StoredObject) -> str:
     async with open_store(MemoryLog()) as store:
         await store.commit([Put(one) for one in objects])
-        measures, numbers = Measures(), Numbers("", False, *[0] * 8)
-        driver = Driver(store, measures.timed(all_loops()))
-        made = Metrics(store, Alone("n1"), Dispatcher(store), driver, measures, lambda: numbers, Counts)
-        body = (await made.show(make_mocked_request("GET", "/"))).body
+        measures, numbers = LatencyHistograms(), RaftStats("", False, *[0] * 8)
+        driver = LoopDriver(store, measures.instrument_loops(all_loops()))
+        made = MetricsEndpoint(
+            store, StandaloneGroup("n1"), Dispatcher(store), driver, measures, lambda: numbers, TransportStats
+        )
+        body = (await made.scrape(make_mocked_request("GET", "/"))).body
         assert isinstance(body, bytes)
         return body.decode()
 
 
-async def of_a_node(folder: Path, identity: Identity, refused: int = 0, certificate: str = "") -> str:
+async def node_metrics(folder: Path, identity: Identity, refused: int = 0, certificate: str = "") -> str:
     """Whose manager has nothing to tell."""
 
-    async def ask(*_: object, **__: object) -> bytes:
+    async def empty_response(*_: object, **__: object) -> bytes:
         return b""
 
     doctor = SimpleNamespace(repairs={}, looks=0, left=2)
@@ -67,32 +69,38 @@ async def of_a_node(folder: Path, identity: Identity, refused: int = 0, certific
         images=SimpleNamespace(count=int),
         networks=SimpleNamespace(doctor=doctor, web=WebProxy(folder, folder, lambda port: "")),
     )
-    manager: Any = SimpleNamespace(ask=ask)
+    manager: Any = SimpleNamespace(ask=empty_response)
     membership: Any = SimpleNamespace(manages=True, identity=identity)
-    app = http.application()
-    app[http.REFUSED][404] += refused
-    made = workers.Metrics(engine, manager, membership, SessionMeasures(), telling.page(SAVED).text)
-    body = (await made.show(make_mocked_request("GET", "/metrics", app=app))).body
+    app = http.create_application()
+    app[http.ERROR_COUNTS][404] += refused
+    made = workers.MetricsEndpoint(
+        engine, manager, membership, SessionMeasures(), telling.backup_metrics(BACKUP_STATUS).render
+    )
+    body = (await made.scrape(make_mocked_request("GET", "/metrics", app=app))).body
     assert isinstance(body, bytes)
     return body.decode()
 
 
-def asked() -> Iterator[tuple[str, str]]:
+def promql_queries() -> Iterator[tuple[str, str]]:
     """(who asks, the expression)"""
-    for group in yaml.safe_load((FOLDER / "alerts.yaml").read_text())["groups"]:
+    for group in yaml.safe_load((MONITORING_DIR / "alerts.yaml").read_text())["groups"]:
         yield from ((rule["alert"], rule["expr"]) for rule in group["rules"])
     yield from ((panel["title"], target["expr"]) for panel in PANELS for target in panel["targets"])
 
 
 async def test_every_metric_that_rules_and_dashboard_name_exists(tmp_path: Path) -> None:
-    text = await of_a_manager() + await of_a_node(tmp_path, Identity(node_id="n1"))
+    text = await manager_metrics() + await node_metrics(tmp_path, Identity(node_id="n1"))
     told = set(re.findall(r"^# TYPE (\w+)", text, re.MULTILINE))
-    named = {(who, PARTS.sub("", name)) for who, text in asked() for name in re.findall(r"\bshoal_\w+", text)}
+    named = {
+        (who, HISTOGRAM_SUFFIX.sub("", name))
+        for who, text in promql_queries()
+        for name in re.findall(r"\bshoal_\w+", text)
+    }
     assert len(named) > 20
     assert {(who, name) for who, name in named if name not in told} == set()
 
 
-def test_the_dashboards_panels_lie_side_by_side() -> None:
+def test_dashboard_panels_fill_the_width_without_overlap() -> None:
     places = [panel["gridPos"] for panel in PANELS]
     cells = [(x, y) for p in places for x in range(p["x"], p["x"] + p["w"]) for y in range(p["y"], p["y"] + p["h"])]
     assert len(cells) == len(set(cells))
@@ -100,7 +108,7 @@ def test_the_dashboards_panels_lie_side_by_side() -> None:
     assert len({panel["id"] for panel in PANELS}) == len(PANELS)
 
 
-async def test_healthy_tasks_and_nodes_that_are_down_are_told() -> None:
+async def test_healthy_tasks_and_down_nodes_are_exported() -> None:
     def task(id: str, *, healthy: bool) -> Task:
         status = TaskStatus(state=TaskState.RUNNING, healthy=healthy)
         return Task(id=id, service_id="s1", node_id="n1", desired_state=TaskState.RUNNING, status=status)
@@ -110,19 +118,19 @@ async def test_healthy_tasks_and_nodes_that_are_down_are_told() -> None:
 
     service = Service(id="s1", spec=ServiceSpec(name="web"))
     tasks = [task("t1", healthy=True), task("t2", healthy=True), task("t3", healthy=False)]
-    lines = (await of_a_manager(service, *tasks, node("n1", "ready"), node("n2", "down"))).splitlines()
+    lines = (await manager_metrics(service, *tasks, node("n1", "ready"), node("n2", "down"))).splitlines()
     assert 'shoal_service_tasks_running{service="web"} 3.0' in lines
     assert 'shoal_service_tasks_healthy{service="web"} 2.0' in lines
     assert [line for line in lines if line.startswith("shoal_node_down")] == ['shoal_node_down{node="host-n2"} 1.0']
 
 
-async def test_jobs_with_a_schedule_tell_of_their_runs() -> None:
+async def test_scheduled_job_runs_are_exported() -> None:
     at = datetime(2026, 1, 1, tzinfo=UTC)
-    runs = [Run(number=1, state="complete", ended_at=at), Run(number=2, state="failed", ended_at=at)]
+    runs = [JobRun(number=1, state="complete", ended_at=at), JobRun(number=2, state="failed", ended_at=at)]
     mode = ServiceMode(replicated_job=ReplicatedJob())
     spec = ServiceSpec(name="backup", mode=mode, schedule=Schedule(cron="@daily"))
     status = JobStatus(runs=runs, next_run=at + timedelta(days=1))
-    lines = (await of_a_manager(Service(id="s1", spec=spec, job_status=status))).splitlines()
+    lines = (await manager_metrics(Service(id="s1", spec=spec, job_status=status))).splitlines()
     found = {line.partition("{")[0]: float(line.split()[-1]) for line in lines if line.startswith("shoal_job_")}
     assert found == {
         "shoal_job_next_run_seconds": at.timestamp() + 86400,
@@ -131,12 +139,12 @@ async def test_jobs_with_a_schedule_tell_of_their_runs() -> None:
     }
 
 
-async def test_a_node_tells_of_its_certificates_and_refusals(tmp_path: Path) -> None:
-    authority = Authority(tmp_path / "ca")
+async def test_node_exports_certificate_expiry_and_rejected_requests(tmp_path: Path) -> None:
+    authority = CertificateAuthority(tmp_path / "ca")
     authority.issue("server", use="server")
     own = (authority.folder / "server.pem").read_text()
     identity = Identity(node_id="n1", certificate=own, roots=authority.file.read_text())
-    text = await of_a_node(tmp_path, identity, refused=3, certificate=str(authority.folder / "server.pem"))
+    text = await node_metrics(tmp_path, identity, refused=3, certificate=str(authority.folder / "server.pem"))
     ends = dict(
         re.findall(r'^shoal_worker_certificate_not_after_seconds{certificate="(\w+)"} (\S+)', text, re.MULTILINE)
     )
@@ -150,18 +158,18 @@ async def test_a_node_tells_of_its_certificates_and_refusals(tmp_path: Path) -> 
 async def test_a_certificate_that_cannot_be_read_is_left_out(tmp_path: Path, text: str | None) -> None:
     if text is not None:
         (tmp_path / "server.pem").write_text(text)
-    told = await of_a_node(tmp_path, Identity(node_id="n1"), certificate=str(tmp_path / "server.pem"))
+    told = await node_metrics(tmp_path, Identity(node_id="n1"), certificate=str(tmp_path / "server.pem"))
     assert 'certificate="server"' not in told
 
 
-async def test_autoscaling_and_rebalancing_are_told() -> None:
+async def test_autoscaling_and_rebalancing_are_exported() -> None:
     spec = ServiceSpec(name="web", autoscale=Autoscale(min=2, max=9, cpu=70))
-    service = Service(id="s1", spec=spec, scaling=Scaling(trouble="w1: does not say what its tasks use"))
+    service = Service(id="s1", spec=spec, scaling=ScalingStatus(trouble="w1: does not say what its tasks use"))
     cluster = Cluster(id="c1", rebalancing=datetime(2026, 1, 1, tzinfo=UTC))
-    assert {*(await of_a_manager(service, cluster)).splitlines()} >= {
+    assert {*(await manager_metrics(service, cluster)).splitlines()} >= {
         'shoal_service_tasks_min{service="web"} 2.0',
         'shoal_service_tasks_max{service="web"} 9.0',
         'shoal_service_load_unknown{service="web"} 1.0',
         "shoal_rebalancing 1.0",
     }
-    assert "shoal_rebalancing 0.0" in await of_a_manager(Cluster(id="c1"))
+    assert "shoal_rebalancing 0.0" in await manager_metrics(Cluster(id="c1"))

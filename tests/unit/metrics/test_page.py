@@ -5,20 +5,20 @@ import sys
 
 from prometheus_client.parser import text_string_to_metric_families as parse
 
-from common.metrics import Histogram, Page
+from common.metrics import Histogram, MetricsPage
 
 
-def test_a_page_is_read_as_it_was_written() -> None:
+def test_metrics_page_round_trips_through_the_prometheus_parser() -> None:
     seconds = Histogram((0.1, 1.0))
     for value in (0.05, 0.1, 0.5, 7.0):
         seconds.observe(value)
-    page = Page("shoal_")
+    page = MetricsPage("shoal_")
     page.gauge("term", "Term", 3)
     page.gauges("tasks", "Tasks", "state", {"running": 2, 'odd"\n': 1})
     page.counters("messages", "Messages", ("outcome",), [(("sent",), 5)])
     page.histograms("commit_seconds", "Commits", "", {"": seconds})
-    page.process()
-    found = {family.name: family for family in parse(page.text().decode())}
+    page.add_process_metrics()
+    found = {family.name: family for family in parse(page.render().decode())}
     assert found["shoal_term"].samples[0].value == 3
     assert {s.labels["state"]: s.value for s in found["shoal_tasks"].samples} == {"running": 2, 'odd"\n': 1}
     assert (found["shoal_messages"].type, found["shoal_messages"].samples[0].name) == (
@@ -33,6 +33,6 @@ def test_a_page_is_read_as_it_was_written() -> None:
     assert found["shoal_resident_memory_bytes"].samples[0].value > 1 << 20
 
 
-def test_what_few_need_is_loaded_late() -> None:
+def test_prometheus_client_and_templates_are_imported_lazily() -> None:
     code = "import manager.metrics, worker.daemon, sys; sys.exit(bool({'prometheus_client', 'common.template'} & {*sys.modules}))"
     subprocess.run([sys.executable, "-c", code], check=True)

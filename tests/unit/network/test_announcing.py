@@ -3,21 +3,21 @@
 import struct
 from ipaddress import ip_address, ip_network
 
-from common.notation.macs import owner_of
-from worker.network.overlay.announcing import frame
+from common.notation.macs import ip_from_mac
+from worker.network.overlay.announcing import build_announcement
 
 MAC = bytes.fromhex("02420a000005")
 
 
-def test_an_arp_answer_tells_of_itself_twice() -> None:
+def test_gratuitous_arp_has_identical_sender_and_target() -> None:
     """Otherwise the kernel takes it for no announcement, and for a second keeps what it has."""
-    sent = frame(ip_address("10.0.0.5"), MAC)
+    sent = build_announcement(ip_address("10.0.0.5"), MAC)
     assert sent[:14] == b"\xff" * 6 + MAC + b"\x08\x06"
     assert sent[22:] == (MAC + bytes([10, 0, 0, 5])) * 2
 
 
-def test_a_neighbour_advertisement_has_the_right_checksum() -> None:
-    sent = frame(ip_address("fd00::5"), MAC)
+def test_neighbor_advertisement_has_a_valid_checksum() -> None:
+    sent = build_announcement(ip_address("fd00::5"), MAC)
     header, message = sent[14:54], sent[54:]
     assert struct.unpack_from("!H", header, 4)[0] == len(message)
     pseudo = header[8:40] + struct.pack("!II", len(message), 58)
@@ -26,9 +26,9 @@ def test_a_neighbour_advertisement_has_the_right_checksum() -> None:
     assert message[-6:] == MAC
 
 
-def test_whose_address_a_mac_address_follows_from() -> None:
+def test_derived_mac_address_maps_back_to_its_ip_address() -> None:
     both = [ip_network("fd00::/64"), ip_network("10.0.0.0/24")]
-    assert owner_of("02:42:0a:00:00:05", both) == ip_address("10.0.0.5")
-    assert owner_of("02:42:0a:00:01:05", both) is None
-    assert owner_of("02:42:00:00:00:05", both[:1]) == ip_address("fd00::5")
-    assert owner_of("02:00:0a:00:00:05", both) is None
+    assert ip_from_mac("02:42:0a:00:00:05", both) == ip_address("10.0.0.5")
+    assert ip_from_mac("02:42:0a:00:01:05", both) is None
+    assert ip_from_mac("02:42:00:00:00:05", both[:1]) == ip_address("fd00::5")
+    assert ip_from_mac("02:00:0a:00:00:05", both) is None

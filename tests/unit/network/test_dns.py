@@ -8,10 +8,10 @@ from hypothesis import strategies as st
 from common.model.service import PortConfig
 from common.wire import Backend, Peer, ServiceEndpoint
 from worker.network.model.records import Endpoint
-from worker.network.names.dns_names import NameTable, Told
+from worker.network.names.dns_names import NameTable, RecordChanges
 from worker.network.resolver import wire as dns_wire
-from worker.network.resolver.names import Names, Zone
-from worker.network.resolver.wire import AAAA, FORMERR, NOTIMP, PTR, A, Malformed, Query
+from worker.network.resolver.names import RecordStore, Zone
+from worker.network.resolver.wire import AAAA, FORMERR, NOTIMP, PTR, A, MalformedQuery, Query
 
 LABEL = st.text("abcdefghijklmnopqrstuvwxyz0123456789-_", min_size=1, max_size=63)
 
@@ -22,32 +22,32 @@ def query(name: str, kind: int = A, *, tail: bytes = b"", extra: int = 0, flags:
 
 
 @given(st.lists(LABEL, min_size=1, max_size=3), st.sampled_from([A, AAAA, PTR, 65]))
-def test_questions_are_read_back(labels: list[str], kind: int) -> None:
+def test_query_parsing_round_trips(labels: list[str], kind: int) -> None:
     parsed = dns_wire.parse_query(query(".".join(labels), kind))
     assert (parsed.id, parsed.name, parsed.kind) == (7, ".".join(labels), kind)
 
 
 def respond(data: bytes) -> bytes:
     try:
-        return dns_wire.answer(dns_wire.parse_query(data), [], ttl=1, udp=True)
-    except Malformed as error:
-        return error.answer
+        return dns_wire.build_response(dns_wire.parse_query(data), [], ttl=1, udp=True)
+    except MalformedQuery as error:
+        return error.response
 
 
 @given(st.binary(max_size=600))
-def test_any_bytes_are_answered_or_passed_over(data: bytes) -> None:
+def test_arbitrary_bytes_are_answered_or_ignored(data: bytes) -> None:
     assert respond(data)[:2] in (b"", data[:2])
 
 
 @given(st.binary(max_size=100), st.binary(max_size=100))
-def test_matching_never_fails(asked: bytes, answered: bytes) -> None:
-    assert dns_wire.matches(query("a.b") + asked, query("a.b")[:2] + answered) in (True, False)
+def test_response_matching_never_raises(asked: bytes, answered: bytes) -> None:
+    assert dns_wire.is_response_to(query("a.b") + asked, query("a.b")[:2] + answered) in (True, False)
 
 
-def test_an_answer_is_never_answered() -> None:
-    with pytest.raises(Malformed) as caught:
+def test_response_packet_gets_no_reply() -> None:
+    with pytest.raises(MalformedQuery) as caught:
         dns_wire.parse_query(query("a", flags=0x8180))
-    assert caught.value.answer == b""
+    assert caught.value.response == b""
 
 
 @pytest.mark.parametrize(
@@ -61,10 +61,10 @@ def test_an_answer_is_never_answered() -> None:
         (query(".".join(["x" * 60] * 5)), FORMERR),
     ],
 )
-def test_what_is_refused(data: bytes, code: int) -> None:
-    with pytest.raises(Malformed) as caught:
+def test_malformed_query_gets_an_error_code(data: bytes, code: int) -> None:
+    with pytest.raises(MalformedQuery) as caught:
         dns_wire.parse_query(data)
-    assert caught.value.answer[3] & 15 == code
+    assert caught.value.response[3] & 15 == code
 
 
 def test_a_dot_inside_a_label_is_not_two_labels() -> None:
@@ -72,41 +72,41 @@ def test_a_dot_inside_a_label_is_not_two_labels() -> None:
     assert dns_wire.parse_query(data).name == "a\\.b"
 
 
-def test_answers_fit_their_datagram_and_say_when_cut() -> None:
+def test_oversized_udp_response_is_truncated_and_flagged() -> None:
     plain = dns_wire.parse_query(query("many"))
     edns = dns_wire.parse_query(query("many", tail=b"\0" + struct.pack(">HHIH", 41, 1232, 0, 0), extra=1))
     records = [dns_wire.address_record("10.0.0.1")] * 60
     for asked, limit in ((plain, 512), (edns, 1232)):
-        answer = dns_wire.answer(asked, records, ttl=1, udp=True)
+        answer = dns_wire.build_response(asked, records, ttl=1, udp=True)
         assert len(answer) <= limit
         assert bool(answer[2] & 2) == (limit == 512)
-    assert not dns_wire.answer(plain, records, ttl=1, udp=False)[2] & 2
+    assert not dns_wire.build_response(plain, records, ttl=1, udp=False)[2] & 2
     assert edns.limit == 1232
 
 
 @pytest.mark.parametrize("address", ["172.17.0.2", "fd00::12:3"])
 def test_reverse_names(address: str) -> None:
-    assert dns_wire.reverse_address(ip_address(address).reverse_pointer) == address
+    assert dns_wire.parse_reverse_name(ip_address(address).reverse_pointer) == address
 
 
 @pytest.mark.parametrize("name", ["x.in-addr.arpa", "1.2.3.in-addr.arpa", "999.1.1.1.in-addr.arpa", "web", "ip6.arpa"])
-def test_other_names_are_no_reverse_names(name: str) -> None:
-    assert dns_wire.reverse_address(name) is None
+def test_invalid_reverse_name_yields_no_address(name: str) -> None:
+    assert dns_wire.parse_reverse_name(name) is None
 
 
-def test_matching_guards_against_strangers() -> None:
+def test_response_must_match_query_id_and_name() -> None:
     asked = query("a.test")
-    good = dns_wire.answer(dns_wire.parse_query(asked), [], ttl=1, udp=True)
-    assert dns_wire.matches(asked, good)
-    assert not dns_wire.matches(asked, b"\0\0" + good[2:])
-    assert not dns_wire.matches(asked, asked), "a question is no answer"
-    other = dns_wire.answer(dns_wire.parse_query(query("b.test")), [], ttl=1, udp=True)
-    assert not dns_wire.matches(asked, other)
+    good = dns_wire.build_response(dns_wire.parse_query(asked), [], ttl=1, udp=True)
+    assert dns_wire.is_response_to(asked, good)
+    assert not dns_wire.is_response_to(asked, b"\0\0" + good[2:])
+    assert not dns_wire.is_response_to(asked, asked), "a question is no answer"
+    other = dns_wire.build_response(dns_wire.parse_query(query("b.test")), [], ttl=1, udp=True)
+    assert not dns_wire.is_response_to(asked, other)
 
 
-def test_name_records_fit() -> None:
-    assert dns_wire.name_record("a.net") == (PTR, b"\x01a\x03net\0")
-    assert len(dns_wire.name_record("x" * 300)[1]) == 65
+def test_ptr_record_truncates_long_labels() -> None:
+    assert dns_wire.ptr_record("a.net") == (PTR, b"\x01a\x03net\0")
+    assert len(dns_wire.ptr_record("x" * 300)[1]) == 65
 
 
 NET, OTHER = Zone("n1", "net", [("10.0.0.0", 24), ("fd00::", 64)]), Zone("n2", "other")
@@ -119,32 +119,32 @@ def endpoint(address: str, *names: str, network: str = "n1") -> Endpoint:
     )  # fmt: skip
 
 
-class Known:
+class SyncedNames:
     """What a resolver knows that hears of each change, and of the whole once more."""
 
     def __init__(self) -> None:
-        self.table, self._names = NameTable(), Names()
+        self.table, self._names = NameTable(), RecordStore()
 
     @property
-    def names(self) -> Names:
-        self._hear(self._names, self.table.take())
-        anew = Names()
-        anew.begin()
-        self._hear(anew, self.table.all())
-        anew.commit()
+    def names(self) -> RecordStore:
+        self._hear(self._names, self.table.pop_changes())
+        anew = RecordStore()
+        anew.begin_replace()
+        self._hear(anew, self.table.pop_full_state())
+        anew.commit_replace()
         for network, kinds in anew._networks.items():
             for kind, values in kinds.items():
                 assert self._names._networks[network][kind] == values
         return self._names
 
-    def _hear(self, names: Names, told: Told) -> None:
+    def _hear(self, names: RecordStore, told: RecordChanges) -> None:
         for network, kinds in told.items():
             for kind, changed in kinds.items():
-                names.change(network, kind, changed)
+                names.apply_changes(network, kind, changed)
 
 
-def test_names_come_and_go() -> None:
-    known = Known()
+def test_names_track_added_and_removed_endpoints() -> None:
+    known = SyncedNames()
     one, two = endpoint("10.0.0.2/24", "one", "shared"), endpoint("10.0.0.3/24", "two", "shared")
     known.table.add("c1", one)
     known.table.add("c2", two)
@@ -152,15 +152,15 @@ def test_names_come_and_go() -> None:
     assert known.names.resolve("one.net", [NET]) == ["10.0.0.2"]
     assert known.names.resolve("one.other", [NET, OTHER]) is None
     assert known.names.resolve("one", [OTHER]) is None
-    assert known.names.owner("10.0.0.3", [NET]) == "two.net"
+    assert known.names.reverse_lookup("10.0.0.3", [NET]) == "two.net"
     known.table.remove("c1", one)
     known.table.remove("c1", one)
     assert known.names.resolve("shared", [NET]) == ["10.0.0.3"]
     assert known.names.resolve("one", [NET]) is None
-    assert known.names.owner("10.0.0.2", [NET]) is None
+    assert known.names.reverse_lookup("10.0.0.2", [NET]) is None
 
 
-def web(*backends: Backend, **more: object) -> ServiceEndpoint:
+def web_endpoint(*backends: Backend, **more: object) -> ServiceEndpoint:
     return ServiceEndpoint(service_id="s", service_name="Web", network_id="n1", backends=[*backends], **more)  # type: ignore[arg-type]
 
 
@@ -171,8 +171,8 @@ BACKENDS = (
 
 
 def test_service_names() -> None:
-    known = Known()
-    known.table.set_services([web(*BACKENDS, vip="10.0.0.2", aliases=["www"])])
+    known = SyncedNames()
+    known.table.set_services([web_endpoint(*BACKENDS, vip="10.0.0.2", aliases=["www"])])
     both = ["10.0.0.5", "fd00::5"]
     expected = {
         "web": ["10.0.0.2"], "www": ["10.0.0.2"], "tasks.web": both, "1.web": both, "1.www": both, "web.1.t1": both, "first": both,
@@ -182,68 +182,70 @@ def test_service_names() -> None:
         assert known.names.resolve(name, [NET]) == addresses, name
     assert known.names.resolve("2.web", [NET]) is None
     assert known.names.is_vip("10.0.0.2", [NET])
-    assert known.names.tasks("www", [NET]) == both
+    assert known.names.task_addresses("www", [NET]) == both
     owners = {"10.0.0.2": "Web.net", "10.0.0.5": "web.1.t1.net", "fd00::5": "web.1.t1.net", "10.0.0.6": "2.Web.net"}
-    assert {address: known.names.owner(address, [NET]) for address in owners} == owners
+    assert {address: known.names.reverse_lookup(address, [NET]) for address in owners} == owners
     known.table.set_services([])
     assert known.names.resolve("web", [NET]) is None
     assert not known.names.is_vip("10.0.0.2", [NET])
 
 
-def test_a_tasks_own_names_lead_to_it_before_it_is_ready() -> None:
+def test_task_names_resolve_before_the_task_is_ready() -> None:
     """Unless another one serves in its slot."""
-    known = Known()
+    known = SyncedNames()
     starting = Backend(task_id="t2", slot=2, container_name="web.2.t2", address="10.0.0.6", ready=False, started=True)
     follower = Backend(task_id="t3", slot=1, container_name="web.1.t3", address="10.0.0.7", ready=False, started=True)
-    known.table.set_services([web(*BACKENDS[:1], starting, follower)])
+    known.table.set_services([web_endpoint(*BACKENDS[:1], starting, follower)])
     assert known.names.resolve("2.web", [NET]) == known.names.resolve("web.2.t2", [NET]) == ["10.0.0.6"]
     assert known.names.resolve("1.web", [NET]) == known.names.resolve("tasks.web", [NET]) == ["10.0.0.5", "fd00::5"]
 
 
-def test_ports_of_services_are_found_by_name_and_number() -> None:
-    known = Known()
-    known.table.set_services([web(*BACKENDS, exposed=[PortConfig(name="http", protocol="tcp", target_port=80)])])
+def test_srv_records_resolve_by_port_name_and_number() -> None:
+    known = SyncedNames()
+    known.table.set_services(
+        [web_endpoint(*BACKENDS, exposed=[PortConfig(name="http", protocol="tcp", target_port=80)])]
+    )
     for name in ("_http._tcp.web", "_80._tcp.web", "_http._tcp.web.net"):
-        assert known.names.targets(name, [NET]) == [(80, "web.1.t1.net")], name
-    assert known.names.targets("_http._udp.web", [NET]) is None
+        assert known.names.srv_targets(name, [NET]) == [(80, "web.1.t1.net")], name
+    assert known.names.srv_targets("_http._udp.web", [NET]) is None
 
 
 @pytest.mark.parametrize("name", ["tasks.web", "tasks.nobody", "3.web", "_x._tcp.web", "tasks.web.net"])
-def test_what_only_a_service_can_be_called_is_asked_of_nobody_else(name: str) -> None:
-    known = Known()
-    known.table.set_services([web()])
-    assert known.names.is_ours(name, [NET])
+def test_service_only_names_are_not_forwarded_upstream(name: str) -> None:
+    known = SyncedNames()
+    known.table.set_services([web_endpoint()])
+    assert known.names.is_reserved_name(name, [NET])
 
 
 @pytest.mark.parametrize("name", ["nobody", "3.nobody", "example.test", "tasks.example.test", "other.net", "cash.app"])
-def test_all_other_names_may_be_somebody_elses(name: str) -> None:
-    known = Known()
-    known.table.set_services([web()])
-    assert not known.names.is_ours(name, [NET])
+def test_other_names_may_be_forwarded_upstream(name: str) -> None:
+    known = SyncedNames()
+    known.table.set_services([web_endpoint()])
+    assert not known.names.is_reserved_name(name, [NET])
 
 
 def test_addresses_of_a_network_are_known_by_its_subnets() -> None:
     for address in ("10.0.0.0", "10.0.0.255", "fd00::1:2"):
-        assert Names().is_local(address, [NET]), address
+        assert RecordStore().is_in_subnets(address, [NET]), address
     for address in ("10.0.1.0", "9.255.255.255", "fd01::1"):
-        assert not Names().is_local(address, [NET]), address
+        assert not RecordStore().is_in_subnets(address, [NET]), address
 
 
-def test_guests_of_other_nodes() -> None:
-    known = Known()
+def test_attached_containers_on_other_nodes_resolve() -> None:
+    known = SyncedNames()
     guest = Peer(network_id="n1", node_id="x", host="h", addresses=["10.0.0.9"], names=["Guest", "alias"])
-    known.table.set_guests([guest, Peer(network_id="n1", node_id="x", host="h", addresses=["10.0.0.8"])])
+    known.table.set_remote_containers([guest, Peer(network_id="n1", node_id="x", host="h", addresses=["10.0.0.8"])])
     known.table.add("c1", endpoint("10.0.0.2/24", "alias"))
     assert known.names.resolve("guest", [NET]) == ["10.0.0.9"]
     assert known.names.resolve("alias", [NET]) == ["10.0.0.2", "10.0.0.9"]
-    assert known.names.owner("10.0.0.9", [NET]) == "Guest.net"
-    known.table.set_guests([])
+    assert known.names.reverse_lookup("10.0.0.9", [NET]) == "Guest.net"
+    known.table.set_remote_containers([])
     assert known.names.resolve("guest", [NET]) is None
     assert known.names.resolve("alias", [NET]) == ["10.0.0.2"]
 
 
 def test_a_service_without_ready_tasks_is_known_but_empty() -> None:
-    known = Known()
+    known = SyncedNames()
     known.table.set_services([ServiceEndpoint(service_id="s", service_name="web", network_id="n1")])
     assert known.names.resolve("web", [NET]) == []
 

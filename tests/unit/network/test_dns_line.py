@@ -4,17 +4,17 @@ import asyncio
 import socket
 
 from worker.network.names.dns_connection import ResolverConnection
-from worker.network.resolver.frames import Incoming, pack
+from worker.network.resolver.frames import FrameReader, encode_frame
 
 
-async def test_who_was_told_nothing_new_is_not_asked() -> None:
+async def test_sync_makes_a_round_trip_only_after_a_message_was_sent() -> None:
     ours, theirs = socket.socketpair()
     ours.setblocking(False)
-    line, heard = ResolverConnection(ours), Incoming()
-    writing = asyncio.ensure_future(line.write())
+    line, heard = ResolverConnection(ours), FrameReader()
+    writing = asyncio.ensure_future(line.run_writer())
     reading = asyncio.ensure_future(anext(line.messages(), None))
     assert await line.sync() == {}
-    line.say({"do": "stop", "id": "c"})
+    line.send({"do": "stop", "id": "c"})
     waiting = asyncio.ensure_future(line.sync())
     found = []
     while len(found) < 2:
@@ -22,7 +22,7 @@ async def test_who_was_told_nothing_new_is_not_asked() -> None:
         found += heard.messages()
     assert found[0] == {"do": "stop", "id": "c"}
     assert not waiting.done()
-    theirs.send(pack({"tell": "synced", "number": found[1]["number"], "sums": {}}))
+    theirs.send(encode_frame({"tell": "synced", "number": found[1]["number"], "sums": {}}))
     await waiting
     assert await line.sync() == {}, "and again there is nothing new"
     theirs.close()

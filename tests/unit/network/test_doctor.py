@@ -4,32 +4,32 @@ from typing import Any
 
 import pytest
 
-from worker.network.checks import Check, Facts, Thing
+from worker.network.checks import Check, Facts, Resource
 from worker.network.doctor import doctor
-from worker.network.doctor.doctor import Doctor
+from worker.network.doctor.doctor import NetworkDoctor
 
 
-async def test_differences_that_a_repair_leaves_are_counted_until_they_are_gone(
+async def test_differences_remaining_after_repair_are_counted_until_fixed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(doctor, "MOMENT", 0)
-    bridge, address = Thing("app", "bridge br0"), Thing("app", "address 10.0.0.1")
+    monkeypatch.setattr(doctor, "RECHECK_DELAY", 0)
+    bridge, address = Resource("app", "bridge br0"), Resource("app", "address 10.0.0.1")
     wanted: Facts = {bridge: "up", address: "set"}
     there: Facts = {}
     repairs: list[Facts] = [{bridge: "up"}, wanted]
 
-    async def ask() -> Facts:
+    async def observe() -> Facts:
         return there
 
     async def repair() -> None:
         there.update(repairs.pop(0))
 
-    check = Check(name="bridge br0", wanted=lambda: wanted, repair=repair, ask=ask)
+    check = Check(name="bridge br0", wanted=lambda: wanted, repair=repair, ask=observe)
     threads: Any = None
-    made = Doctor(threads, [lambda: [check]])
-    await made.examine()
-    assert made.left == 0  # nothing was tried yet
-    await made.examine(repair=True)
-    assert (made.left, made.repairs["bridge"]) == (1, 1)
-    await made.examine(repair=True)
-    assert (made.left, made.repairs["bridge"]) == (0, 2)
+    made = NetworkDoctor(threads, [lambda: [check]])
+    await made.run_checks()
+    assert made.unrepaired_count == 0  # nothing was tried yet
+    await made.run_checks(repair=True)
+    assert (made.unrepaired_count, made.repairs["bridge"]) == (1, 1)
+    await made.run_checks(repair=True)
+    assert (made.unrepaired_count, made.repairs["bridge"]) == (0, 2)

@@ -8,15 +8,23 @@ from common.errors import Forbidden, InvalidArgument, Unavailable, Unsupported
 from common.model.network import IPAM, IPAMPool
 from worker.network.kernel.rtnl import Address
 from worker.network.model import ipam
-from worker.network.model.ipam import Pool, Pools, choose, complete, mac_of, overlap_of, parse_pool
+from worker.network.model.ipam import (
+    AddressPool,
+    AddressPools,
+    choose_subnet,
+    derive_mac,
+    find_overlap,
+    parse_pool,
+    resolve_ipam,
+)
 
 POOLS = ["172.17.0.0/12:16", "192.168.0.0/16:20", "fd00::/48:64"]
 
 
-def made(
+def completed_ipam(
     *configs: IPAMPool, versions: tuple[int, ...] = (4,), taken: tuple[str, ...] = (), routed: tuple[str, ...] = ()
 ) -> IPAM:
-    return complete(
+    return resolve_ipam(
         IPAM(config=list(configs)),
         versions,
         pools=POOLS,
@@ -29,27 +37,27 @@ def subnets(result: IPAM) -> list[str]:
     return [config.subnet for config in result.config]
 
 
-def test_automatic_subnets_start_where_the_pool_was_written() -> None:
-    assert subnets(made()) == ["172.17.0.0/16"]
-    assert subnets(made(taken=("172.17.0.0/16",), routed=("172.18.5.0/24",))) == ["172.19.0.0/16"]
-    assert subnets(made(taken=("172.16.0.0/12",))) == ["192.168.0.0/20"]
-    assert subnets(made(versions=(4, 6))) == ["172.17.0.0/16", "fd00::/64"]
+def test_automatic_subnets_start_at_the_pools_configured_address() -> None:
+    assert subnets(completed_ipam()) == ["172.17.0.0/16"]
+    assert subnets(completed_ipam(taken=("172.17.0.0/16",), routed=("172.18.5.0/24",))) == ["172.19.0.0/16"]
+    assert subnets(completed_ipam(taken=("172.16.0.0/12",))) == ["192.168.0.0/20"]
+    assert subnets(completed_ipam(versions=(4, 6))) == ["172.17.0.0/16", "fd00::/64"]
 
 
-def test_used_up_pools() -> None:
+def test_exhausted_pools_raise_unavailable() -> None:
     with pytest.raises(Unavailable, match="fully subnetted"):
-        made(taken=("172.16.0.0/12", "192.168.0.0/16"))
+        completed_ipam(taken=("172.16.0.0/12", "192.168.0.0/16"))
 
 
-def test_a_route_does_not_forbid_what_the_user_asks_for() -> None:
-    assert subnets(made(IPAMPool(subnet="10.0.0.0/24"), routed=("10.0.0.0/8",))) == ["10.0.0.0/24"]
+def test_explicit_subnet_may_overlap_a_host_route() -> None:
+    assert subnets(completed_ipam(IPAMPool(subnet="10.0.0.0/24"), routed=("10.0.0.0/8",))) == ["10.0.0.0/24"]
 
 
 def test_the_gateway_is_the_first_address_that_is_free() -> None:
-    assert made(IPAMPool(subnet="10.0.0.0/24")).config[0].gateway == "10.0.0.1"
+    assert completed_ipam(IPAMPool(subnet="10.0.0.0/24")).config[0].gateway == "10.0.0.1"
     taken = IPAMPool(subnet="10.0.0.0/24", auxiliary_addresses={"router": "10.0.0.1"})
-    assert made(taken).config[0].gateway == "10.0.0.2"
-    assert made(IPAMPool(subnet="10.0.0.0/31")).config[0].gateway == "10.0.0.0"
+    assert completed_ipam(taken).config[0].gateway == "10.0.0.2"
+    assert completed_ipam(IPAMPool(subnet="10.0.0.0/31")).config[0].gateway == "10.0.0.0"
 
 
 @pytest.mark.parametrize(
@@ -73,66 +81,68 @@ def test_the_gateway_is_the_first_address_that_is_free() -> None:
         (IPAMPool(subnet="172.30.0.0/16"), Forbidden, "Pool overlaps"),
     ],
 )
-def test_refusals(config: IPAMPool, error: type[Exception], text: str) -> None:
+def test_invalid_ipam_config_is_rejected(config: IPAMPool, error: type[Exception], text: str) -> None:
     with pytest.raises(error, match=text):
-        made(config, taken=("172.30.1.0/24",))
+        completed_ipam(config, taken=("172.30.1.0/24",))
 
 
 def test_two_subnets_of_one_network_must_not_overlap() -> None:
     with pytest.raises(Forbidden, match="Pool overlaps"):
-        made(IPAMPool(subnet="10.0.0.0/16"), IPAMPool(subnet="10.0.1.0/24"))
+        completed_ipam(IPAMPool(subnet="10.0.0.0/16"), IPAMPool(subnet="10.0.1.0/24"))
 
 
 def test_other_drivers_and_options_are_refused() -> None:
     for wanted in (IPAM(driver="dhcp"), IPAM(options={"a": "b"})):
         with pytest.raises(Unsupported):
-            complete(wanted, (4,), pools=POOLS, taken=(), routed=())
+            resolve_ipam(wanted, (4,), pools=POOLS, taken=(), routed=())
 
 
 @pytest.mark.parametrize("text", ["10.0.0.0/8", "10.0.0.0/8:4", "x:24", "10.0.0.0/8:33", "10.0.0.0/8:x"])
-def test_bad_pools(text: str) -> None:
+def test_invalid_address_pool_is_rejected(text: str) -> None:
     with pytest.raises(InvalidArgument, match="invalid address pool"):
         parse_pool(text)
 
 
-def test_range_and_auxiliary_addresses_bound_what_is_given_out() -> None:
-    pool = Pool(
+def test_allocation_respects_ip_range_and_auxiliary_addresses() -> None:
+    pool = AddressPool(
         IPAMPool(
             subnet="10.0.0.0/24", ip_range="10.0.0.8/30", gateway="10.0.0.1", auxiliary_addresses={"a": "10.0.0.9"}
         )
     )
-    given_out = [str(pool.take()) for _ in range(4)]
+    given_out = [str(pool.allocate()) for _ in range(4)]
     assert given_out == ["10.0.0.8/24", "10.0.0.10/24", "10.0.0.11/24", "None"]
-    assert str(pool.take_this(ip_address("10.0.0.77"))) == "10.0.0.77/24"
+    assert str(pool.allocate_specific(ip_address("10.0.0.77"))) == "10.0.0.77/24"
 
 
-def test_pools_say_what_is_wrong() -> None:
-    pools = Pools(made(IPAMPool(subnet="10.0.0.0/30")))
-    assert str(pools.take(4, "net")[0]) == "10.0.0.2/30"
+def test_allocation_errors_state_their_cause() -> None:
+    pools = AddressPools(completed_ipam(IPAMPool(subnet="10.0.0.0/30")))
+    assert str(pools.allocate(4, "net")[0]) == "10.0.0.2/30"
     with pytest.raises(Unavailable, match="no available IPv4 addresses on this network's address pools: net"):
-        pools.take(4, "net")
+        pools.allocate(4, "net")
     with pytest.raises(Forbidden, match="Address already in use"):
-        pools.take_this(ip_address("10.0.0.1"))
+        pools.allocate_specific(ip_address("10.0.0.1"))
     with pytest.raises(InvalidArgument, match="does not belong"):
-        pools.take_this(ip_address("10.0.0.9"))
+        pools.allocate_specific(ip_address("10.0.0.9"))
 
 
 @given(st.integers(24, 32), st.lists(st.tuples(st.booleans(), st.integers(0, 255)), max_size=300))
-def test_no_address_is_given_twice(length: int, steps: list[tuple[bool, int]]) -> None:
+def test_no_address_is_allocated_twice(length: int, steps: list[tuple[bool, int]]) -> None:
     """Against a model: a set of what is out."""
-    pool = Pool(made(IPAMPool(subnet=f"10.0.0.0/{length}", gateway="10.0.0.0" if length == 32 else "")).config[0])
+    pool = AddressPool(
+        completed_ipam(IPAMPool(subnet=f"10.0.0.0/{length}", gateway="10.0.0.0" if length == 32 else "")).config[0]
+    )
     usable = {a for a in pool.subnet if length > 30 or a not in (pool.subnet[0], pool.subnet[-1])} - {pool.gateway}
     out: set[Address] = set()
     for take, number in steps:
         if take:
-            address = pool.take()
+            address = pool.allocate()
             assert (address is None) == (out == usable)
             if address:
                 assert address.ip == min(usable - out)
                 out.add(address.ip)
         elif out:
             back = sorted(out)[number % len(out)]
-            pool.give(back)
+            pool.release(back)
             out.discard(back)
 
 
@@ -142,17 +152,17 @@ def test_a_chosen_subnet_overlaps_nothing(busy: list[tuple[int, int]], base: int
     taken = [ip_network((number, length), strict=False) for number, length in busy]
     pool = f"{ip_network((base, 16), strict=False)}:24"
     try:
-        chosen = choose([pool], 4, taken)
+        chosen = choose_subnet([pool], 4, taken)
     except Unavailable:
         return
-    assert overlap_of([chosen], taken) is None
+    assert find_overlap([chosen], taken) is None
     assert chosen.subnet_of(parse_pool(pool)[0])  # type: ignore[arg-type]
 
 
-def test_macs_follow_addresses() -> None:
-    assert mac_of(ip_address("172.17.0.2")) == "02:42:ac:11:00:02"
-    assert mac_of(ip_address("fd00::a:b")) == "02:42:00:0a:00:0b"
+def test_mac_address_is_derived_from_the_ip_address() -> None:
+    assert derive_mac(ip_address("172.17.0.2")) == "02:42:ac:11:00:02"
+    assert derive_mac(ip_address("fd00::a:b")) == "02:42:00:0a:00:0b"
 
 
-def test_overlap_of_different_versions() -> None:
-    assert ipam.overlap_of([ip_network("fd00::/64")], [ip_network("10.0.0.0/8")]) is None
+def test_ipv4_and_ipv6_subnets_never_overlap() -> None:
+    assert ipam.find_overlap([ip_network("fd00::/64")], [ip_network("10.0.0.0/8")]) is None

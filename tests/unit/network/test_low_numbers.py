@@ -7,18 +7,18 @@ from collections.abc import Iterator
 
 import pytest
 
-from worker.network.kernel.low_numbers import LIMIT, LowNumbers
+from worker.network.kernel.low_numbers import FD_SETSIZE, LowFdPool
 
 
 @pytest.fixture
-def numbers() -> Iterator[LowNumbers]:
+def numbers() -> Iterator[LowFdPool]:
     """With no free number below the limit but those that it keeps."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if hard < LIMIT + 100:
+    if hard < FD_SETSIZE + 100:
         pytest.skip("this machine does not allow so many open files")
-    resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, LIMIT + 100), hard))
-    made, opened = LowNumbers(2), []
-    while not opened or opened[-1] < LIMIT:
+    resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, FD_SETSIZE + 100), hard))
+    made, opened = LowFdPool(2), []
+    while not opened or opened[-1] < FD_SETSIZE:
         opened.append(os.open(os.devnull, os.O_RDONLY))
     yield made
     made.close()
@@ -27,28 +27,28 @@ def numbers() -> Iterator[LowNumbers]:
     resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
 
 
-def netfilter() -> socket.socket:
+def open_netfilter_socket() -> socket.socket:
     return socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, 12)
 
 
-def test_a_context_has_a_low_number_however_many_files_are_open(numbers: LowNumbers) -> None:
+def test_context_gets_a_low_fd_however_many_files_are_open(numbers: LowFdPool) -> None:
     for _ in range(5):
-        made = [numbers.open(netfilter, socket.socket.close) for _ in range(2)]
-        assert all(one.fileno() == number < LIMIT for one, number in made)
+        made = [numbers.open(open_netfilter_socket, socket.socket.close) for _ in range(2)]
+        assert all(one.fileno() == number < FD_SETSIZE for one, number in made)
         with pytest.raises(OSError, match="no file number below 1024 is free"):
-            numbers.open(netfilter, socket.socket.close)
+            numbers.open(open_netfilter_socket, socket.socket.close)
         for one, number in made:
-            numbers.give_back(number, one.close)
+            numbers.release(number, one.close)
 
 
-def test_another_thread_may_be_quicker(numbers: LowNumbers) -> None:
+def test_open_gets_a_low_fd_when_another_thread_takes_the_freed_one(numbers: LowFdPool) -> None:
     taken: list[int] = []
 
-    def make() -> socket.socket:
+    def open_after_race() -> socket.socket:
         if not taken:
             taken.append(os.open(os.devnull, os.O_RDONLY))
-        return netfilter()
+        return open_netfilter_socket()
 
-    with numbers.open(make, socket.socket.close)[0] as made:
-        assert made.fileno() < LIMIT
+    with numbers.open(open_after_race, socket.socket.close)[0] as made:
+        assert made.fileno() < FD_SETSIZE
     os.close(taken[0])

@@ -7,10 +7,10 @@ import pytest
 
 from common.errors import Conflict
 from worker.network.base import PortMapping
-from worker.network.firewall.port_mapping import Publisher
+from worker.network.firewall.port_mapping import PortPublisher
 
 
-class Ports:
+class FakePortAllocator:
     """Host ports of which the lowest free one from 40001 on is given where none is asked for."""
 
     def __init__(self) -> None:
@@ -32,14 +32,14 @@ def mapping(inside: int, first: int = 0, last: int = 0) -> PortMapping:
     return PortMapping(protocol="tcp", container_port=inside, host_port=first, last_host_port=last)
 
 
-def test_a_port_with_a_choice_gives_way_to_one_without() -> None:
-    ports: Any = Ports()
-    given = Publisher(None, ports, None).take([mapping(80), mapping(81, 40001, 40003), mapping(82, 40001)], "")  # type: ignore[arg-type]
+def test_fixed_ports_are_allocated_before_ranges_and_ephemeral_ports() -> None:
+    ports: Any = FakePortAllocator()
+    given = PortPublisher(None, ports, None).reserve([mapping(80), mapping(81, 40001, 40003), mapping(82, 40001)], "")  # type: ignore[arg-type]
     assert [(port.container_port, port.host_port) for port in given] == [(80, 40003), (81, 40002), (82, 40001)]
 
 
-def test_all_or_none() -> None:
-    ports: Any = Ports()
+def test_port_conflict_releases_all_allocated_ports() -> None:
+    ports: Any = FakePortAllocator()
     with pytest.raises(Conflict):
-        Publisher(None, ports, None).take([mapping(80, 5), mapping(81, 5)], "")  # type: ignore[arg-type]
+        PortPublisher(None, ports, None).reserve([mapping(80, 5), mapping(81, 5)], "")  # type: ignore[arg-type]
     assert ports.held == set()

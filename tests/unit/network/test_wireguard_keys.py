@@ -8,78 +8,91 @@ from msgspec.structs import replace
 
 from common.model import WireGuard
 from worker.network.wireguard import keys
-from worker.network.wireguard.keychain import Keychain
-from worker.network.wireguard.keys import FAREWELL, GRACE, PERIOD, SLOT, Keyring
+from worker.network.wireguard.keychain import KeyringStore
+from worker.network.wireguard.keys import (
+    ACTIVATION_DELAY,
+    KEY_LIFETIME,
+    OLD_ADDRESS_LIFETIME,
+    ROTATION_STAGGER,
+    Keyring,
+)
 
 
-def maker() -> Callable[[], bytes]:
+def key_generator() -> Callable[[], bytes]:
     numbers = count(1)
     return lambda: bytes([next(numbers)] * 32)
 
 
-def ring(**fields: object) -> Keyring:
-    return replace(Keyring(node_id="n", current=keys.key(bytes([200] * 32)), since=0.0), **fields)
+def make_keyring(**fields: object) -> Keyring:
+    return replace(Keyring(node_id="n", current=keys.make_key_pair(bytes([200] * 32)), since=0.0), **fields)
 
 
-def test_a_public_key_and_an_address_follow_from_the_private_key() -> None:
+def test_public_key_and_address_are_derived_from_the_private_key() -> None:
     # Of RFC 7748, section 6.1
-    alice = keys.key(bytes.fromhex("77076d0a7318a57d3c16c17251b26645df4c2f87ebc0992ab177fba51db92c2a"))
+    alice = keys.make_key_pair(bytes.fromhex("77076d0a7318a57d3c16c17251b26645df4c2f87ebc0992ab177fba51db92c2a"))
     assert alice.public == "hSDwCYkwp1R0i33ctD73Wg2/Og0mOBr066SpjqqbTmo="
-    address = keys.address(alice.public)
-    assert address in keys.PREFIX
-    assert address == keys.address(alice.public)
-    assert address != keys.address(ring().current.public)
+    address = keys.tunnel_address(alice.public)
+    assert address in keys.TUNNEL_PREFIX
+    assert address == keys.tunnel_address(alice.public)
+    assert address != keys.tunnel_address(make_keyring().current.public)
 
 
-def test_private_keys_are_as_the_kernel_keeps_them_and_never_shown() -> None:
-    made = keys.key(b"\xff" * 32)
+def test_private_keys_are_clamped_and_hidden_from_repr() -> None:
+    made = keys.make_key_pair(b"\xff" * 32)
     assert (made.private[0], made.private[31]) == (0xF8, 0x7F)
-    shown = repr(ring(current=made, next=made))
+    shown = repr(make_keyring(current=made, next=made))
     assert made.public in shown
     assert "\\xff" not in shown
 
 
-def test_a_key_is_announced_told_used_and_the_old_one_forgotten() -> None:
-    make, first = maker(), ring()
-    assert keys.step(first, PERIOD - 1, 0, make) == first
-    announced = keys.step(first, PERIOD, 0, make)
+def test_key_is_announced_acknowledged_activated_and_old_one_dropped() -> None:
+    make, first = key_generator(), make_keyring()
+    assert keys.advance(first, KEY_LIFETIME - 1, 0, make) == first
+    announced = keys.advance(first, KEY_LIFETIME, 0, make)
     assert announced.next is not None
-    described = keys.described(announced, 51820)
+    described = keys.public_info(announced, 51820)
     assert described == WireGuard(key=first.current.public, next_key=announced.next.public, port=51820)
-    late = PERIOD + 1000.0
-    assert keys.step(announced, late, 0, make) == announced, "nobody has heard of it yet"
-    assert keys.told(announced, WireGuard(key=first.current.public), late) == announced
-    told = keys.told(announced, described, late)
-    assert keys.due(told, 0) == late + GRACE
-    assert keys.step(told, late + GRACE - 0.1, 0, make) == told
-    used = keys.step(told, late + GRACE, 0, make)
-    assert (used.current, used.next, used.since) == (announced.next, None, late + GRACE)
+    late = KEY_LIFETIME + 1000.0
+    assert keys.advance(announced, late, 0, make) == announced, "nobody has heard of it yet"
+    assert keys.mark_announced(announced, WireGuard(key=first.current.public), late) == announced
+    told = keys.mark_announced(announced, described, late)
+    assert keys.next_due_time(told, 0) == late + ACTIVATION_DELAY
+    assert keys.advance(told, late + ACTIVATION_DELAY - 0.1, 0, make) == told
+    used = keys.advance(told, late + ACTIVATION_DELAY, 0, make)
+    assert (used.current, used.next, used.since) == (announced.next, None, late + ACTIVATION_DELAY)
     assert first.current.private not in (used.current.private, None)
-    assert keys.addresses(used) == [keys.address(used.current.public), keys.address(first.current.public)]
-    assert keys.due(used, 0) == used.since + FAREWELL
-    alone = keys.step(used, used.since + FAREWELL, 0, make)
-    assert keys.addresses(alone) == [keys.address(used.current.public)]
-    assert keys.due(alone, 0) == used.since + PERIOD
+    assert keys.own_addresses(used) == [
+        keys.tunnel_address(used.current.public),
+        keys.tunnel_address(first.current.public),
+    ]
+    assert keys.next_due_time(used, 0) == used.since + OLD_ADDRESS_LIFETIME
+    alone = keys.advance(used, used.since + OLD_ADDRESS_LIFETIME, 0, make)
+    assert keys.own_addresses(alone) == [keys.tunnel_address(used.current.public)]
+    assert keys.next_due_time(alone, 0) == used.since + KEY_LIFETIME
 
 
-def test_nodes_that_change_together_do_so_in_turn() -> None:
-    told = ring(next=keys.key(bytes(32)), told_at=100.0)
-    moments = [keys.due(told, rank) for rank in range(3)]
-    assert moments == [100 + GRACE, 100 + GRACE + SLOT, 100 + GRACE + 2 * SLOT]
-    assert keys.step(told, moments[1], 2, maker()) == told
-    assert keys.step(told, moments[2], 2, maker()).current == told.next
+def test_simultaneous_rotations_are_staggered_by_rank() -> None:
+    told = make_keyring(next=keys.make_key_pair(bytes(32)), told_at=100.0)
+    moments = [keys.next_due_time(told, rank) for rank in range(3)]
+    assert moments == [
+        100 + ACTIVATION_DELAY,
+        100 + ACTIVATION_DELAY + ROTATION_STAGGER,
+        100 + ACTIVATION_DELAY + 2 * ROTATION_STAGGER,
+    ]
+    assert keys.advance(told, moments[1], 2, key_generator()) == told
+    assert keys.advance(told, moments[2], 2, key_generator()).current == told.next
 
 
-def test_a_new_session_begins_the_wait_anew() -> None:
-    announced = keys.announce(ring(), bytes(32))
-    described = keys.described(announced, 1)
-    again = keys.told(keys.told(announced, described, 1.0), described, 3.0)
-    assert keys.due(again, 0) == 3.0 + GRACE
+def test_new_session_restarts_the_grace_period() -> None:
+    announced = keys.add_next_key(make_keyring(), bytes(32))
+    described = keys.public_info(announced, 1)
+    again = keys.mark_announced(keys.mark_announced(announced, described, 1.0), described, 3.0)
+    assert keys.next_due_time(again, 0) == 3.0 + ACTIVATION_DELAY
 
 
-def test_users_ask_for_new_keys_and_get_them_once() -> None:
-    make = maker()
-    first = keys.rotate(ring(), 4, make)
+def test_rotation_request_is_applied_once() -> None:
+    make = key_generator()
+    first = keys.rotate(make_keyring(), 4, make)
     assert (first.next, first.asked) == (None, 4), "what was asked before this node was there is no news"
     asked = keys.rotate(first, 5, make)
     assert asked.next is not None
@@ -87,12 +100,12 @@ def test_users_ask_for_new_keys_and_get_them_once() -> None:
     assert keys.rotate(asked, 6, make).next == asked.next, "one is on its way"
 
 
-def test_no_key_is_made_before_one_is_needed_and_no_wish_for_another_is_lost(tmp_path: Path) -> None:
-    chain = Keychain(tmp_path / "keys", lambda: "n", lambda: None)
-    chain.told(None)
-    chain.step(0)
+def test_keys_are_created_lazily_without_losing_rotation_requests(tmp_path: Path) -> None:
+    chain = KeyringStore(tmp_path / "keys", lambda: "n", lambda: None)
+    chain.record_keys_sent(None)
+    chain.advance(0)
     chain.rotate(3)
-    assert chain.wait(0) > PERIOD
+    assert chain.seconds_until_due(0) > KEY_LIFETIME
     assert not (tmp_path / "keys").exists()
     assert chain.ring.next is None
     chain.rotate(4)

@@ -7,11 +7,11 @@ from aiohttp.test_utils import TestClient, TestServer
 from msgspec.structs import replace
 
 from common.model import NodeDescription, Receiver
-from common.model.beyond import KNOWN, RECEIVERS
+from common.model.beyond import RECEIVERS, SUPPORTED_FEATURES
 from common.model.node import EngineDescription
-from manager.api.server import application
-from manager.notices.endpoints import MOST, PATH, Receivers
-from tests.harness.manager import OWN, Manager, manager
+from manager.api.server import create_local_app
+from manager.notices.endpoints import MAX_RECEIVERS, PATH, ReceiversApi
+from tests.harness.manager import MANAGER_ID, Manager, manager
 from tests.unit.manager_api.api import Api
 
 HOOK = {"Name": "ops", "Address": "https://example.com/secret-path", "Password": "secret-word"}
@@ -25,12 +25,12 @@ async def server() -> AsyncIterator[Manager]:
 
 @pytest.fixture
 async def api(server: Manager) -> AsyncIterator[Api]:
-    app = application(Receivers(server.context).routes(), server.store)
+    app = create_local_app(ReceiversApi(server.context).routes(), server.store)
     async with TestClient(TestServer(app)) as client:
         yield Api(server.store, client, server.context.vault)
 
 
-async def test_addresses_are_sealed_and_never_shown(api: Api) -> None:
+async def test_receiver_address_is_encrypted_and_never_returned(api: Api) -> None:
     await api.post(PATH, HOOK)
     (shown,) = await api.get(PATH)
     assert shown == await api.get(f"{PATH}/ops")
@@ -41,7 +41,7 @@ async def test_addresses_are_sealed_and_never_shown(api: Api) -> None:
     assert await api.get(PATH) == []
 
 
-async def test_what_is_wrong_is_said(api: Api) -> None:
+async def test_invalid_receiver_is_rejected_without_leaking_secrets(api: Api) -> None:
     await api.post(PATH, HOOK)
     for wish, status, reason in (
         (HOOK, 409, "receiver ops already exists"),
@@ -55,16 +55,16 @@ async def test_what_is_wrong_is_said(api: Api) -> None:
         found, said = await api.refused("POST", PATH, wish)
         assert (found, reason in said) == (status, True), said
         assert "secret" not in said
-    for number in range(1, MOST):
+    for number in range(1, MAX_RECEIVERS):
         await api.post(PATH, HOOK | {"Name": f"n{number}"})
     assert (await api.refused("POST", PATH, HOOK | {"Name": "more"}))[0] == 409
 
 
-async def test_no_manager_gets_a_log_that_it_cannot_read(server: Manager, api: Api) -> None:
+async def test_receivers_are_rejected_while_a_manager_is_outdated(server: Manager, api: Api) -> None:
     older = NodeDescription(hostname="m1", engine=EngineDescription(engine_version="28"), task_fields=["users"])
-    await server.put(replace(server.node(OWN), description=older))
+    await server.put(replace(server.node(MANAGER_ID), description=older))
     refused = "manager m1 is of an earlier release, which knows no receivers of messages: upgrade it first"
     assert await api.refused("POST", PATH, HOOK) == (409, refused)
-    assert RECEIVERS in KNOWN
-    await server.put(replace(server.node(OWN), description=replace(older, task_fields=KNOWN)))
+    assert RECEIVERS in SUPPORTED_FEATURES
+    await server.put(replace(server.node(MANAGER_ID), description=replace(older, task_fields=SUPPORTED_FEATURES)))
     await api.post(PATH, HOOK)

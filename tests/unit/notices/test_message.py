@@ -8,32 +8,36 @@ from typing import Any
 import pytest
 
 from common.errors import InvalidArgument
-from common.model import Fault
-from manager.notices.message import NAMED, Message, body, mail, message
-from manager.notices.target import Target, checked, server
+from common.model import Alert
+from manager.notices.message import MAX_LISTED_ALERTS, Notification, build_email, build_http_request, build_notification
+from manager.notices.target import Destination, display_address, validate_destination
 
 AT = datetime(2026, 1, 2, tzinfo=UTC)
-NASTY = "it <!channel> ended\r\nBcc: all@example.com\x1b[31m ``` @everyone &lt;"
+INJECTION_TEXT = "it <!channel> ended\r\nBcc: all@example.com\x1b[31m ``` @everyone &lt;"
 
 
-def _message(*texts: str, end: str = "") -> Message:
-    said = {text: Fault(topic="services", about=text, text=text, next="`shoal ps`", end=end) for text in texts}
-    return message("r", said, "c", "m1", AT)
+def _message(*texts: str, end: str = "") -> Notification:
+    said = {text: Alert(topic="services", about=text, text=text, next="`shoal ps`", end=end) for text in texts}
+    return build_notification("r", said, "c", "m1", AT)
 
 
-def test_a_chat_shows_users_text_as_it_is() -> None:
-    text = body("slack", Target(address="https://hooks.slack.com/x"), _message(NASTY))[1]["text"]
+def test_slack_message_escapes_user_text_and_limits_length() -> None:
+    text = build_http_request("slack", Destination(address="https://hooks.slack.com/x"), _message(INJECTION_TEXT))[1][
+        "text"
+    ]
     assert text.count("```") == 2
     assert text.endswith("```")
     assert not {"<", ">", "\x1b", "\r"} & {*text}
     assert "it ‹!channel› ended Bcc: all@example.com [31m ''' @everyone &lt;" in text
-    many = body("slack", Target(address="https://hooks.slack.com/x"), _message(*(str(n) * 999 for n in range(9))))
+    many = build_http_request(
+        "slack", Destination(address="https://hooks.slack.com/x"), _message(*(str(n) * 999 for n in range(9)))
+    )
     assert len(many[1]["text"]) < 2000
 
 
-def test_mail_has_one_line_for_a_subject() -> None:
-    target = Target(address="smtp://mail", sender="shoal@example.com", to=["a@example.com", "b@example.com"])
-    data = mail(target, _message(f"{NASTY} ü"))
+def test_mail_subject_cannot_inject_headers() -> None:
+    target = Destination(address="smtp://mail", sender="shoal@example.com", to=["a@example.com", "b@example.com"])
+    data = build_email(target, _message(f"{INJECTION_TEXT} ü"))
     read = message_from_bytes(data, policy=default)
     assert read["To"] == "a@example.com, b@example.com"
     assert read["Bcc"] is None
@@ -42,17 +46,21 @@ def test_mail_has_one_line_for_a_subject() -> None:
     assert max(map(len, data.split(b"\r\n"))) < 999
 
 
-def test_one_message_names_some_and_counts_the_others() -> None:
-    made = _message(*(f"service {n}" for n in range(NAMED + 3)))
-    assert made.title == f"Shoal: service 0 (and {NAMED + 2} more)"
+def test_notification_lists_the_first_alerts_and_counts_the_rest() -> None:
+    made = _message(*(f"service {n}" for n in range(MAX_LISTED_ALERTS + 3)))
+    assert made.title == f"Shoal: service 0 (and {MAX_LISTED_ALERTS + 2} more)"
     assert "and 3 more faults" in made.text
-    assert len(made.faults) == NAMED + 3
+    assert len(made.faults) == MAX_LISTED_ALERTS + 3
     assert made.type == "fault"
-    assert made.id == _message(*(f"service {n}" for n in range(NAMED + 3))).id, "said twice, it can be told apart"
+    assert made.id == _message(*(f"service {n}" for n in range(MAX_LISTED_ALERTS + 3))).id, (
+        "said twice, it can be told apart"
+    )
 
 
-def test_ntfy_gets_its_topic_beside_the_text() -> None:
-    url, sent = body("ntfy", Target(address="https://me:pw@ntfy.example.com/base/ops"), _message("x"))
+def test_ntfy_topic_is_sent_in_the_body() -> None:
+    url, sent = build_http_request(
+        "ntfy", Destination(address="https://me:pw@ntfy.example.com/base/ops"), _message("x")
+    )
     assert (str(url), sent["topic"], sent["priority"]) == ("https://me:pw@ntfy.example.com/base", "ops", 4)
 
 
@@ -67,17 +75,17 @@ def test_ntfy_gets_its_topic_beside_the_text() -> None:
         ("http://[::1]:81/x", "webhook", "http://[::1]:81"),
     ],
 )
-def test_the_address_says_what_its_server_takes(address: str, form: str, shown: str) -> None:
-    target, found = checked(Target(address=address), "")
-    assert (found, server(target)) == (form, shown)
+def test_format_is_inferred_from_the_address(address: str, form: str, shown: str) -> None:
+    target, found = validate_destination(Destination(address=address), "")
+    assert (found, display_address(target)) == (form, shown)
     assert target.address.endswith("/slack") == ("discord" in address)
 
 
-def test_mail_servers_have_a_user_and_no_path() -> None:
-    target = Target(address="smtp://me%40example.com@mail.example.com:25", sender="a@b.c", to=["d@e.f"])
-    assert checked(target, "")[1] == "mail"
+def test_smtp_address_selects_mail_and_hides_the_user() -> None:
+    target = Destination(address="smtp://me%40example.com@mail.example.com:25", sender="a@b.c", to=["d@e.f"])
+    assert validate_destination(target, "")[1] == "mail"
     assert target.url.user == "me@example.com"
-    assert server(target) == "smtp://mail.example.com:25"
+    assert display_address(target) == "smtp://mail.example.com:25"
 
 
 @pytest.mark.parametrize(
@@ -96,12 +104,14 @@ def test_mail_servers_have_a_user_and_no_path() -> None:
         ({"address": "smtp://a", "sender": "a@b.c", "to": ["<a@b.c>"]}, "invalid mail address"),
     ],
 )
-def test_what_can_be_no_target_is_refused(wrong: dict[str, Any], reason: str) -> None:
+def test_invalid_destination_is_rejected(wrong: dict[str, Any], reason: str) -> None:
     with pytest.raises(InvalidArgument, match=reason):
-        checked(Target(**wrong), "")
+        validate_destination(Destination(**wrong), "")
 
 
-def test_answers_that_repeat_a_secret_do_not_show_it() -> None:
-    target = Target(address="https://me:password1@a.example/services/T0/secret-token?key=abcdefgh", password="hushhush")
-    told = target.hidden("no /services/T0/secret-token, no secret-token, no password1, no hushhush")
+def test_secrets_echoed_in_a_response_are_redacted() -> None:
+    target = Destination(
+        address="https://me:password1@a.example/services/T0/secret-token?key=abcdefgh", password="hushhush"
+    )
+    told = target.redact("no /services/T0/secret-token, no secret-token, no password1, no hushhush")
     assert not [word for word in ("secret", "password1", "hush") if word in told]

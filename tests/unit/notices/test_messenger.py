@@ -14,13 +14,13 @@ from common.errors import Unavailable
 from common.model import Node, NodeDescription, Receiver, ReceiverSpec, Service, ServiceSpec, UpdateStatus
 from common.model.node import NodeStatus
 from manager.notices import messenger
-from manager.notices.message import Message
-from manager.notices.messenger import FIRST, Messenger
-from manager.notices.target import Target
-from manager.notices.troubled import Troubled
+from manager.notices.message import Notification
+from manager.notices.messenger import MIN_RETRY_DELAY, Notifier
+from manager.notices.target import Destination
+from manager.notices.troubled import AlertTracker
 from manager.store.base import Delete, View
 from tests.harness.manager import Manager, manager
-from tests.harness.serving import working
+from tests.harness.serving import background_tasks
 from tests.harness.wait import eventually
 
 DISK = Finding(level=WARNING, topic="disk", text="only 3 % is free")
@@ -30,7 +30,7 @@ NODES = [
 ]
 
 
-class Nodes:
+class FakeDispatcher:
     """Stands for the dispatcher: n1 has said all, and the older one nothing beside its network."""
 
     def __init__(self) -> None:
@@ -42,12 +42,12 @@ class Nodes:
         return wire.NetworkReport(id="", findings=self.findings, ended=1.0)
 
 
-class Post:
+class FakeSender:
     def __init__(self) -> None:
-        self.sent: list[Message] = []
+        self.sent: list[Notification] = []
         self.away = False
 
-    async def __call__(self, form: str, target: Target, message: Message) -> str:
+    async def __call__(self, form: str, target: Destination, message: Notification) -> str:
         if self.away:
             raise Unavailable("no answer")
         self.sent.append(message)
@@ -55,67 +55,67 @@ class Post:
 
 
 def context(server: Manager) -> Any:
-    nodes: Any = Nodes()
+    nodes: Any = FakeDispatcher()
     return replace(server.context, dispatcher=nodes)
 
 
-async def test_services_and_nodes_are_judged_as_they_change() -> None:
+async def test_alerts_track_service_and_node_changes() -> None:
     paused = UpdateStatus(state="paused", message="update paused due to failure")
     async with manager() as server:
         await server.put(*NODES, Service(id="s", spec=ServiceSpec(name="web"), update_status=paused))
-        seen = Troubled(context(server))
-        async with working(seen.follow(), seen.examine()):
-            await eventually(lambda: "disk n1" in seen.faults())
-            found = seen.faults()
+        seen = AlertTracker(context(server))
+        async with background_tasks(seen.watch_store(), seen.poll_nodes()):
+            await eventually(lambda: "disk n1" in seen.current_alerts())
+            found = seen.current_alerts()
             assert {*found} == {"services web", "nodes n2", "disk n1", "quorum "}
             assert found["services web"].text.endswith(paused.message)
             assert found["disk n1"].text == "node n1: only 3 % is free"
-            assert seen.examined() == {"n1"}
+            assert seen.reporting_nodes() == {"n1"}
             service = server.store.view().get(Service, "s")
             assert service is not None
             await server.store.commit([Delete(service)])
-            await eventually(lambda: "services web" not in seen.faults())
+            await eventually(lambda: "services web" not in seen.current_alerts())
 
 
-async def test_a_message_waits_for_its_server() -> None:
+async def test_notification_is_retried_and_not_repeated_by_a_new_leader() -> None:
     async with manager() as server:
-        sealed = server.context.vault.seal("r", msgpack.encode(Target(address="https://a/")))
+        sealed = server.context.vault.seal("r", msgpack.encode(Destination(address="https://a/")))
         spec = ReceiverSpec(name="ops", form="webhook", after=0, topics=["nodes"])
         await server.put(NODES[1], Receiver(id="r", spec=spec, sealed=sealed))
-        post, now = Post(), [0.0]
+        post, now = FakeSender(), [0.0]
         post.away = True
 
         def receiver() -> Receiver:
             (found,) = server.store.view().all(Receiver)
             return found
 
-        async with working(Messenger(context(server), post, lambda: now[0]).run()):
+        async with background_tasks(Notifier(context(server), post, lambda: now[0]).run()):
             await eventually(lambda: receiver().trouble == "no answer")
             post.away = False
-            now[0] += FIRST
+            now[0] += MIN_RETRY_DELAY
             await eventually(lambda: receiver().trouble == "")
         assert [message.title for message in post.sent] == ["Shoal: node n2: this node is down"]
-        async with working(Messenger(context(server), post, lambda: now[0]).run()):  # another leader
+        async with background_tasks(Notifier(context(server), post, lambda: now[0]).run()):  # another leader
             await server.put(changed(server.node("n2"), status=NodeStatus(state="ready")))
             await eventually(lambda: not receiver().faults)
         assert [message.title for message in post.sent[1:]] == ["Shoal: node n2: it is back"]
 
 
-async def test_without_receivers_nothing_is_done(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_notifier_is_idle_until_a_receiver_exists(monkeypatch: pytest.MonkeyPatch) -> None:
     async with manager() as server:
-        view, looks, post = server.store.view, [0], Post()
+        view, looks, post = server.store.view, [0], FakeSender()
 
-        def counted() -> View:
+        def counting_view() -> View:
             looks[0] += 1
             return view()
 
-        monkeypatch.setattr(server.store, "view", counted)
-        monkeypatch.setattr(messenger, "PERIOD", 0.0)
-        async with working(Messenger(context(server), post).run()):
+        monkeypatch.setattr(server.store, "view", counting_view)
+        monkeypatch.setattr(messenger, "POLL_INTERVAL", 0.0)
+        async with background_tasks(Notifier(context(server), post).run()):
             for _ in range(100):
                 await asyncio.sleep(0)
             assert looks == [1]
-            sealed = server.context.vault.seal("r", msgpack.encode(Target(address="https://a/")))
+            sealed = server.context.vault.seal("r", msgpack.encode(Destination(address="https://a/")))
             spec = ReceiverSpec(name="ops", form="webhook", after=0, topics=["nodes"])
             await server.put(NODES[1], Receiver(id="r", spec=spec, sealed=sealed))
             await eventually(lambda: bool(post.sent))

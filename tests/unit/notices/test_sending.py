@@ -10,63 +10,71 @@ from aiohttp import web
 
 from common.errors import Unavailable
 from common.model import EPOCH
-from manager.notices.message import trial
-from manager.notices.sending import send
-from manager.notices.target import Target
-from tests.harness.certificates import Authority
-from tests.harness.letterbox import Letterbox
+from manager.notices.message import build_test_notification
+from manager.notices.sending import send_notification
+from manager.notices.target import Destination
+from tests.harness.certificates import CertificateAuthority
+from tests.harness.letterbox import NotificationSink
 from tests.harness.serving import chunked_response, serving
 
-TRIAL = trial("ops", "c", "m1", EPOCH)
+SAMPLE_NOTIFICATION = build_test_notification("ops", "c", "m1", EPOCH)
 
 
 @pytest.fixture
-async def box(tmp_path: Path) -> AsyncIterator[tuple[Letterbox, str]]:
-    made = Letterbox(tmp_path)
+async def box(tmp_path: Path) -> AsyncIterator[tuple[NotificationSink, str]]:
+    made = NotificationSink(tmp_path)
 
-    async def lead_on(_: web.Request) -> web.Response:
+    async def redirect(_: web.Request) -> web.Response:
         raise web.HTTPFound("/inbox")
 
     app = web.Application()
-    app.add_routes([web.post("/elsewhere", lead_on), web.post("/{path:.*}", made.post)])
+    app.add_routes([web.post("/elsewhere", redirect), web.post("/{path:.*}", made.post)])
     async with serving(app) as address:
         yield made, f"http://{address}"
 
 
-async def test_a_password_without_a_user_is_a_token(box: tuple[Letterbox, str]) -> None:
+async def test_password_without_a_user_is_sent_as_a_bearer_token(box: tuple[NotificationSink, str]) -> None:
     letterbox, url = box
-    assert await send("webhook", Target(address=f"{url}/a", password="tk"), TRIAL) == "200 OK: taken"
+    assert (
+        await send_notification("webhook", Destination(address=f"{url}/a", password="tk"), SAMPLE_NOTIFICATION)
+        == "200 OK: taken"
+    )
     user = url.replace("://", "://me@")
-    await send("webhook", Target(address=f"{user}/a", password="pw"), TRIAL)
+    await send_notification("webhook", Destination(address=f"{user}/a", password="pw"), SAMPLE_NOTIFICATION)
     assert [kept["login"] for kept in letterbox.messages()] == ["Bearer tk", "Basic bWU6cHc="]
 
 
-async def test_no_redirect_is_followed(box: tuple[Letterbox, str]) -> None:
+async def test_no_redirect_is_followed(box: tuple[NotificationSink, str]) -> None:
     letterbox, url = box
     with pytest.raises(Unavailable, match=r"302 Found: it leads to another address, which is not followed"):
-        await send("webhook", Target(address=f"{url}/elsewhere"), TRIAL)
+        await send_notification("webhook", Destination(address=f"{url}/elsewhere"), SAMPLE_NOTIFICATION)
     assert letterbox.messages() == []
 
 
-async def test_a_server_that_proves_nothing_gets_nothing(tmp_path: Path) -> None:
-    letterbox, app = Letterbox(tmp_path), web.Application()
+async def test_nothing_is_sent_to_a_server_with_an_untrusted_certificate(tmp_path: Path) -> None:
+    letterbox, app = NotificationSink(tmp_path), web.Application()
     app.router.add_post("/", letterbox.post)
     tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
-    tls.load_cert_chain(*Authority(tmp_path / "ca").issue("server", use="server"))
+    tls.load_cert_chain(*CertificateAuthority(tmp_path / "ca").issue("server", use="server"))
     async with serving(app, tls=tls) as address:
         with pytest.raises(Unavailable, match="certificate"):
-            await send("webhook", Target(address=f"https://{address}/"), TRIAL)
+            await send_notification("webhook", Destination(address=f"https://{address}/"), SAMPLE_NOTIFICATION)
     assert letterbox.messages() == []
 
 
 async def test_a_password_for_mail_needs_encryption(tmp_path: Path) -> None:
-    letterbox = Letterbox(tmp_path)
+    letterbox = NotificationSink(tmp_path)
     async with await asyncio.start_server(letterbox.mail, "127.0.0.1", 0) as server:
         place = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
         people = {"sender": "a@b.c", "to": ["d@e.f", "g@h.i"]}
-        assert await send("mail", Target(address=f"smtp://me@{place}", **people), TRIAL) == "250 kept"
+        assert (
+            await send_notification("mail", Destination(address=f"smtp://me@{place}", **people), SAMPLE_NOTIFICATION)
+            == "250 kept"
+        )
         with pytest.raises(Unavailable, match="offers no encryption"):
-            await send("mail", Target(address=f"smtp://me@{place}", password="pw", **people), TRIAL)
+            await send_notification(
+                "mail", Destination(address=f"smtp://me@{place}", password="pw", **people), SAMPLE_NOTIFICATION
+            )
     assert [kept["to"] for kept in letterbox.messages()] == [["d@e.f", "g@h.i"]]
 
 
@@ -79,4 +87,4 @@ async def test_error_response_is_reported_when_it_arrives_in_chunks(body: str, s
     app.router.add_post("/", reject)
     async with serving(app) as address:
         with pytest.raises(Unavailable, match=f"404 Not Found: {shown}"):
-            await send("webhook", Target(address=f"http://{address}/"), TRIAL)
+            await send_notification("webhook", Destination(address=f"http://{address}/"), SAMPLE_NOTIFICATION)

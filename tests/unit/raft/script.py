@@ -33,7 +33,7 @@ from tests.simulation.raft_member import Disk
 SETTINGS = Settings(election=10, heartbeat=3, batch=64, window=3)
 
 
-class Steady(Random):
+class FixedRandom(Random):
     """Every election timeout is 15 ticks, so that scripts say who stands first; a lease lasts 10."""
 
     def randrange(self, *_: object, **__: object) -> int:
@@ -86,7 +86,7 @@ class Script:
         self._trace = [f"{id} leads in term {state.term}, commit {state.log.commit}"]
 
     def do_propose(self, id: str, *words: str) -> None:
-        index = self._cores[id].propose([stretch(word) for word in words])
+        index = self._cores[id].propose([expand_payload(word) for word in words])
         self._say({-1: "refused", 0: "passed on"}.get(index, f"at {index}"))
 
     def do_change(self, id: str, _: str, *words: str) -> None:
@@ -94,17 +94,17 @@ class Script:
         for new in config.members:
             if new not in self._disks:
                 self._member(new, Config())
-        self._say("proposed" if self._cores[id].change(config) else "refused")
+        self._say("proposed" if self._cores[id].change_config(config) else "refused")
 
     def do_transfer(self, id: str, to: str) -> None:
-        self._say("begun" if self._cores[id].transfer(to) else "refused")
+        self._say("begun" if self._cores[id].transfer_leadership(to) else "refused")
 
     def do_read(self, id: str, ticket: str) -> None:
         self._say("asked" if self._cores[id].read(int(ticket)) else "no leader is known")
 
     def do_compact(self, id: str) -> None:
         state = self._cores[id].state
-        index = state.log.handed
+        index = state.log.delivered
         snapshot = Snapshot(index, state.log.term(index), state.config, b"state")
         self._disks[id].save_snapshot(snapshot)
         self._cores[id].compact(snapshot, keep=0)
@@ -113,7 +113,7 @@ class Script:
         del self._cores[id]
 
     def do_start(self, id: str) -> None:
-        self._cores[id] = Core(id, self._disks[id].load(), Steady(), SETTINGS)
+        self._cores[id] = Core(id, self._disks[id].load(), FixedRandom(), SETTINGS)
 
     def do_cut(self, *ids: str) -> None:
         self._cut = set(ids)
@@ -157,7 +157,7 @@ class Script:
         if ready.must_persist:
             self._disks[id].write(ready)
             self._say(f"{id} persists {show_persisted(ready)}")
-        self._cores[id].persisted(ready)
+        self._cores[id].mark_persisted(ready)
         self._send(ready.replies)
         for entry in ready.committed:
             self._say(f"{id} applies {show_entry(entry)}")
@@ -180,7 +180,7 @@ def parse_config(words: tuple[str, ...]) -> Config:
     return Config(voters=frozenset(words[:split]), learners=frozenset(words[split + 1 :]))
 
 
-def stretch(word: str) -> bytes:
+def expand_payload(word: str) -> bytes:
     """x*70 → 70 times x"""
     text, _, count = word.partition("*")
     return text.encode() * int(count or 1)

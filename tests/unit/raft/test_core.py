@@ -2,24 +2,24 @@
 
 from random import Random
 
-from manager.raft.core import Config, Core, Durable, Entry, EntryKind, HardState, Role, Snapshot
+from manager.raft.core import Config, Core, Entry, EntryKind, HardState, PersistedState, Role, Snapshot
 from manager.raft.core.entries import EntryLog
 from manager.raft.core.messages import Append, Heartbeat, InstallSnapshot, Vote, VoteReply
 from manager.raft.core.types import encode_config
 
-THREE = Config(voters=frozenset("abc"))
+THREE_VOTERS = Config(voters=frozenset("abc"))
 
 
-def core(id: str = "a", config: Config = THREE, **durable: object) -> Core:
-    return Core(id, Durable(snapshot=Snapshot(config=config), **durable), Random(1))  # type: ignore[arg-type]
+def core(id: str = "a", config: Config = THREE_VOTERS, **durable: object) -> Core:
+    return Core(id, PersistedState(snapshot=Snapshot(config=config), **durable), Random(1))  # type: ignore[arg-type]
 
 
 def settle(member: Core) -> None:
     while (ready := member.ready()) is not None:
-        member.persisted(ready)
+        member.mark_persisted(ready)
 
 
-def test_a_vote_is_written_even_where_the_term_was_known_before() -> None:
+def test_vote_is_persisted_even_if_the_term_is_unchanged() -> None:
     member = core()
     member.step(VoteReply("b", "a", 5, False, True))
     settle(member)
@@ -40,13 +40,16 @@ def test_a_restarted_member_keeps_its_vote() -> None:
     assert [reply.granted for reply in ready.replies if isinstance(reply, VoteReply)] == [False]
 
 
-def test_a_configuration_that_was_known_committed_is_in_force_after_a_restart() -> None:
+def test_committed_configuration_is_active_after_a_restart() -> None:
     two = Config(voters=frozenset("ab"))
-    entries = [Entry(1, 1, encode_config(two), EntryKind.CONFIG), Entry(2, 1, encode_config(THREE), EntryKind.CONFIG)]
+    entries = [
+        Entry(1, 1, encode_config(two), EntryKind.CONFIG),
+        Entry(2, 1, encode_config(THREE_VOTERS), EntryKind.CONFIG),
+    ]
     assert core(hard_state=HardState(1, "", 1), entries=entries).state.config == two
 
 
-def test_the_commit_index_travels_with_the_entries() -> None:
+def test_commit_index_is_persisted_with_the_entries() -> None:
     member = core()
     member.step(Append("b", "a", 1, 0, 0, 1, [Entry(1, 1, b"x"), Entry(2, 1, b"y")]))
     ready = member.ready()
@@ -55,19 +58,19 @@ def test_the_commit_index_travels_with_the_entries() -> None:
     assert [entry.index for entry in ready.entries] == [1, 2]
 
 
-def test_nothing_is_handed_out_before_it_is_on_this_disk() -> None:
+def test_entries_are_not_applied_before_they_are_persisted() -> None:
     member = core()
     member.step(Append("b", "a", 1, 0, 0, 1, [Entry(1, 1, b"x")]))
     ready = member.ready()
     assert ready is not None
     assert ready.committed == []
-    member.persisted(ready)
+    member.mark_persisted(ready)
     ready = member.ready()
     assert ready is not None
     assert [entry.data for entry in ready.committed] == [b"x"]
 
 
-def test_a_snapshot_replaces_a_log_that_differs_and_brings_its_configuration() -> None:
+def test_snapshot_replaces_a_conflicting_log_and_its_configuration() -> None:
     four = Config(voters=frozenset("abcd"))
     member = core(entries=[Entry(1, 1, b"old"), Entry(2, 1, b"old")], hard_state=HardState(1))
     member.step(InstallSnapshot("b", "a", 3, Snapshot(2, 2, four, b"state")))
@@ -78,20 +81,20 @@ def test_a_snapshot_replaces_a_log_that_differs_and_brings_its_configuration() -
     assert (member.state.log.offset, member.state.log.last, member.state.config) == (2, 2, four)
 
 
-def test_a_snapshot_of_what_the_log_holds_only_commits() -> None:
+def test_snapshot_matching_the_log_only_advances_the_commit_index() -> None:
     member = core(entries=[Entry(1, 1, b"x"), Entry(2, 1, b"y")], hard_state=HardState(1))
-    member.step(InstallSnapshot("b", "a", 1, Snapshot(1, 1, THREE, b"state")))
+    member.step(InstallSnapshot("b", "a", 1, Snapshot(1, 1, THREE_VOTERS, b"state")))
     assert (member.state.log.commit, member.state.log.last) == (1, 2)
     assert member.state.incoming_snapshot is None
 
 
-def test_a_heartbeat_commits_no_more_than_there_is() -> None:
+def test_heartbeat_does_not_commit_past_the_last_entry() -> None:
     member = core(entries=[Entry(1, 1, b"x")], hard_state=HardState(1))
     member.step(Heartbeat("b", "a", 1, 7))
     assert member.state.log.commit == 1
 
 
-def test_a_member_outside_the_voters_does_not_stand() -> None:
+def test_non_voter_does_not_campaign() -> None:
     member = core("x")
     for _ in range(100):
         member.tick()
@@ -99,13 +102,13 @@ def test_a_member_outside_the_voters_does_not_stand() -> None:
     assert member.ready() is None
 
 
-def test_a_write_in_flight_does_not_make_what_replaced_it_stable() -> None:
+def test_in_flight_write_does_not_mark_overwritten_entries_stable() -> None:
     member = core()
     member.step(Append("b", "a", 1, 0, 0, 0, [Entry(1, 1, b"x"), Entry(2, 1, b"y")]))
     ready = member.ready()
     assert ready is not None
     member.step(Append("c", "a", 2, 1, 1, 0, [Entry(2, 2, b"z")]))
-    member.persisted(ready)
+    member.mark_persisted(ready)
     again = member.ready()
     assert again is not None
     assert [(entry.index, entry.term) for entry in again.entries][-1] == (2, 2)
@@ -119,12 +122,12 @@ def test_batches_hold_at_least_one_entry_and_stay_within_the_limit() -> None:
 
 def test_compaction_keeps_entries_for_slow_followers() -> None:
     log = EntryLog(Snapshot(), [Entry(n, 1) for n in range(1, 11)])
-    log.compact(Snapshot(8, 1, THREE, b"data"), keep=3)
+    log.compact(Snapshot(8, 1, THREE_VOTERS, b"data"), keep=3)
     assert (log.offset, log.last, log.term(4), log.term(5)) == (5, 10, -1, 1)
-    assert log.snapshot == Snapshot(8, 1, THREE)
+    assert log.snapshot == Snapshot(8, 1, THREE_VOTERS)
 
 
-def test_a_former_member_moves_nothing_while_a_leader_is_heard() -> None:
+def test_removed_member_is_ignored_while_the_leader_is_active() -> None:
     member = core()
     member.step(Heartbeat("b", "a", 1, 0))
     settle(member)

@@ -9,11 +9,11 @@ from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 
 from common.errors import NoSpace, Unavailable
-from worker.registry.refusals import Refused
-from worker.registry.server import application
+from worker.registry.refusals import RegistryError
+from worker.registry.server import create_registry_app
 
 FAILURES = {
-    "refused": Refused("BLOB_UNKNOWN", "no such blob", "one", "two", headers={"X-More": "1"}),
+    "refused": RegistryError("BLOB_UNKNOWN", "no such blob", "one", "two", headers={"X-More": "1"}),
     "full": NoSpace("no space left on the disk"),
     "away": Unavailable("no manager answers"),
     "surprise": ZeroDivisionError("oops"),
@@ -30,7 +30,7 @@ async def fail(request: web.Request) -> web.StreamResponse:
 
 @pytest.fixture
 async def client() -> AsyncIterator[TestClient[Any, Any]]:
-    async with TestClient(TestServer(application([web.get("/{name}", fail)]))) as made:
+    async with TestClient(TestServer(create_registry_app([web.get("/{name}", fail)]))) as made:
         yield made
 
 
@@ -38,7 +38,9 @@ async def client() -> AsyncIterator[TestClient[Any, Any]]:
     ("name", "status", "codes"),
     [("refused", 404, ["BLOB_UNKNOWN"] * 2), ("full", 507, ["SIZE_INVALID"]), ("away", 503, ["UNAVAILABLE"])],
 )
-async def test_errors_are_told(client: TestClient[Any, Any], name: str, status: int, codes: list[str]) -> None:
+async def test_errors_are_returned_as_distribution_spec_json(
+    client: TestClient[Any, Any], name: str, status: int, codes: list[str]
+) -> None:
     answer = await client.get(f"/{name}")
     told = await answer.json()
     assert (answer.status, [error["code"] for error in told["errors"]]) == (status, codes)
@@ -46,7 +48,7 @@ async def test_errors_are_told(client: TestClient[Any, Any], name: str, status: 
 
 
 @pytest.mark.parametrize("name", [*FAILURES])
-async def test_an_answer_that_has_begun_is_cut(client: TestClient[Any, Any], name: str) -> None:
+async def test_error_after_the_response_starts_aborts_it(client: TestClient[Any, Any], name: str) -> None:
     answer = await client.get(f"/{name}?late")
     with pytest.raises(aiohttp.ClientPayloadError):
         await answer.read()

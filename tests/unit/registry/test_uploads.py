@@ -8,19 +8,17 @@ from pathlib import Path
 import pytest
 
 from worker.registry import uploads
-from worker.registry.uploads import Uploads
+from worker.registry.uploads import UploadStore
 
 DATA = b"what came before the daemon was stopped"
 
 
-async def test_a_request_that_is_cancelled_leaves_each_byte_once(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(uploads, "_PIECE", len(DATA))
-    upload = Uploads(tmp_path).begin("app")
+async def test_canceled_request_writes_each_byte_exactly_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(uploads, "_CHUNK_SIZE", len(DATA))
+    upload = UploadStore(tmp_path).create("app")
     write, begun, go_on = upload._write, threading.Event(), threading.Event()
 
-    def slowly(file: int, pieces: list[bytes]) -> None:
+    def blocking_write(file: int, pieces: list[bytes]) -> None:
         begun.set()
         go_on.wait()
         write(file, pieces)
@@ -28,10 +26,10 @@ async def test_a_request_that_is_cancelled_leaves_each_byte_once(
     async def pieces() -> AsyncIterator[bytes]:
         yield DATA
 
-    monkeypatch.setattr(upload, "_write", slowly)
+    monkeypatch.setattr(upload, "_write", blocking_write)
     request = asyncio.ensure_future(upload.append(pieces()))
     await asyncio.to_thread(begun.wait)
     request.cancel()
     asyncio.get_running_loop().call_soon(go_on.set)
     await asyncio.wait([request])
-    assert (upload.data.read_bytes(), upload.size) == (DATA, len(DATA))
+    assert (upload.data_path.read_bytes(), upload.size) == (DATA, len(DATA))

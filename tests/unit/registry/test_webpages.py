@@ -7,16 +7,16 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 
-from worker.registry.server import application
+from worker.registry.server import create_registry_app
 
 
-async def reached(_: web.Request) -> web.Response:
+async def ok_handler(_: web.Request) -> web.Response:
     return web.Response(text="reached")
 
 
 @pytest.fixture
 async def client() -> AsyncIterator[TestClient[Any, Any]]:
-    async with TestClient(TestServer(application([web.post("/v2/", reached)]))) as made:
+    async with TestClient(TestServer(create_registry_app([web.post("/v2/", ok_handler)]))) as made:
         yield made
 
 
@@ -33,7 +33,7 @@ async def client() -> AsyncIterator[TestClient[Any, Any]]:
         {"Sec-Fetch-Site": "none"},  # somebody typed the address
     ],
 )
-async def test_users_of_the_machine_are_answered(client: TestClient[Any, Any], headers: dict[str, str]) -> None:
+async def test_local_clients_are_served(client: TestClient[Any, Any], headers: dict[str, str]) -> None:
     answer = await client.post("/v2/", headers=headers)
     assert (answer.status, await answer.text()) == (200, "reached")
 
@@ -51,7 +51,9 @@ async def test_users_of_the_machine_are_answered(client: TestClient[Any, Any], h
         ({"Sec-Fetch-Site": "cross-site"}, "(Origin: not given)"),
     ],
 )
-async def test_web_pages_are_refused(client: TestClient[Any, Any], headers: dict[str, str], words: str) -> None:
+async def test_cross_origin_and_dns_rebinding_requests_are_rejected(
+    client: TestClient[Any, Any], headers: dict[str, str], words: str
+) -> None:
     answer = await client.post("/v2/", headers=headers)
     (error,) = (await answer.json())["errors"]
     assert (answer.status, error["code"]) == (403, "DENIED")

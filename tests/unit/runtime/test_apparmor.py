@@ -15,9 +15,9 @@ def kernel(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
     """A kernel with AppArmor."""
     profiles = tmp_path / "profiles"
     profiles.write_text("/usr/sbin/foo (bar) (complain)\ndocker-default (enforce)\n")
-    monkeypatch.setattr(apparmor, "_PROFILES", profiles)
-    monkeypatch.setattr(apparmor, "supported", lambda: True)
-    monkeypatch.setattr(apparmor, "_loaded_here", set())
+    monkeypatch.setattr(apparmor, "_PROFILES_FILE", profiles)
+    monkeypatch.setattr(apparmor, "is_supported", lambda: True)
+    monkeypatch.setattr(apparmor, "_loaded_by_this_process", set())
     parser = tmp_path / "apparmor_parser"
     parser.write_text(f"#!/bin/sh\nexec cat >>{tmp_path}/parsed\n")
     parser.chmod(0o755)
@@ -25,36 +25,36 @@ def kernel(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
     return profiles
 
 
-def host(*options: str, privileged: bool = False) -> HostConfig:
+def host_config(*options: str, privileged: bool = False) -> HostConfig:
     return HostConfig(security_opt=list(options), privileged=privileged)
 
 
 async def test_a_profile_must_be_loaded(kernel: Path) -> None:
-    assert apparmor.loaded() == {"/usr/sbin/foo (bar)", "docker-default"}
+    assert apparmor.loaded_profiles() == {"/usr/sbin/foo (bar)", "docker-default"}
     for name in ("unconfined", "docker-default", "/usr/sbin/foo (bar)"):
-        await apparmor.require(name)
+        await apparmor.ensure_profile_loaded(name)
     with pytest.raises(InvalidArgument, match="'mine' is not loaded"):
-        await apparmor.require("mine")
+        await apparmor.ensure_profile_loaded("mine")
 
 
 async def test_the_default_profile_replaces_an_older_one_once(kernel: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(apparmor, "_ABI", kernel)
+    monkeypatch.setattr(apparmor, "_ABI_FILE", kernel)
     for _ in range(2):
-        await apparmor.require("docker-default")
+        await apparmor.ensure_profile_loaded("docker-default")
     text = kernel.with_name("parsed").read_text()
     assert text.startswith("abi <abi/3.0>,\nprofile docker-default ")
     assert text.count("deny network alg,") == 1
 
 
 def test_containers_are_confined_unless_they_are_privileged(kernel: Path) -> None:
-    assert parse_security(host()).apparmor == "docker-default"
-    assert parse_security(host(privileged=True)).apparmor == "unconfined"
-    assert parse_security(host("apparmor=mine", privileged=True)).apparmor == "mine"
-    assert parse_security(host("apparmor=unconfined")).apparmor == "unconfined"
+    assert parse_security(host_config()).apparmor == "docker-default"
+    assert parse_security(host_config(privileged=True)).apparmor == "unconfined"
+    assert parse_security(host_config("apparmor=mine", privileged=True)).apparmor == "mine"
+    assert parse_security(host_config("apparmor=unconfined")).apparmor == "unconfined"
 
 
-def test_a_machine_without_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(apparmor, "supported", lambda: False)
-    assert parse_security(host()).apparmor == parse_security(host("apparmor=unconfined")).apparmor == ""
+def test_named_profile_is_rejected_when_apparmor_is_disabled(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(apparmor, "is_supported", lambda: False)
+    assert parse_security(host_config()).apparmor == parse_security(host_config("apparmor=unconfined")).apparmor == ""
     with pytest.raises(Unsupported, match="switched off"):
-        parse_security(host("apparmor=mine"))
+        parse_security(host_config("apparmor=mine"))

@@ -3,30 +3,32 @@
 import pytest
 
 from common.errors import InvalidArgument
-from worker.runtime.capabilities import DEFAULT, available, resolve
+from worker.runtime.capabilities import DEFAULT_CAPABILITIES, available_capabilities, resolve_capabilities
 
 
-def test_the_default_set_has_dockers_fourteen() -> None:
-    assert resolve(None, None, False) == sorted(DEFAULT)
-    assert len(DEFAULT) == 14
+def test_default_set_is_dockers_14_capabilities() -> None:
+    assert resolve_capabilities(None, None, False) == sorted(DEFAULT_CAPABILITIES)
+    assert len(DEFAULT_CAPABILITIES) == 14
 
 
 def test_adding_and_dropping() -> None:
-    assert "CAP_SYS_PTRACE" in resolve(["sys_ptrace"], None, False)
-    assert "CAP_CHOWN" not in resolve(None, ["CAP_CHOWN"], False)
-    assert resolve(["NET_ADMIN"], ["ALL"], False) == ["CAP_NET_ADMIN"]
-    assert resolve(None, ["all"], False) == []
+    assert "CAP_SYS_PTRACE" in resolve_capabilities(["sys_ptrace"], None, False)
+    assert "CAP_CHOWN" not in resolve_capabilities(None, ["CAP_CHOWN"], False)
+    assert resolve_capabilities(["NET_ADMIN"], ["ALL"], False) == ["CAP_NET_ADMIN"]
+    assert resolve_capabilities(None, ["all"], False) == []
 
 
-def test_all_means_what_the_kernel_has() -> None:
-    assert resolve(["ALL"], None, False) == sorted(available())
-    assert resolve(["ALL"], ["SYS_ADMIN"], False) == sorted(set(available()) - {"CAP_SYS_ADMIN"})
+def test_all_expands_to_every_capability_the_kernel_supports() -> None:
+    assert resolve_capabilities(["ALL"], None, False) == sorted(available_capabilities())
+    assert resolve_capabilities(["ALL"], ["SYS_ADMIN"], False) == sorted(
+        set(available_capabilities()) - {"CAP_SYS_ADMIN"}
+    )
 
 
-def test_privileged_has_all_whatever_is_dropped() -> None:
-    assert resolve(None, ["ALL"], True) == sorted(available())
+def test_privileged_ignores_dropped_capabilities() -> None:
+    assert resolve_capabilities(None, ["ALL"], True) == sorted(available_capabilities())
 
 
 def test_an_unknown_capability_is_refused() -> None:
     with pytest.raises(InvalidArgument, match="invalid capability: 'FLY'"):
-        resolve(["FLY"], None, False)
+        resolve_capabilities(["FLY"], None, False)

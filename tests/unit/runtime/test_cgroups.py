@@ -4,30 +4,30 @@ from pathlib import Path
 
 import pytest
 
-from worker.runtime.cgroup_stats import host_memory, stats
-from worker.runtime.cgroups import Cgroup, Hierarchies, parse_mountinfo
+from worker.runtime.cgroup_stats import host_memory, read_stats
+from worker.runtime.cgroups import Cgroup, CgroupHierarchies, parse_mountinfo
 
-HYBRID = """25 24 0:22 / /sys/fs/cgroup ro,nosuid - tmpfs tmpfs ro,mode=755
+HYBRID_MOUNTINFO = """25 24 0:22 / /sys/fs/cgroup ro,nosuid - tmpfs tmpfs ro,mode=755
 26 25 0:23 / /sys/fs/cgroup/unified rw,nosuid - cgroup2 cgroup2 rw
 27 25 0:24 / /sys/fs/cgroup/systemd rw,nosuid - cgroup cgroup rw,xattr,name=systemd
 28 25 0:25 / /sys/fs/cgroup/cpu,cpuacct rw,nosuid - cgroup cgroup rw,cpu,cpuacct
 29 25 0:26 / /sys/fs/cgroup/memory rw,nosuid shared:9 - cgroup cgroup rw,memory
 """
-PURE = "25 24 0:22 / /sys/fs/cgroup rw,nosuid shared:4 - cgroup2 cgroup2 rw,nsdelegate\n"
+UNIFIED_MOUNTINFO = "25 24 0:22 / /sys/fs/cgroup rw,nosuid shared:4 - cgroup2 cgroup2 rw,nsdelegate\n"
 
 
-def test_a_hybrid_layout_counts_as_version_1() -> None:
-    found = parse_mountinfo(HYBRID)
+def test_hybrid_layout_is_cgroup_v1() -> None:
+    found = parse_mountinfo(HYBRID_MOUNTINFO)
     assert found.version == 1
     assert found.v1["cpuacct"] == found.v1["cpu"] == Path("/sys/fs/cgroup/cpu,cpuacct")
     assert found.v2 == Path("/sys/fs/cgroup/unified")
-    assert Cgroup("/shoal/x", found).folder("memory") == Path("/sys/fs/cgroup/memory/shoal/x")
+    assert Cgroup("/shoal/x", found).controller_dir("memory") == Path("/sys/fs/cgroup/memory/shoal/x")
 
 
-def test_a_pure_layout_is_version_2() -> None:
-    found = parse_mountinfo(PURE)
+def test_unified_layout_is_cgroup_v2() -> None:
+    found = parse_mountinfo(UNIFIED_MOUNTINFO)
     assert (found.version, found.v1) == (2, {})
-    assert Cgroup("/shoal/x", found).folder("memory") == Path("/sys/fs/cgroup/shoal/x")
+    assert Cgroup("/shoal/x", found).controller_dir("memory") == Path("/sys/fs/cgroup/shoal/x")
 
 
 @pytest.fixture
@@ -43,7 +43,7 @@ def v1(tmp_path: Path) -> Cgroup:
         "blkio/blkio.throttle.io_service_bytes_recursive": "8:0 Read 4096\n8:0 Write 0\nTotal 4096\n",
         "freezer/freezer.state": "FREEZING\n",
     }  # fmt: skip
-    return _make(tmp_path, files, Hierarchies(mounts, None))
+    return _make_cgroup(tmp_path, files, CgroupHierarchies(mounts, None))
 
 
 @pytest.fixture
@@ -54,10 +54,10 @@ def v2(tmp_path: Path) -> Cgroup:
         "memory.events": "oom 1\noom_kill 1\n", "pids.current": "3", "pids.max": "100", "cgroup.procs": "11\n",
         "io.stat": "8:0 rbytes=4096 wbytes=10 rios=1 wios=2 dbytes=0 dios=0\n", "cgroup.freeze": "0\n",
     }  # fmt: skip
-    return _make(tmp_path, {f"./{name}": text for name, text in files.items()}, Hierarchies({}, tmp_path))
+    return _make_cgroup(tmp_path, {f"./{name}": text for name, text in files.items()}, CgroupHierarchies({}, tmp_path))
 
 
-def _make(top: Path, files: dict[str, str], where: Hierarchies) -> Cgroup:
+def _make_cgroup(top: Path, files: dict[str, str], where: CgroupHierarchies) -> Cgroup:
     for name, text in files.items():
         controller, _, rest = name.partition("/")
         path = top / controller / "shoal/c" / rest
@@ -66,8 +66,8 @@ def _make(top: Path, files: dict[str, str], where: Hierarchies) -> Cgroup:
     return Cgroup("/shoal/c", where)
 
 
-def test_counters_of_version_1(v1: Cgroup) -> None:
-    got = stats(v1)
+def test_cgroup_v1_stats(v1: Cgroup) -> None:
+    got = read_stats(v1)
     usage = {"total_usage": 1500, "percpu_usage": [1000, 500], "usage_in_kernelmode": 20_000_000}
     assert got["cpu_stats"]["cpu_usage"] == usage | {"usage_in_usermode": 30_000_000}
     assert got["cpu_stats"]["throttling_data"] == {"periods": 4, "throttled_periods": 1, "throttled_time": 9}
@@ -81,8 +81,8 @@ def test_counters_of_version_1(v1: Cgroup) -> None:
     assert len(got["blkio_stats"]["io_service_bytes_recursive"]) == 2
 
 
-def test_counters_of_version_2(v2: Cgroup) -> None:
-    got = stats(v2)
+def test_cgroup_v2_stats(v2: Cgroup) -> None:
+    got = read_stats(v2)
     usage = {"total_usage": 1_500_000, "usage_in_kernelmode": 500_000, "usage_in_usermode": 1_000_000}
     assert got["cpu_stats"]["cpu_usage"] == usage
     assert got["cpu_stats"]["throttling_data"]["throttled_time"] == 9000
@@ -93,28 +93,28 @@ def test_counters_of_version_2(v2: Cgroup) -> None:
     assert [e["value"] for e in got["blkio_stats"]["io_serviced_recursive"]] == [1, 2]
 
 
-def test_processes_freezing_and_kills(v1: Cgroup) -> None:
+def test_cgroup_v1_pids_freezer_and_oom_kills(v1: Cgroup) -> None:
     assert v1.pids() == [11, 12, 13]
-    assert v1.oom_kills() == 2
-    assert v1.frozen()
+    assert v1.oom_kill_count() == 2
+    assert v1.is_freeze_requested()
     v1.thaw()
-    assert not v1.frozen()
+    assert not v1.is_freeze_requested()
 
 
-def test_the_same_of_version_2(v2: Cgroup) -> None:
-    assert (v2.pids(), v2.oom_kills(), v2.frozen()) == ([11], 1, False)
+def test_cgroup_v2_pids_freezer_and_oom_kills(v2: Cgroup) -> None:
+    assert (v2.pids(), v2.oom_kill_count(), v2.is_freeze_requested()) == ([11], 1, False)
 
 
-def test_a_group_that_is_gone_gives_zeros(tmp_path: Path) -> None:
-    gone = Cgroup("/shoal/none", Hierarchies({}, tmp_path))
-    assert stats(gone)["memory_stats"]["usage"] == 0
-    assert (gone.pids(), gone.frozen(), gone.oom_kills()) == ([], False, 0)
+def test_removed_cgroup_reports_zeros(tmp_path: Path) -> None:
+    gone = Cgroup("/shoal/none", CgroupHierarchies({}, tmp_path))
+    assert read_stats(gone)["memory_stats"]["usage"] == 0
+    assert (gone.pids(), gone.is_freeze_requested(), gone.oom_kill_count()) == ([], False, 0)
     assert gone.remove()
 
 
-def test_removing_takes_groups_below_first(tmp_path: Path) -> None:
+def test_remove_deletes_child_cgroups_first(tmp_path: Path) -> None:
     (tmp_path / "shoal/c/inner/more").mkdir(parents=True)
-    assert Cgroup("/shoal/c", Hierarchies({}, tmp_path)).remove()
+    assert Cgroup("/shoal/c", CgroupHierarchies({}, tmp_path)).remove()
     assert list((tmp_path / "shoal").iterdir()) == []
 
 
@@ -122,14 +122,14 @@ def test_removing_takes_groups_below_first(tmp_path: Path) -> None:
 def test_freezing(version: str, request: pytest.FixtureRequest) -> None:
     """The kernel says by another file, or another word, when all stand still."""
     group: Cgroup = request.getfixturevalue(version)
-    assert not group.still()
+    assert not group.is_fully_frozen()
     group.freeze()
-    assert group.frozen()
+    assert group.is_freeze_requested()
     if version == "v2":
-        assert not group.still()
-        (group.folder("freezer") / "cgroup.events").write_text("populated 1\nfrozen 1\n")
-    assert group.still()
-    file, word = group.thawing
+        assert not group.is_fully_frozen()
+        (group.controller_dir("freezer") / "cgroup.events").write_text("populated 1\nfrozen 1\n")
+    assert group.is_fully_frozen()
+    file, word = group.thaw_command
     group.thaw()
     assert file.read_text() == word
-    assert not group.frozen()
+    assert not group.is_freeze_requested()

@@ -2,13 +2,13 @@
 
 import pytest
 
-from worker.runtime.faults import EXEC, StartFailed, explain
+from worker.runtime.faults import EXEC_ERROR_PREFIX, StartFailed, translate_start_error
 
 CRUN_MISSING = "executable file `nope` not found in $PATH: No such file or directory"
 CRUN_PATH = "executable file `/nope/x` not found: No such file or directory"
-CRUN_FOLDER = "open executable: Operation not permitted"
-CRUN_NO_PROGRAM = "the path `/etc/passwd` exists but it is not executable: Operation not permitted"
-CRUN_NO_FILE = "the path `/tmp` is not a regular file: Operation not permitted"
+CRUN_DIRECTORY = "open executable: Operation not permitted"
+CRUN_NOT_EXECUTABLE = "the path `/etc/passwd` exists but it is not executable: Operation not permitted"
+CRUN_NOT_REGULAR_FILE = "the path `/tmp` is not a regular file: Operation not permitted"
 RUNC_MISSING = (
     'time="2026-11-23T22:57:56Z" level=error msg="runc create failed: unable to start container process: '
     'exec: \\"nope\\": executable file not found in $PATH"'
@@ -21,14 +21,14 @@ RUNC_MISSING = (
         (CRUN_MISSING, 127, 'exec: "nope": executable file not found in $PATH'),
         (RUNC_MISSING, 127, 'exec: "nope": executable file not found in $PATH'),
         (CRUN_PATH, 127, "stat /nope/x: no such file or directory"),
-        (CRUN_FOLDER, 126, "permission denied"),
-        (CRUN_NO_PROGRAM, 126, 'exec: "/etc/passwd": permission denied'),
-        (CRUN_NO_FILE, 126, 'exec: "/tmp": permission denied'),
+        (CRUN_DIRECTORY, 126, "permission denied"),
+        (CRUN_NOT_EXECUTABLE, 126, 'exec: "/etc/passwd": permission denied'),
+        (CRUN_NOT_REGULAR_FILE, 126, 'exec: "/tmp": permission denied'),
         ("exec format error: Exec format error", 126, "exec format error"),
     ],
 )
-def test_faults_of_the_command(message: str, code: int, words: str) -> None:
-    error = explain(message, EXEC)
+def test_command_errors_map_to_exit_code_126_or_127(message: str, code: int, words: str) -> None:
+    error = translate_start_error(message, EXEC_ERROR_PREFIX)
     assert isinstance(error, StartFailed)
     assert error.exit_code == code
     assert words in error.message
@@ -36,8 +36,8 @@ def test_faults_of_the_command(message: str, code: int, words: str) -> None:
     assert error.status == 400
 
 
-def test_other_faults_are_the_daemons() -> None:
-    error = explain("mount `proc` to `proc`: Invalid argument")
+def test_other_runtime_errors_are_internal_server_errors() -> None:
+    error = translate_start_error("mount `proc` to `proc`: Invalid argument")
     assert not isinstance(error, StartFailed)
     assert error.status == 500
     assert "Invalid argument" in error.message

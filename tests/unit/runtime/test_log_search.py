@@ -8,21 +8,21 @@ from pathlib import Path
 import pytest
 
 from worker.runtime import cri, logs
-from worker.runtime.cri import start_since
+from worker.runtime.cri import find_since_offset
 from worker.runtime.inotify import Inotify
-from worker.runtime.logs import ContainerLog, Turns
+from worker.runtime.logs import ContainerLog, LogReadScheduler
 
-BEGIN = datetime(2026, 1, 31, 12, tzinfo=UTC)
-LINES = 4000  # one a second, 100 bytes each
+START_TIME = datetime(2026, 1, 31, 12, tzinfo=UTC)
+LINE_COUNT = 4000  # one a second, 100 bytes each
 
 
 def record(second: int) -> bytes:
-    time = (BEGIN + timedelta(seconds=second)).strftime("%Y-%m-%dT%H:%M:%S.000000000+00:00")
+    time = (START_TIME + timedelta(seconds=second)).strftime("%Y-%m-%dT%H:%M:%S.000000000+00:00")
     return f"{time} stdout F {second:053}\n".encode()
 
 
 def nanos(second: int) -> int:
-    return int((BEGIN + timedelta(seconds=second)).timestamp()) * 10**9
+    return int((START_TIME + timedelta(seconds=second)).timestamp()) * 10**9
 
 
 @pytest.fixture
@@ -32,32 +32,32 @@ def path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         monkeypatch.setattr(module, name, size)
     made = tmp_path / "ctr.log"
     Path(f"{made}.1").write_bytes(b"".join(map(record, range(1000))))
-    made.write_bytes(b"".join(map(record, range(1000, LINES))))
+    made.write_bytes(b"".join(map(record, range(1000, LINE_COUNT))))
     return made
 
 
-@pytest.mark.parametrize("second", [1000, 1001, 2500, LINES - 1, LINES + 5])
-def test_a_moment_is_found_without_reading_all(path: Path, second: int) -> None:
+@pytest.mark.parametrize("second", [1000, 1001, 2500, LINE_COUNT - 1, LINE_COUNT + 5])
+def test_seek_lands_shortly_before_the_requested_timestamp(path: Path, second: int) -> None:
     descriptor = os.open(path, os.O_RDONLY)
-    start = start_since(descriptor, nanos(second))
+    start = find_since_offset(descriptor, nanos(second))
     wanted = (second - 1000) * len(record(0))
     assert start % len(record(0)) == 0
     assert start <= wanted <= start + 15_000
     os.close(descriptor)
 
 
-@pytest.mark.parametrize("second", [0, 999, 1000, 3000, LINES])
-async def test_lines_since_a_moment(path: Path, second: int) -> None:
-    log = ContainerLog(path, Inotify(), Turns())
-    found = [line.nanos async for batch in log.batches(since=nanos(second)) for line in batch]
-    assert found == [nanos(one) for one in range(second, LINES)]
+@pytest.mark.parametrize("second", [0, 999, 1000, 3000, LINE_COUNT])
+async def test_since_returns_lines_from_the_timestamp_onward(path: Path, second: int) -> None:
+    log = ContainerLog(path, Inotify(), LogReadScheduler())
+    found = [line.nanos async for batch in log.read_batches(since=nanos(second)) for line in batch]
+    assert found == [nanos(one) for one in range(second, LINE_COUNT)]
 
 
-async def test_many_readers_leave_time_for_others(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_concurrent_readers_do_not_starve_the_event_loop(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """In one round of the event loop at most one of them reads."""
-    read, reads, most = logs._Generations.read, [0], [0]
+    read, reads, most = logs._OpenLogFiles.read, [0], [0]
 
-    def counted(files: logs._Generations, size: int) -> bytes:
+    def counting_read(files: logs._OpenLogFiles, size: int) -> bytes:
         reads[0] += 1
         return read(files, size)
 
@@ -67,12 +67,12 @@ async def test_many_readers_leave_time_for_others(path: Path, monkeypatch: pytes
             await asyncio.sleep(0)
             most[0] = max(most[0], reads[0] - before)
 
-    async def follow(turns: Turns) -> int:
+    async def follow(turns: LogReadScheduler) -> int:
         log = ContainerLog(path, Inotify(), turns)
-        return sum([len(batch) async for batch in log.batches(since=nanos(LINES - 500))])
+        return sum([len(batch) async for batch in log.read_batches(since=nanos(LINE_COUNT - 500))])
 
-    monkeypatch.setattr(logs._Generations, "read", counted)
-    turns, other = Turns(), asyncio.ensure_future(others())
+    monkeypatch.setattr(logs._OpenLogFiles, "read", counting_read)
+    turns, other = LogReadScheduler(), asyncio.ensure_future(others())
     assert await asyncio.gather(*(follow(turns) for _ in range(5))) == [500] * 5
     other.cancel()
     assert reads[0] > 20

@@ -6,52 +6,52 @@ from typing import Any
 import pytest
 
 from common.errors import InvalidArgument
-from worker.runtime.capabilities import DEFAULT
-from worker.runtime.seccomp import default_profile, parse_profile, profile
+from worker.runtime.capabilities import DEFAULT_CAPABILITIES
+from worker.runtime.seccomp import default_profile, parse_profile, resolve_profile
 
 
 def resolved(*capabilities: str, wanted: Any = None, kernel: str = "6.1.0", machine: str = "x86_64") -> dict[str, Any]:
-    result = profile({*DEFAULT, *capabilities}, wanted, machine=machine, kernel=kernel)
+    result = resolve_profile({*DEFAULT_CAPABILITIES, *capabilities}, wanted, machine=machine, kernel=kernel)
     assert result is not None
     return result
 
 
-def allowed(oci: dict[str, Any]) -> set[str]:
+def allowed_syscalls(oci: dict[str, Any]) -> set[str]:
     """Calls that are allowed whatever their arguments are."""
     rules = (rule for rule in oci["syscalls"] if rule["action"] == "SCMP_ACT_ALLOW" and "args" not in rule)
     return {name for rule in rules for name in rule["names"]}
 
 
-def test_the_default_refuses_what_is_not_listed() -> None:
+def test_default_profile_denies_unlisted_syscalls() -> None:
     oci = resolved()
     assert (oci["defaultAction"], oci["defaultErrnoRet"]) == ("SCMP_ACT_ERRNO", 1)
-    assert {"read", "execve", "openat2", "chroot"} <= allowed(oci)
+    assert {"read", "execve", "openat2", "chroot"} <= allowed_syscalls(oci)
     refused = {"unshare", "mount", "setns", "bpf", "clone3", "keyctl", "io_uring_setup", "reboot", "clone"}
-    assert not refused & allowed(oci)
+    assert not refused & allowed_syscalls(oci)
 
 
-def test_clone_may_make_no_namespaces() -> None:
+def test_clone_cannot_create_namespaces() -> None:
     clone = [rule for rule in resolved()["syscalls"] if rule["names"] == ["clone"]]
     assert [rule["args"][0]["value"] for rule in clone] == [0x7E020000]
     clone3 = [rule for rule in resolved()["syscalls"] if rule["names"] == ["clone3"]]
     assert [(rule["action"], rule["errnoRet"]) for rule in clone3] == [("SCMP_ACT_ERRNO", 38)]
 
 
-def test_a_capability_opens_its_calls() -> None:
-    assert {"mount", "unshare", "clone", "clone3"} <= allowed(resolved("CAP_SYS_ADMIN"))
-    assert "reboot" in allowed(resolved("CAP_SYS_BOOT"))
+def test_capability_allows_its_syscalls() -> None:
+    assert {"mount", "unshare", "clone", "clone3"} <= allowed_syscalls(resolved("CAP_SYS_ADMIN"))
+    assert "reboot" in allowed_syscalls(resolved("CAP_SYS_BOOT"))
 
 
-def test_the_kernel_and_the_machine_decide() -> None:
-    assert "ptrace" in allowed(resolved(kernel="4.8.0-generic"))
-    assert "ptrace" not in allowed(resolved(kernel="4.7.10"))
+def test_rules_depend_on_kernel_version_and_architecture() -> None:
+    assert "ptrace" in allowed_syscalls(resolved(kernel="4.8.0-generic"))
+    assert "ptrace" not in allowed_syscalls(resolved(kernel="4.7.10"))
     assert resolved(machine="aarch64")["architectures"] == ["SCMP_ARCH_AARCH64", "SCMP_ARCH_ARM"]
-    assert "arch_prctl" in allowed(resolved())
-    assert "arch_prctl" not in allowed(resolved(machine="aarch64"))
+    assert "arch_prctl" in allowed_syscalls(resolved())
+    assert "arch_prctl" not in allowed_syscalls(resolved(machine="aarch64"))
 
 
 def test_unconfined_is_no_profile() -> None:
-    assert profile(DEFAULT, "unconfined") is None
+    assert resolve_profile(DEFAULT_CAPABILITIES, "unconfined") is None
 
 
 def test_a_users_profile_is_resolved_the_same_way() -> None:
@@ -75,20 +75,20 @@ def test_a_rule_with_unknown_fields_is_refused() -> None:
         resolved(wanted={"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [{"nmaes": ["x"], "action": "SCMP_ACT_ERRNO"}]})
 
 
-def test_the_shipped_list_names_no_call_twice() -> None:
+def test_default_allowlist_has_no_duplicates() -> None:
     names = default_profile()["syscalls"][0]["names"]
     assert sorted(set(names)) == sorted(names)
 
 
-def test_the_kernels_cryptography_and_its_hypervisor_have_no_sockets() -> None:
+def test_af_alg_and_af_vsock_sockets_are_denied() -> None:
     """AF_ALG is 38, AF_VSOCK 40."""
     compare = {"SCMP_CMP_LT": int.__lt__, "SCMP_CMP_EQ": int.__eq__, "SCMP_CMP_GT": int.__gt__}
     rules = [rule["args"][0] for rule in resolved()["syscalls"] if rule["names"] == ["socket"]]
     refused = [n for n in range(60) if not any(compare[rule["op"]](n, rule["value"]) for rule in rules)]
     assert refused == [38, 40]
-    assert "socket" not in allowed(resolved())
+    assert "socket" not in allowed_syscalls(resolved())
 
 
 @pytest.mark.parametrize("machine", ["armv7l", "loongarch64", "i686"])
-def test_small_and_new_machines_have_profiles(machine: str) -> None:
-    assert "read" in allowed(resolved(machine=machine))
+def test_uncommon_architectures_have_profiles(machine: str) -> None:
+    assert "read" in allowed_syscalls(resolved(machine=machine))

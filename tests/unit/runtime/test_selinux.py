@@ -18,42 +18,42 @@ file = "system_u:object_r:container_file_t:s0"
 
 @pytest.fixture
 def policy(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[Path]:
-    monkeypatch.setattr(selinux, "_POLICIES", tmp_path)
+    monkeypatch.setattr(selinux, "_POLICY_DIR", tmp_path)
     (tmp_path / "config").write_text("SELINUX=enforcing\nSELINUXTYPE=mine\n")
     contexts = tmp_path / "mine/contexts/lxc_contexts"
     contexts.parent.mkdir(parents=True)
     contexts.write_text(CONTEXTS)
-    selinux._contexts.cache_clear()
+    selinux._container_contexts.cache_clear()
     yield contexts
-    selinux._contexts.cache_clear()
+    selinux._container_contexts.cache_clear()
 
 
-def test_each_container_has_categories_of_its_own(policy: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_each_container_gets_unique_mcs_categories(policy: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     draws = iter([[7, 3], [7, 3], [9, 3]])
     monkeypatch.setattr(selinux.random, "sample", lambda *_: next(draws))
-    first = selinux.choose({}, ())
+    first = selinux.choose_labels({}, ())
     assert first == ("system_u:system_r:container_t:s0:c3,c7", "system_u:object_r:container_file_t:s0:c3,c7")
-    assert selinux.level_of(selinux.choose({}, {selinux.level_of(first.files)}).process) == "s0:c3,c9"
+    assert selinux.level_of(selinux.choose_labels({}, {selinux.level_of(first.files)}).process) == "s0:c3,c9"
 
 
-def test_labels_as_asked_for(policy: Path) -> None:
+def test_label_options_override_the_policy_defaults(policy: Path) -> None:
     wishes = {"user": "u", "type": "web_t", "level": "s0:c1,c2", "filetype": "web_file_t"}
-    assert selinux.choose(wishes, ()) == ("u:system_r:web_t:s0:c1,c2", "u:object_r:web_file_t:s0:c1,c2")
-    assert selinux.choose({"disable": "", "level": "s0"}, ()) == ("", "system_u:object_r:container_file_t:s0")
+    assert selinux.choose_labels(wishes, ()) == ("u:system_r:web_t:s0:c1,c2", "u:object_r:web_file_t:s0:c1,c2")
+    assert selinux.choose_labels({"disable": "", "level": "s0"}, ()) == ("", "system_u:object_r:container_file_t:s0")
 
 
 def test_a_policy_without_levels(policy: Path) -> None:
     policy.write_text('process = "u:r:container_t"\nfile = "u:object_r:container_file_t"')
-    assert selinux.choose({}, ()) == ("u:r:container_t", "u:object_r:container_file_t")
+    assert selinux.choose_labels({}, ()) == ("u:r:container_t", "u:object_r:container_file_t")
 
 
-def test_a_policy_without_containers(policy: Path) -> None:
+def test_policy_without_container_contexts_is_an_error(policy: Path) -> None:
     policy.unlink()
     with pytest.raises(ShoalError, match="install container-selinux"):
-        selinux.choose({}, ())
+        selinux.choose_labels({}, ())
 
 
-def test_a_folder_is_relabelled_with_all_in_it(tmp_path: Path) -> None:
+def test_relabel_is_recursive(tmp_path: Path) -> None:
     """The kernel takes the attribute whether or not it has a policy; links are not followed."""
     outside = tmp_path / "outside"
     outside.touch()
@@ -67,17 +67,17 @@ def test_a_folder_is_relabelled_with_all_in_it(tmp_path: Path) -> None:
     assert os.getxattr(inside, "security.selinux") == b"u:object_r:box_t:s0\0"
 
 
-def test_containers_may_read_layers(policy: Path, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_layers_get_the_read_only_file_label(policy: Path, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     with policy.open("a") as contexts:
         contexts.write('ro_file = "u:object_r:image_t:s0"\n')
-    monkeypatch.setattr(selinux, "supported", lambda: True)
+    monkeypatch.setattr(selinux, "is_supported", lambda: True)
     image = tmp_path / "image"
     image.touch()
-    selinux.share(image)
+    selinux.label_layer_image(image)
     assert os.getxattr(image, "security.selinux") == b"u:object_r:image_t:s0\0"
 
 
 @pytest.mark.parametrize("path", ["/", "/etc", "/usr/", "/var/lib/../lib"])
-def test_folders_of_the_machine_keep_their_labels(path: str) -> None:
+def test_relabeling_system_directories_is_rejected(path: str) -> None:
     with pytest.raises(InvalidArgument, match="not allowed"):
         selinux.relabel(path, "u:object_r:box_t:s0", shared=True)

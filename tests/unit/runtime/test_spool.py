@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from worker.runtime.spool import Overflow, Spool
+from worker.runtime.spool import Spool, SpoolOverflow
 
 
 async def test_order_is_kept_through_memory_and_file(tmp_path: Path) -> None:
@@ -16,7 +16,7 @@ async def test_order_is_kept_through_memory_and_file(tmp_path: Path) -> None:
         spool.put(*piece)
         if number % 3 == 0:
             got.append(await spool.get())
-    spool.end()
+    spool.write_eof()
     while (piece := await spool.get()) is not None:
         got.append(piece)
     assert got == pieces
@@ -24,7 +24,7 @@ async def test_order_is_kept_through_memory_and_file(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
-async def test_the_file_is_used_again_after_it_was_read(tmp_path: Path) -> None:
+async def test_spill_file_is_reused_after_it_is_drained(tmp_path: Path) -> None:
     spool = Spool(tmp_path, memory=10, limit=1000)
     for _ in range(50):
         for _ in range(10):
@@ -33,15 +33,15 @@ async def test_the_file_is_used_again_after_it_was_read(tmp_path: Path) -> None:
     spool.close()
 
 
-async def test_who_lags_too_far_behind_overflows(tmp_path: Path) -> None:
+async def test_put_raises_overflow_past_the_limit(tmp_path: Path) -> None:
     spool = Spool(tmp_path, memory=10, limit=1000)
     spool.put(1, b"x" * 500)
-    with pytest.raises(Overflow):
+    with pytest.raises(SpoolOverflow):
         spool.put(1, b"x" * 501)
     spool.close()
 
 
-async def test_a_reader_waits_for_news(tmp_path: Path) -> None:
+async def test_get_waits_for_new_data(tmp_path: Path) -> None:
     spool = Spool(tmp_path)
     async with asyncio.TaskGroup() as group:
         reader = group.create_task(spool.get())

@@ -3,7 +3,7 @@ import socket
 from worker.runtime.streams import AttachSocket
 
 
-async def test_what_was_said_before_the_monitor_ended_with_unread_input_is_read() -> None:
+async def test_output_is_readable_after_the_monitor_exits_with_unread_input() -> None:
     ours, monitor = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     ours.setblocking(False)
     streams = AttachSocket(ours)

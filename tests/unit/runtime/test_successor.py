@@ -6,19 +6,17 @@ from pathlib import Path
 
 import pytest
 
-from worker.runtime.successor import Successor
+from worker.runtime.successor import LogHandoff
 
 
-def test_a_full_disk_leaves_nothing_that_would_be_taken_for_prepared(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    successor = Successor(tmp_path / "log", lambda: None)
+def test_failed_prepare_on_a_full_disk_leaves_no_stale_symlink(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    successor = LogHandoff(tmp_path / "log", lambda: None)
     assert successor.prepare()
-    assert successor.monitored.is_symlink()
+    assert successor.monitor_log_path.is_symlink()
 
-    def full(*_: object, **__: object) -> None:
+    def raise_enospc(*_: object, **__: object) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    monkeypatch.setattr(os, "link", full)
+    monkeypatch.setattr(os, "link", raise_enospc)
     assert not successor.prepare()
-    assert not successor.monitored.is_symlink()
+    assert not successor.monitor_log_path.is_symlink()

@@ -4,10 +4,10 @@ import os
 import threading
 from pathlib import Path
 
-from worker.runtime.syscalls import make_beneath, open_in_root
+from worker.runtime.syscalls import makedirs_beneath, open_in_root
 
 
-def test_a_path_with_parents_is_found_while_files_are_renamed(tmp_path: Path) -> None:
+def test_dotdot_path_resolves_during_concurrent_renames(tmp_path: Path) -> None:
     """The kernel judges no ".." meanwhile, and says that one may ask again."""
     (tmp_path / "a").mkdir()
     (tmp_path / "one").touch()
@@ -30,13 +30,13 @@ def test_a_path_with_parents_is_found_while_files_are_renamed(tmp_path: Path) ->
         os.close(root)
 
 
-def test_folders_are_made_inside_only(tmp_path: Path) -> None:
+def test_directories_are_created_only_beneath_the_root(tmp_path: Path) -> None:
     volume, outside = tmp_path / "volume", tmp_path / "outside"
     volume.mkdir()
     outside.mkdir()
     (volume / "out").symlink_to(outside)
     (volume / "file").touch()
     for path in ("a/b", "a//b/./c", "out/x", "file/x", "file"):
-        make_beneath(volume, path)
+        makedirs_beneath(volume, path)
     assert sorted(str(found.relative_to(volume)) for found in volume.rglob("*")) == ["a", "a/b", "a/b/c", "file", "out"]
     assert [*outside.iterdir()] == []

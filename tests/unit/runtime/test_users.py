@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from common.errors import InvalidArgument
-from worker.runtime.users import Identity, lookup, read_inside
+from worker.runtime.users import ContainerUser, read_in_rootfs, resolve_user
 
 
 @pytest.fixture
@@ -20,22 +20,22 @@ def rootfs(tmp_path: Path) -> Path:
 @pytest.mark.parametrize(
     ("user", "identity"),
     [
-        ("", Identity(0, 0, [0], "/root")),
-        ("root", Identity(0, 0, [0], "/root")),
-        ("web", Identity(33, 34, [34, 50], "/srv")),
-        ("33", Identity(33, 34, [34, 50], "/srv")),
-        ("web:logs", Identity(33, 50, [50], "/srv")),
-        ("web:0", Identity(33, 0, [0], "/srv")),
-        ("4711", Identity(4711, 0, [0], "/")),
-        ("4711:4712", Identity(4711, 4712, [4712], "/")),
+        ("", ContainerUser(0, 0, [0], "/root")),
+        ("root", ContainerUser(0, 0, [0], "/root")),
+        ("web", ContainerUser(33, 34, [34, 50], "/srv")),
+        ("33", ContainerUser(33, 34, [34, 50], "/srv")),
+        ("web:logs", ContainerUser(33, 50, [50], "/srv")),
+        ("web:0", ContainerUser(33, 0, [0], "/srv")),
+        ("4711", ContainerUser(4711, 0, [0], "/")),
+        ("4711:4712", ContainerUser(4711, 4712, [4712], "/")),
     ],
 )
-def test_who_a_user_is(rootfs: Path, user: str, identity: Identity) -> None:
-    assert lookup(rootfs, user) == identity
+def test_user_spec_resolves_to_uid_groups_and_home(rootfs: Path, user: str, identity: ContainerUser) -> None:
+    assert resolve_user(rootfs, user) == identity
 
 
-def test_added_groups(rootfs: Path) -> None:
-    assert lookup(rootfs, "web", ["logs", "1000", "50"]).additional == [34, 50, 1000]
+def test_supplementary_groups_are_added_without_duplicates(rootfs: Path) -> None:
+    assert resolve_user(rootfs, "web", ["logs", "1000", "50"]).additional == [34, 50, 1000]
 
 
 @pytest.mark.parametrize(
@@ -50,20 +50,20 @@ def test_added_groups(rootfs: Path) -> None:
 )
 def test_unknown_users_are_refused(rootfs: Path, user: str, words: str) -> None:
     with pytest.raises(InvalidArgument, match=words):
-        lookup(rootfs, user)
+        resolve_user(rootfs, user)
 
 
-def test_a_link_cannot_lead_out_of_the_container(tmp_path: Path, rootfs: Path) -> None:
+def test_symlink_cannot_escape_the_rootfs(tmp_path: Path, rootfs: Path) -> None:
     (tmp_path / "secret").write_text("evil:x:66:66::/:/bin/sh\n")
     for target in (str(tmp_path / "secret"), "../../secret", "../../../../../../" + str(tmp_path / "secret")):
         (rootfs / "etc/passwd").unlink()
         (rootfs / "etc/passwd").symlink_to(target)
-        assert read_inside(rootfs, "etc/passwd") == ""
+        assert read_in_rootfs(rootfs, "etc/passwd") == ""
         with pytest.raises(InvalidArgument):
-            lookup(rootfs, "evil")
+            resolve_user(rootfs, "evil")
 
 
-def test_an_absolute_link_means_the_containers_root(rootfs: Path) -> None:
+def test_absolute_symlink_resolves_inside_the_rootfs(rootfs: Path) -> None:
     (rootfs / "etc/passwd").rename(rootfs / "real")
     (rootfs / "etc/passwd").symlink_to("/real")
-    assert lookup(rootfs, "web").uid == 33
+    assert resolve_user(rootfs, "web").uid == 33

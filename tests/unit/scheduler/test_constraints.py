@@ -6,7 +6,7 @@ from common.errors import InvalidArgument
 from common.model import Node, NodeDescription, NodeSpec, NodeStatus
 from common.model.node import EngineDescription
 from common.model.shared import Platform
-from manager.scheduler.constraints import fits_platform, parse
+from manager.scheduler.constraints import fits_platform, parse_constraint
 
 NODE = Node(
     id="abc",
@@ -43,15 +43,15 @@ NODE = Node(
     ],
 )
 def test_constraints_admit_nodes(text: str, allowed: bool) -> None:
-    assert parse(text).allows(NODE) is allowed
+    assert parse_constraint(text).allows(NODE) is allowed
 
 
 @pytest.mark.parametrize(
     "text", ["", "node.role", "node.role=manager", "==x", "node.role==", "node.color==red", "node.labels.==x", "a b==c"]
 )
-def test_what_is_no_constraint_is_refused(text: str) -> None:
+def test_invalid_constraint_is_rejected(text: str) -> None:
     with pytest.raises(InvalidArgument, match="invalid placement constraint"):
-        parse(text)
+        parse_constraint(text)
 
 
 @pytest.mark.parametrize(
@@ -64,5 +64,5 @@ def test_what_is_no_constraint_is_refused(text: str) -> None:
         ([Platform(architecture="amd64", os="windows")], False),
     ],
 )
-def test_platforms_fit(platforms: list[Platform], fits: bool) -> None:
+def test_node_must_match_one_of_the_platforms(platforms: list[Platform], fits: bool) -> None:
     assert fits_platform(NODE, platforms) is fits

@@ -5,33 +5,33 @@ from datetime import UTC, datetime
 from msgspec.structs import replace
 
 from common.model import Task, TaskState, TaskStatus
-from manager.scheduler.pending import MANY, WINDOW, Failures
+from manager.scheduler.pending import FAILURE_THRESHOLD, FAILURE_WINDOW, RecentFailures
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 
 
-def failed(number: int, node: str = "n") -> Task:
+def failed_task(number: int, node: str = "n") -> Task:
     status = TaskStatus(state=TaskState.FAILED, timestamp=NOW)
     return Task(id=f"t{number}", service_id="web", node_id=node, status=status)
 
 
-def test_a_node_is_troubled_after_many_failures_for_a_while() -> None:
-    failures = Failures(failed(number) for number in range(MANY))
-    failures.changed(None, failed(MANY, "other"))
-    assert failures.troubled("web", NOW) == {"n"}
-    assert failures.troubled("db", NOW) == frozenset()
-    assert failures.troubled("web", NOW + WINDOW) == frozenset()
+def test_node_is_flagged_temporarily_after_repeated_failures() -> None:
+    failures = RecentFailures(failed_task(number) for number in range(FAILURE_THRESHOLD))
+    failures.apply_change(None, failed_task(FAILURE_THRESHOLD, "other"))
+    assert failures.faulty_nodes("web", NOW) == {"n"}
+    assert failures.faulty_nodes("db", NOW) == frozenset()
+    assert failures.faulty_nodes("web", NOW + FAILURE_WINDOW) == frozenset()
 
 
-def test_a_record_that_goes_does_not_count_any_more() -> None:
-    failures = Failures()
-    running = replace(failed(0), status=TaskStatus(state=TaskState.RUNNING))
-    failures.changed(running, failed(0))
-    for number in range(1, MANY):
-        failures.changed(None, failed(number))
-    assert failures.troubled("web", NOW) == {"n"}
-    failures.changed(failed(0), None)
-    assert failures.troubled("web", NOW) == frozenset()
-    for number in range(1, MANY):
-        failures.changed(failed(number), None)
-    assert failures.troubled("web", NOW) == frozenset()
+def test_deleted_task_no_longer_counts_as_a_failure() -> None:
+    failures = RecentFailures()
+    running = replace(failed_task(0), status=TaskStatus(state=TaskState.RUNNING))
+    failures.apply_change(running, failed_task(0))
+    for number in range(1, FAILURE_THRESHOLD):
+        failures.apply_change(None, failed_task(number))
+    assert failures.faulty_nodes("web", NOW) == {"n"}
+    failures.apply_change(failed_task(0), None)
+    assert failures.faulty_nodes("web", NOW) == frozenset()
+    for number in range(1, FAILURE_THRESHOLD):
+        failures.apply_change(failed_task(number), None)
+    assert failures.faulty_nodes("web", NOW) == frozenset()

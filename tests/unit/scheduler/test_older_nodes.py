@@ -7,12 +7,12 @@ import pytest
 from msgspec.structs import fields
 
 from common.model import ContainerSpec, Node, NodeDescription, NodeStatus, PortConfig, ServiceSpec, Task, TaskSpec
-from common.model.beyond import CONTAINER, KNOWN, OWN, needed
+from common.model.beyond import CONTAINER_EXTENSIONS, EXTENSION_FIELDS, SUPPORTED_FEATURES, required_features
 from common.model.service import NetworkAttachmentConfig
-from manager.scheduler.filters import Verdicts, filters
-from manager.scheduler.usage import Load
+from manager.scheduler.filters import FilterPipeline, task_filters
+from manager.scheduler.usage import NodeLoad
 
-DOCKERS = """
+DOCKER_FIELDS = """
 ServiceSpec Name Labels TaskTemplate Mode UpdateConfig RollbackConfig Networks EndpointSpec | TaskSpec PluginSpec ContainerSpec
 NetworkAttachmentSpec Resources RestartPolicy Placement ForceUpdate Runtime Networks LogDriver | ContainerSpec Image Labels Command Args
 Hostname Env Dir User Groups Privileges TTY OpenStdin ReadOnly Mounts StopSignal StopGracePeriod Healthcheck Hosts DNSConfig Secrets
@@ -33,45 +33,48 @@ PublishedPort PublishMode
 """  # fields of what services are made of, as the Engine API describes them
 
 
-def load(*, fields: list[str]) -> Load:
-    return Load(Node(id="n", description=NodeDescription(task_fields=fields), status=NodeStatus(state="ready")))
+def load(*, fields: list[str]) -> NodeLoad:
+    return NodeLoad(Node(id="n", description=NodeDescription(task_fields=fields), status=NodeStatus(state="ready")))
 
 
-def judged(node: Load, ports: tuple[PortConfig, ...] = (), **fields: Any) -> str:
+def rejection_reason(node: NodeLoad, ports: tuple[PortConfig, ...] = (), **fields: Any) -> str:
     """Why the node does not fit; "" where it does."""
     spec = TaskSpec(container_spec=ContainerSpec(image="x", **fields))
-    verdicts = Verdicts(filters(Task(id="t", endpoint_ports=ports), spec), ())
+    verdicts = FilterPipeline(task_filters(Task(id="t", endpoint_ports=ports), spec), ())
     return "" if verdicts.fits(node) else verdicts.reason
 
 
-def test_a_node_gets_what_it_knows() -> None:
-    older, present = load(fields=[]), load(fields=KNOWN)
-    assert judged(older) == judged(present, privileged=True, runtime="runc") == ""
-    assert judged(older, privileged=True, runtime="runc") == (
+def test_task_needs_a_node_that_supports_its_fields() -> None:
+    older, present = load(fields=[]), load(fields=SUPPORTED_FEATURES)
+    assert rejection_reason(older) == rejection_reason(present, privileged=True, runtime="runc") == ""
+    assert rejection_reason(older, privileged=True, runtime="runc") == (
         "no suitable node (1 node with an older release that does not know privileged, runtime)"
     )
 
 
-def test_a_port_at_one_address_is_not_opened_to_everybody() -> None:
+def test_port_with_host_ip_needs_a_node_that_supports_it() -> None:
     port = PortConfig(target_port=80, published_port=8080, publish_mode="host", host_ip="127.0.0.1")
-    assert judged(load(fields=list(CONTAINER)), (port,)).endswith("does not know port.host_ip)")
-    assert judged(load(fields=KNOWN), (port,)) == ""
+    assert rejection_reason(load(fields=list(CONTAINER_EXTENSIONS)), (port,)).endswith("does not know port.host_ip)")
+    assert rejection_reason(load(fields=SUPPORTED_FEATURES), (port,)) == ""
 
 
-def test_a_chosen_mac_address_is_kept() -> None:
+def test_custom_mac_address_is_a_required_node_feature() -> None:
     spec = TaskSpec(networks=[NetworkAttachmentConfig(target="n", mac_address="02:00:00:00:00:01")])
-    assert needed(spec) == {"network.mac_address"} <= {*KNOWN}
+    assert required_features(spec) == {"network.mac_address"} <= {*SUPPORTED_FEATURES}
 
 
 @pytest.mark.parametrize("plain", [ContainerSpec(image="x"), PortConfig(target_port=80)])
-def test_what_uses_none_of_it_is_written_as_before(plain: ContainerSpec | PortConfig) -> None:
+def test_spec_without_extensions_encodes_no_extra_fields(plain: ContainerSpec | PortConfig) -> None:
     assert len(msgspec.json.decode(msgspec.json.encode(plain))) == 1
-    assert needed(TaskSpec(container_spec=ContainerSpec(image="x", user="1", ulimits=[]))) == set()
+    assert required_features(TaskSpec(container_spec=ContainerSpec(image="x", user="1", ulimits=[]))) == set()
 
 
-def test_each_field_of_a_service_is_dockers_or_our_own() -> None:
+def test_every_service_field_is_dockers_or_a_declared_extension() -> None:
     """What Docker's clients send back has no field of ours, and all of Docker's."""
-    own = {kind.__name__: {field.encode_name for field in fields(kind) if field.name in OWN[kind]} for kind in OWN}
+    own = {
+        kind.__name__: {field.encode_name for field in fields(kind) if field.name in EXTENSION_FIELDS[kind]}
+        for kind in EXTENSION_FIELDS
+    }
     known = msgspec.json.schema(ServiceSpec)["$defs"]
-    for name, *dockers in map(str.split, DOCKERS.split("|")):
+    for name, *dockers in map(str.split, DOCKER_FIELDS.split("|")):
         assert known[name]["properties"].keys() - own.get(name, set()) == {*dockers}, name

@@ -7,17 +7,17 @@ from common.model import NetworkAttachment, Node, Task, TaskSpec
 from common.model.node import EngineDescription, NodeDescription, NodeResources, NodeStatus
 from common.model.service import ContainerSpec, Placement, Reservation, ResourceRequirements
 from common.model.shared import Platform
-from manager.scheduler.filters import Verdicts, filters
-from manager.scheduler.usage import Load
+from manager.scheduler.filters import FilterPipeline, task_filters
+from manager.scheduler.usage import NodeLoad
 
 GB = 1 << 30
 
 
-def load(name: str, cpus: int, memory: int, state: str = "ready") -> Load:
+def load(name: str, cpus: int, memory: int, state: str = "ready") -> NodeLoad:
     resources = NodeResources(nano_cpus=cpus * 10**9, memory_bytes=memory * GB)
     platform = Platform(architecture="x86_64", os="linux")
     description = NodeDescription(resources=resources, platform=platform, engine=EngineDescription())
-    return Load(Node(id=name, description=description, status=NodeStatus(state=state)))
+    return NodeLoad(Node(id=name, description=description, status=NodeStatus(state=state)))
 
 
 @pytest.mark.parametrize(
@@ -52,29 +52,29 @@ def test_each_filter_explains_itself(reserved: Reservation | None, placement: Pl
     resources = ResourceRequirements(reservations=reserved)
     spec = TaskSpec(container_spec=ContainerSpec(image="x"), resources=resources, placement=placement)
     nodes = [load("a", 2, 22), load("b", 16, 8)]
-    verdicts = Verdicts(filters(Task(id="t"), spec), ())
+    verdicts = FilterPipeline(task_filters(Task(id="t"), spec), ())
     assert not any(map(verdicts.fits, nodes))
     assert verdicts.reason == f"no suitable node ({reason})"
 
 
-def test_a_network_that_is_full_on_a_node(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_node_at_the_per_network_task_limit_is_unsuitable(monkeypatch: pytest.MonkeyPatch) -> None:
     """The kernel has no more room there, however many tasks the node may hold."""
-    monkeypatch.setattr("manager.scheduler.filters.NETWORK_TASKS", 2)
+    monkeypatch.setattr("manager.scheduler.filters.MAX_NETWORK_TASKS", 2)
     place = NetworkAttachment(network_id="n", addresses=["10.0.0.2/24"])
     there = [Task(id=str(number), networks_attachments=(place,)) for number in range(3)]
     node, spec = load("a", 16, 22), TaskSpec(container_spec=ContainerSpec(image="x"))
-    verdicts = Verdicts(filters(there[0], spec), ())
+    verdicts = FilterPipeline(task_filters(there[0], spec), ())
     for task in there[:2]:
         assert verdicts.fits(node)
-        node.place(task, Reservation())
+        node.add_task(task, Reservation())
     assert not verdicts.fits(node)
     assert (
         verdicts.reason
         == "no suitable node (1 node with 2 tasks on one of its networks, the most that a node can have)"
     )
     for other in (replace(place, network_id="m"), replace(place, addresses=[])):  # as of the network "host"
-        assert Verdicts(filters(Task(id="o", networks_attachments=(other,)), spec), ()).fits(node)
+        assert FilterPipeline(task_filters(Task(id="o", networks_attachments=(other,)), spec), ()).fits(node)
 
 
-def test_nodes_that_take_no_tasks() -> None:
-    assert Verdicts((), [load("c", 1, 1, "down")] * 2).reason == "no suitable node (2 nodes are down)"
+def test_reason_counts_nodes_that_are_down() -> None:
+    assert FilterPipeline((), [load("c", 1, 1, "down")] * 2).reason == "no suitable node (2 nodes are down)"

@@ -4,7 +4,7 @@ from msgspec.structs import replace
 
 from common.model import ContainerSpec, EndpointSpec, PortConfig, Service, ServiceSpec, TaskSpec, Version
 from common.model.service import SecretReference
-from manager.state.specs import pruned, respecified, template
+from manager.state.specs import apply_service_spec, prune_past_templates, template_at_version
 
 
 def spec(image: str, *host_ports: int, **labels: str) -> ServiceSpec:
@@ -16,7 +16,7 @@ def spec(image: str, *host_ports: int, **labels: str) -> ServiceSpec:
 def service(*history: ServiceSpec) -> Service:
     made = Service(id="web", spec=history[0], spec_version=Version(index=1))
     for later in history[1:]:
-        made = respecified(made, later)
+        made = apply_service_spec(made, later)
     return made
 
 
@@ -25,52 +25,52 @@ def image(spec: TaskSpec) -> str:
     return spec.container_spec.image
 
 
-def test_a_changed_template_has_a_new_number_and_the_old_one_is_kept() -> None:
+def test_changed_template_gets_a_new_version_and_the_old_one_is_kept() -> None:
     changed = service(spec("a"), spec("b"), spec("c"))
     assert changed.spec_version.index == 3
-    assert [image(template(changed, number)) for number in (1, 2, 3)] == ["a", "b", "c"]
+    assert [image(template_at_version(changed, number)) for number in (1, 2, 3)] == ["a", "b", "c"]
 
 
-def test_what_needs_no_new_tasks_keeps_the_number() -> None:
+def test_change_outside_the_template_keeps_the_version() -> None:
     assert service(spec("a"), spec("a", tier="front")).spec_version.index == 1
 
 
-def test_a_template_that_returns_has_its_old_number_again() -> None:
+def test_reverted_template_reuses_its_version() -> None:
     back = service(spec("a"), spec("b"), spec("a"))
     assert back.spec_version.index == 1
     assert set(back.past_templates) == {2}
-    assert respecified(back, spec("c")).spec_version.index == 3
+    assert apply_service_spec(back, spec("c")).spec_version.index == 3
 
 
-def test_host_ports_are_part_of_what_a_task_runs() -> None:
+def test_changing_host_ports_increments_the_version() -> None:
     moved = service(spec("a", 8080), spec("a", 8081))
     assert moved.spec_version.index == 2
-    assert respecified(moved, spec("a", 8080)).spec_version.index == 3
+    assert apply_service_spec(moved, spec("a", 8080)).spec_version.index == 3
 
 
-def test_templates_that_no_task_runs_are_forgotten() -> None:
-    kept = pruned(service(spec("a"), spec("b"), spec("c")), {2, 3})
+def test_unused_templates_are_pruned() -> None:
+    kept = prune_past_templates(service(spec("a"), spec("b"), spec("c")), {2, 3})
     assert set(kept.past_templates) == {2}
-    assert image(template(kept, 1)) == "c", "the present one stands in for what is not known any more"
+    assert image(template_at_version(kept, 1)) == "c", "the present one stands in for what is not known any more"
 
 
-def test_a_client_is_behind_once_the_spec_changed_after_what_it_saw() -> None:
+def test_spec_change_records_the_preceding_object_version() -> None:
     stored = replace(service(spec("a")), version=Version(index=7))
-    assert respecified(stored, spec("b")).respecified_at == 7
+    assert apply_service_spec(stored, spec("b")).respecified_at == 7
 
 
-def with_key(id: str, image: str = "a", signal: str = "SIGHUP") -> ServiceSpec:
+def spec_with_secret(id: str, image: str = "a", signal: str = "SIGHUP") -> ServiceSpec:
     secrets = [SecretReference(secret_id=id, secret_name="key")]
     container = ContainerSpec(image=image, secrets=secrets, on_change=signal)
     return ServiceSpec(name="web", task_template=TaskSpec(container_spec=container))
 
 
-def test_other_content_of_files_needs_no_new_tasks_that_hear_of_it() -> None:
-    first = service(with_key("1"))
-    renewed = respecified(first, with_key("2"), in_place=True)
+def test_secret_change_keeps_the_version_if_tasks_reload_in_place() -> None:
+    first = service(spec_with_secret("1"))
+    renewed = apply_service_spec(first, spec_with_secret("2"), in_place=True)
     assert (renewed.spec_version.index, renewed.past_templates) == (1, {})
-    assert template(renewed, 1) == with_key("2").task_template
-    assert respecified(first, with_key("2")).spec_version.index == 2, "a node does not know it"
-    assert respecified(first, with_key("2", "b"), in_place=True).spec_version.index == 2
-    silent = service(with_key("1", signal=""))
-    assert respecified(silent, with_key("2", signal=""), in_place=True).spec_version.index == 2
+    assert template_at_version(renewed, 1) == spec_with_secret("2").task_template
+    assert apply_service_spec(first, spec_with_secret("2")).spec_version.index == 2, "a node does not know it"
+    assert apply_service_spec(first, spec_with_secret("2", "b"), in_place=True).spec_version.index == 2
+    silent = service(spec_with_secret("1", signal=""))
+    assert apply_service_spec(silent, spec_with_secret("2", signal=""), in_place=True).spec_version.index == 2

@@ -6,9 +6,9 @@ import msgspec
 import pytest
 
 from common.model import Secret, SecretSpec, TaskState, TaskStatus
-from common.wire import Account, Assignments, Complete, Incremental, digest
-from tests.harness.tasks import network, task, wanted
-from worker.session.assignments import AssignmentSet, Gap
+from common.wire import Assignments, Complete, Incremental, ServiceCredentials, assignments_digest
+from tests.harness.tasks import make_assignments, network, task
+from worker.session.assignments import AssignmentSet, SequenceGap
 
 SECRET = Secret(id="s", spec=SecretSpec(name="password", data=b"hunter2"))
 
@@ -18,9 +18,9 @@ def kept(tmp_path: Path) -> AssignmentSet:
     return AssignmentSet(tmp_path / "session" / "assignments")
 
 
-def test_incremental_changes_and_removes(kept: AssignmentSet) -> None:
-    kept.apply(Complete(sequence=5, assignments=wanted(task("a"), task("b"), networks={"n": network("n")})))
-    changed = wanted(task("b", desired=TaskState.SHUTDOWN), task("c"))
+def test_incremental_message_updates_and_removes_assignments(kept: AssignmentSet) -> None:
+    kept.apply(Complete(sequence=5, assignments=make_assignments(task("a"), task("b"), networks={"n": network("n")})))
+    changed = make_assignments(task("b", desired=TaskState.SHUTDOWN), task("c"))
     kept.apply(Incremental(sequence=6, changed=changed, removed={"tasks": ["a", "unknown"], "networks": ["n"]}))
     assert list(kept.current.tasks) == ["b", "c"]
     assert kept.current.tasks["b"].desired_state is TaskState.SHUTDOWN
@@ -28,33 +28,33 @@ def test_incremental_changes_and_removes(kept: AssignmentSet) -> None:
 
 
 @pytest.mark.parametrize("sequence", [5, 7])
-def test_a_gap_ends_the_session(kept: AssignmentSet, sequence: int) -> None:
+def test_sequence_gap_raises(kept: AssignmentSet, sequence: int) -> None:
     kept.apply(Complete(sequence=5, assignments=Assignments()))
-    with pytest.raises(Gap):
+    with pytest.raises(SequenceGap):
         kept.apply(Incremental(sequence=sequence))
 
 
-def test_a_new_session_may_begin_with_any_number(kept: AssignmentSet) -> None:
-    assert kept.apply(Complete(sequence=5, assignments=wanted(task()))) is True
+def test_new_session_accepts_any_sequence_number(kept: AssignmentSet) -> None:
+    assert kept.apply(Complete(sequence=5, assignments=make_assignments(task()))) is True
     assert kept.apply(Incremental(sequence=6)) is False
-    kept.begin()
+    kept.begin_session()
     assert kept.apply(Incremental(sequence=1)) is True
     assert list(kept.current.tasks) == ["t1"]
 
 
 def test_secrets_never_reach_the_disk(kept: AssignmentSet, tmp_path: Path) -> None:
-    account = Account(id="web", header="hunter2")
-    given = msgspec.structs.replace(wanted(task(), secrets={"s": SECRET}), accounts={"web": account})
+    account = ServiceCredentials(id="web", header="hunter2")
+    given = msgspec.structs.replace(make_assignments(task(), secrets={"s": SECRET}), accounts={"web": account})
     kept.apply(Complete(sequence=1, assignments=given))
-    kept.saving()()
+    kept.prepare_save()()
     files = [path for path in tmp_path.rglob("*") if path.is_file()]
     assert len(files) == 1
     assert b"hunter2" not in files[0].read_bytes()
 
 
-def test_a_new_daemon_knows_its_tasks_but_claims_nothing(kept: AssignmentSet, tmp_path: Path) -> None:
-    kept.apply(Complete(sequence=1, assignments=wanted(task(), secrets={"s": SECRET})))
-    kept.saving()()
+def test_loaded_assignments_are_unconfirmed_and_have_no_digest(kept: AssignmentSet, tmp_path: Path) -> None:
+    kept.apply(Complete(sequence=1, assignments=make_assignments(task(), secrets={"s": SECRET})))
+    kept.prepare_save()()
     again = AssignmentSet(tmp_path / "session" / "assignments")
     again.load()
     assert again.current.tasks == kept.current.tasks
@@ -62,16 +62,20 @@ def test_a_new_daemon_knows_its_tasks_but_claims_nothing(kept: AssignmentSet, tm
 
 
 def test_a_torn_file_counts_as_empty(kept: AssignmentSet, tmp_path: Path) -> None:
-    kept.apply(Complete(sequence=1, assignments=wanted(task())))
-    kept.saving()()
+    kept.apply(Complete(sequence=1, assignments=make_assignments(task())))
+    kept.prepare_save()()
     path = tmp_path / "session" / "assignments"
     path.write_bytes(path.read_bytes()[:20])
     kept.load()
     assert kept.current == Assignments()
 
 
-def test_the_digest_leaves_out_what_the_worker_itself_reports() -> None:
+def test_digest_ignores_task_status_and_order() -> None:
     reported = msgspec.structs.replace(task(), status=TaskStatus(state=TaskState.RUNNING))
-    assert digest(wanted(task())) == digest(wanted(reported))
-    assert digest(wanted(task("a"), task("b"))) == digest(wanted(task("b"), task("a")))
-    assert digest(wanted(task())) != digest(wanted(task(desired=TaskState.SHUTDOWN)))
+    assert assignments_digest(make_assignments(task())) == assignments_digest(make_assignments(reported))
+    assert assignments_digest(make_assignments(task("a"), task("b"))) == assignments_digest(
+        make_assignments(task("b"), task("a"))
+    )
+    assert assignments_digest(make_assignments(task())) != assignments_digest(
+        make_assignments(task(desired=TaskState.SHUTDOWN))
+    )

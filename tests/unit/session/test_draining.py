@@ -6,10 +6,10 @@ import pytest
 
 from common import wire
 from worker.session import draining
-from worker.session.draining import Draining
+from worker.session.draining import ConnectionDrainer
 
 
-class Manager:
+class FakeManager:
     def __init__(self) -> None:
         self.asked: list[int] = []
 
@@ -18,7 +18,7 @@ class Manager:
         self.asked.append(message.id)
 
 
-async def done() -> None:
+async def already_synced() -> None:
     """This node has programmed what it was told, and told what it knows."""
 
 
@@ -27,10 +27,10 @@ async def settle() -> None:
         await asyncio.sleep(0)
 
 
-async def test_a_stop_waits_for_the_managers_word() -> None:
-    manager, made = Manager(), Draining(done, done)
-    made.begin(manager.take)
-    stops = [asyncio.create_task(made.drained()) for _ in range(3)]
+async def test_stop_waits_for_the_managers_drain_confirmation() -> None:
+    manager, made = FakeManager(), ConnectionDrainer(already_synced, already_synced)
+    made.begin_session(manager.take)
+    stops = [asyncio.create_task(made.wait_drained()) for _ in range(3)]
     await settle()
     assert (manager.asked, [stop.done() for stop in stops]) == ([1], [False] * 3)
     made.receive(wire.Drained(id=1))
@@ -40,15 +40,15 @@ async def test_a_stop_waits_for_the_managers_word() -> None:
     await asyncio.gather(*stops)
 
 
-async def test_the_next_session_is_asked_where_one_ends() -> None:
-    manager, other, made = Manager(), Manager(), Draining(done, done)
-    made.begin(manager.take)
-    stop = asyncio.create_task(made.drained())
+async def test_drain_request_is_resent_on_the_next_session() -> None:
+    manager, other, made = FakeManager(), FakeManager(), ConnectionDrainer(already_synced, already_synced)
+    made.begin_session(manager.take)
+    stop = asyncio.create_task(made.wait_drained())
     await settle()
-    made.end()
+    made.end_session()
     await settle()
     assert not stop.done()
-    made.begin(other.take)
+    made.begin_session(other.take)
     await settle()
     assert other.asked == [2]
     made.receive(wire.Drained(id=1))
@@ -58,11 +58,11 @@ async def test_the_next_session_is_asked_where_one_ends() -> None:
     await stop
 
 
-async def test_without_an_answer_or_a_cluster_stops_go_on(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(draining, "LIMIT", 0.01)
-    made = Draining(done, done)
-    await made.drained()
-    monkeypatch.setattr(draining, "LIMIT", 1000.0)
-    await made.drained()
-    made.leave()
-    await made.drained()
+async def test_stop_proceeds_after_a_timeout_or_outside_a_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(draining, "DRAIN_TIMEOUT", 0.01)
+    made = ConnectionDrainer(already_synced, already_synced)
+    await made.wait_drained()
+    monkeypatch.setattr(draining, "DRAIN_TIMEOUT", 1000.0)
+    await made.wait_drained()
+    made.leave_cluster()
+    await made.wait_drained()

@@ -12,73 +12,75 @@ from common.wire import Assignments
 from tests.harness.tasks import FakeHost, task
 from tests.harness.wait import eventually
 from worker.session import executor
-from worker.session.actions import Action, Done, Kind
-from worker.session.base import Phase, Seen
+from worker.session.actions import ActionKind, ActionResult, TaskAction
+from worker.session.base import ContainerPhase, ObservedContainer
 from worker.session.executor import STARTS_PER_CPU, Executor
-from worker.session.measures import Measures
+from worker.session.measures import SessionMetrics
 
 
-async def run(host: FakeHost, *actions: Action) -> list[Done]:
-    done: list[Done] = []
+async def execute_actions(host: FakeHost, *actions: TaskAction) -> list[ActionResult]:
+    done: list[ActionResult] = []
     async with asyncio.TaskGroup() as group:
-        works = Executor(host, group, Assignments, done.append, at_once)
+        works = Executor(host, group, Assignments, done.append, drain_immediately)
         for action in actions:
             works.submit(action)
     return done
 
 
-async def at_once() -> None:
+async def drain_immediately() -> None:
     """No connections are led anywhere."""
 
 
-def prepare(id: str) -> Action:
-    return Action(Kind.PREPARE, id, task(id))
+def prepare(id: str) -> TaskAction:
+    return TaskAction(ActionKind.PREPARE, id, task(id))
 
 
 async def test_results_come_back_as_events() -> None:
     host = FakeHost()
-    [prepared] = await run(host, prepare("t1"))
+    [prepared] = await execute_actions(host, prepare("t1"))
     assert prepared.seen is not None
-    assert (prepared.seen.phase, prepared.error) == (Phase.CREATED, "")
-    [started] = await run(host, Action(Kind.START, "t1"))
+    assert (prepared.seen.phase, prepared.error) == (ContainerPhase.CREATED, "")
+    [started] = await execute_actions(host, TaskAction(ActionKind.START, "t1"))
     assert started.seen == host.containers["t1"]
-    [removed] = await run(host, Action(Kind.REMOVE, "t1"))
+    [removed] = await execute_actions(host, TaskAction(ActionKind.REMOVE, "t1"))
     assert (removed.seen, removed.error, host.containers) == (None, "", {})
 
 
-async def test_a_failure_is_told_in_its_own_words_and_only_once_tried() -> None:
+async def test_failed_prepare_reports_its_error_and_is_not_retried() -> None:
     host = FakeHost()
     host.broken["t1"] = NotFound("No such image: x")
-    [done] = await run(host, prepare("t1"))
+    [done] = await execute_actions(host, prepare("t1"))
     assert done.error == "No such image: x"
     assert host.calls == [("prepare", "t1")]
 
 
-@pytest.mark.parametrize("kind", [Kind.STOP, Kind.REMOVE])
-async def test_stopping_and_removing_are_tried_until_they_succeed(kind: Kind, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(executor, "RETRY", (0.001, 0.001))
+@pytest.mark.parametrize("kind", [ActionKind.STOP, ActionKind.REMOVE])
+async def test_stopping_and_removing_are_tried_until_they_succeed(
+    kind: ActionKind, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(executor, "RETRY_BACKOFF", (0.001, 0.001))
     host = FakeHost()
-    await run(host, prepare("t1"))
+    await execute_actions(host, prepare("t1"))
     host.broken["t1"] = Unavailable("device or resource busy")
-    [done] = await run(host, Action(kind, "t1"))
+    [done] = await execute_actions(host, TaskAction(kind, "t1"))
     assert done.error == ""
     assert host.calls.count((kind.value, "t1")) == 2
 
 
-async def test_only_so_many_start_at_once() -> None:
+async def test_concurrent_starts_are_limited() -> None:
     host = FakeHost()
-    done = await run(host, *(prepare(f"t{number}") for number in range(100)))
+    done = await execute_actions(host, *(prepare(f"t{number}") for number in range(100)))
     assert len(done) == 100
     assert host.most_busy == STARTS_PER_CPU * (os.cpu_count() or 1)
 
 
-async def test_a_task_is_stopped_only_once_no_new_connections_are_led_to_it() -> None:
-    host, done, drained = FakeHost(), list[Done](), asyncio.Event()
-    await run(host, prepare("t1"), prepare("t2"))
+async def test_task_is_stopped_only_after_draining() -> None:
+    host, done, drained = FakeHost(), list[ActionResult](), asyncio.Event()
+    await execute_actions(host, prepare("t1"), prepare("t2"))
     async with asyncio.TaskGroup() as group:
         works = Executor(host, group, Assignments, done.append, partial(_wait, drained))
-        works.submit(Action(Kind.STOP, "t1"))
-        works.submit(Action(Kind.START, "t2"))
+        works.submit(TaskAction(ActionKind.STOP, "t1"))
+        works.submit(TaskAction(ActionKind.START, "t2"))
         await eventually(lambda: ("start", "t2") in host.calls)
         assert ("stop", "t1") not in host.calls
         drained.set()
@@ -89,23 +91,23 @@ async def _wait(event: asyncio.Event) -> None:
     await event.wait()
 
 
-async def test_what_is_logged_on_the_way_says_for_which_task_and_service() -> None:
+async def test_actions_bind_task_and_service_to_the_log_context() -> None:
     class Told(FakeHost):
-        async def start(self, task_id: str) -> Seen:
+        async def start(self, task_id: str) -> ObservedContainer:
             seen.append(get_contextvars())
             return await super().start(task_id)
 
     seen: list[dict[str, object]] = []
     host, done = Told(), []
-    measures = Measures()
+    measures = SessionMetrics()
     assigned = Assignments(tasks={"t1": task("t1")})
     async with asyncio.TaskGroup() as group:
-        works = Executor(host, group, lambda: assigned, done.append, at_once, measures)
-        works.submit(Action(Kind.START, "t1"))
+        works = Executor(host, group, lambda: assigned, done.append, drain_immediately, measures)
+        works.submit(TaskAction(ActionKind.START, "t1"))
         works.submit(prepare("t2"))
     assert [{key: one[key] for key in ("task", "service")} for one in seen] == [
         {"task": "t1", "service": task("t1").service_id}
     ]
     assert "task" not in get_contextvars()
     assert sum(measures.actions.values()) == 2
-    assert measures.spent[Kind.PREPARE].count == 1
+    assert measures.spent[ActionKind.PREPARE].count == 1

@@ -10,21 +10,21 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
-from common.compose.names import AS_PROJECT
+from common.compose.names import COMPOSE_MODE_LABEL
 from common.errors import Unavailable
 from common.model import ContainerSpec, Task, TaskSpec, TaskState, VolumeHome, VolumeHomeSpec, VolumeState
 from common.model.shared import Mount, VolumeOptions
 from common.wire import Assignments, Message, VolumeStates
-from tests.harness.serving import working
+from tests.harness.serving import background_tasks
 from tests.harness.wait import eventually
 from worker.engine.container.container import TASK_LABEL, Container
-from worker.engine.container.record import State
+from worker.engine.container.record import ContainerState
 from worker.session import homes
 from worker.session.homes import TaskVolumes
-from worker.session.naming import TASK
+from worker.session.naming import TASK_NAME_LABEL
 
 
-class Copies:
+class FakeReplicator:
     """What worker/copies would do."""
 
     def __init__(self) -> None:
@@ -50,9 +50,9 @@ class Copies:
         self.sent.append((name, node_id))
 
 
-class World:
+class VolumeHarness:
     def __init__(self) -> None:
-        self.copies = Copies()
+        self.copies = FakeReplicator()
         self.containers: list[Any] = []
         here = SimpleNamespace(name="data", mountpoint="/volumes/data/_data")
         volumes = SimpleNamespace(list=lambda: [here], get=lambda name: here)
@@ -68,11 +68,11 @@ class World:
 
 
 @pytest.fixture
-async def world() -> World:
-    return World()
+async def world() -> VolumeHarness:
+    return VolumeHarness()
 
 
-def home(node_id: str = "a", **more: Any) -> VolumeHome:
+def make_placement(node_id: str = "a", **more: Any) -> VolumeHome:
     return VolumeHome(id="home", spec=VolumeHomeSpec(name="data"), node_id=node_id, **more)
 
 
@@ -80,7 +80,12 @@ def task(source: str = "data", labels: dict[str, str] | None = None, **more: Any
     mount = Mount(type="volume", source=source, target="/data", volume_options=VolumeOptions(labels=labels or {}))
     spec = TaskSpec(container_spec=ContainerSpec(image="db", mounts=[mount]))
     made = Task(
-        id="t", service_id="s", slot=3, desired_state=TaskState.RUNNING, spec=spec, service_annotations={AS_PROJECT: ""}
+        id="t",
+        service_id="s",
+        slot=3,
+        desired_state=TaskState.RUNNING,
+        spec=spec,
+        service_annotations={COMPOSE_MODE_LABEL: ""},
     )
     return replace(made, **more)
 
@@ -95,51 +100,55 @@ def task(source: str = "data", labels: dict[str, str] | None = None, **more: Any
         (task(slot=0), False),
     ],
 )
-async def test_tasks_end_where_their_volume_is_at_home_elsewhere(world: World, one: Task, ends: bool) -> None:
-    assigned = Assignments(tasks={"t": one}, homes={"home": home("b")})
-    assert world.made.want(assigned).tasks["t"].desired_state is (TaskState.SHUTDOWN if ends else TaskState.RUNNING)
-    here = Assignments(tasks={"t": one}, homes={"home": home("a")})
-    assert world.made.want(here) is here
+async def test_task_is_shut_down_when_its_volumes_primary_is_another_node(
+    world: VolumeHarness, one: Task, ends: bool
+) -> None:
+    assigned = Assignments(tasks={"t": one}, homes={"home": make_placement("b")})
+    assert world.made.set_desired(assigned).tasks["t"].desired_state is (
+        TaskState.SHUTDOWN if ends else TaskState.RUNNING
+    )
+    here = Assignments(tasks={"t": one}, homes={"home": make_placement("a")})
+    assert world.made.set_desired(here) is here
 
 
-async def test_a_replica_has_a_volume_of_its_own(world: World) -> None:
+async def test_per_slot_volume_name_is_expanded_to_find_its_placement(world: VolumeHarness) -> None:
     spec = VolumeHomeSpec(name="data-3")
     other = VolumeHome(id="home", spec=spec, node_id="b")
     assigned = Assignments(tasks={"t": task("data-{{.Task.Slot}}")}, homes={"home": other})
-    assert world.made.want(assigned).tasks["t"].desired_state is TaskState.SHUTDOWN
+    assert world.made.set_desired(assigned).tasks["t"].desired_state is TaskState.SHUTDOWN
 
 
-async def test_a_task_waits_for_volumes_with_a_home(world: World) -> None:
-    world.made.want(Assignments(homes={"home": home()}))
+async def test_task_waits_only_for_volumes_with_a_placement(world: VolumeHarness) -> None:
+    world.made.set_desired(Assignments(homes={"home": make_placement()}))
     world.copies.told["data"] = VolumeState(number=1)
-    await world.made.ready(task(service_annotations={}), ["data", "free"])
+    await world.made.ensure_ready(task(service_annotations={}), ["data", "free"])
     assert [names for names in world.copies.asked if names] == [["data"]]
 
 
-async def test_what_was_lost_does_not_begin_anew_beside_copies(world: World) -> None:
-    world.made.want(Assignments(homes={"home": home(states={"b": VolumeState(number=1)})}))
+async def test_lost_volume_is_not_recreated_while_replicas_exist(world: VolumeHarness) -> None:
+    world.made.set_desired(Assignments(homes={"home": make_placement(states={"b": VolumeState(number=1)})}))
     world.copies.told["data"] = VolumeState()
     with pytest.raises(Unavailable, match="volume data is not here any more: a copy takes its place soon"):
-        await world.made.ready(task(), ["data"])
+        await world.made.ensure_ready(task(), ["data"])
 
 
 def container_of(task_id: str, status: str) -> Container:
-    labels = {TASK_LABEL: task_id, TASK: f"db.3.{task_id}"}
+    labels = {TASK_LABEL: task_id, TASK_NAME_LABEL: f"db.3.{task_id}"}
     point = SimpleNamespace(rw=True, type="volume", name="data")
     record: Any = SimpleNamespace(id=task_id, config=SimpleNamespace(labels=labels), mounts=[point])
-    return Container(record, replace(State(), status=status), Mock())
+    return Container(record, replace(ContainerState(), status=status), Mock())
 
 
 @pytest.mark.parametrize("first", ["old", "new"])
-async def test_a_task_waits_for_the_one_before_it_until_either_ends(world: World, first: str) -> None:
+async def test_task_waits_for_its_predecessor_until_either_stops(world: VolumeHarness, first: str) -> None:
     old, new = world.containers[:] = container_of("old", "running"), container_of("new", "created")
-    assigned = Assignments(tasks={"new": task(id="new")}, homes={"home": home()})
-    world.made.want(assigned)
-    waiting = asyncio.create_task(world.made.alone(new))
-    with old.restarted():
+    assigned = Assignments(tasks={"new": task(id="new")}, homes={"home": make_placement()})
+    world.made.set_desired(assigned)
+    waiting = asyncio.create_task(world.made.wait_for_predecessor(new))
+    with old.user_restart():
         for status in ("exited", "running"):
             old.set_state(status=status)
-            world.made.want(assigned)
+            world.made.set_desired(assigned)
             for _ in range(10):
                 await asyncio.sleep(0)
     assert not waiting.done(), "neither a restart nor other news end the wait"
@@ -147,12 +156,12 @@ async def test_a_task_waits_for_the_one_before_it_until_either_ends(world: World
         old.set_state(status="exited")
         await asyncio.wait_for(waiting, 60)
     else:
-        world.made.want(replace(assigned, tasks={}))
+        world.made.set_desired(replace(assigned, tasks={}))
         with pytest.raises(Unavailable, match="it was ended while it waited"):
             await asyncio.wait_for(waiting, 60)
 
 
-async def test_the_managers_hear_all_and_then_what_changes(world: World) -> None:
+async def test_volume_states_are_sent_in_full_and_then_incrementally(world: VolumeHarness) -> None:
     sent: list[Message] = []
 
     async def send(message: Message) -> None:
@@ -160,7 +169,7 @@ async def test_the_managers_hear_all_and_then_what_changes(world: World) -> None
 
     one, two = VolumeState(number=1), VolumeState(number=2)
     world.copies.told = {"data": one, "other": one}
-    async with working(world.made.serve(send)):
+    async with background_tasks(world.made.serve(send)):
         await eventually(lambda: len(sent) == 1)
         world.copies.told = {"data": two}
         world.copies.changed.set()
@@ -171,7 +180,7 @@ async def test_the_managers_hear_all_and_then_what_changes(world: World) -> None
     ]
 
 
-async def test_the_managers_hear_of_backups(world: World) -> None:
+async def test_volume_states_include_backup_status(world: VolumeHarness) -> None:
     sent: list[Message] = []
 
     async def send(message: Message) -> None:
@@ -180,16 +189,18 @@ async def test_the_managers_hear_of_backups(world: World) -> None:
     at = datetime(2026, 5, 1, tzinfo=UTC)
     world.copies.told = {"data": VolumeState(number=1)}
     world.saved = {"data": VolumeState(backed_up=at, trouble="backup: the line is cut")}
-    async with working(world.made.serve(send)):
+    async with background_tasks(world.made.serve(send)):
         await eventually(lambda: bool(sent))
     assert sent == [
         VolumeStates(states={"data": VolumeState(number=1, backed_up=at, trouble="backup: the line is cut")})
     ]
 
 
-async def test_a_volume_is_handed_over_once_nobody_uses_it(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(homes, "LOOK", 0.001)
-    monkeypatch.setattr(homes, "AGAIN", 0.001)
+async def test_volume_is_handed_over_once_no_container_uses_it(
+    world: VolumeHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(homes, "HANDOVER_POLL_INTERVAL", 0.001)
+    monkeypatch.setattr(homes, "HANDOVER_RETRY_DELAY", 0.001)
     sent: list[VolumeStates] = []
 
     async def send(message: Message) -> None:
@@ -199,11 +210,11 @@ async def test_a_volume_is_handed_over_once_nobody_uses_it(world: World, monkeyp
     world.copies.told["data"] = VolumeState(number=1)
     world.copies.refuses = 1
     container = world.run_with_it("web")
-    async with working(world.made.run()), working(world.made.serve(send)):
-        world.made.want(Assignments(homes={"home": home(moving="b", closed=True, closing=4)}))
+    async with background_tasks(world.made.run()), background_tasks(world.made.serve(send)):
+        world.made.set_desired(Assignments(homes={"home": make_placement(moving="b", closed=True, closing=4)}))
         await eventually(lambda: bool(sent) and "container web uses the volume" in sent[-1].states["data"].trouble)
         assert world.copies.sent == []
-        container.goes_on = False
+        container.is_alive = False
         await eventually(lambda: sent[-1].states["data"].handed == 4)
         assert world.copies.sent == [("data", "b")]
         assert sent[-1].states["data"].trouble == ""

@@ -6,9 +6,9 @@ import pytest
 
 from common.model import Secret, SecretSpec, TaskState
 from common.wire import Assignments, Complete, Incremental
-from tests.harness.tasks import task, wanted
+from tests.harness.tasks import make_assignments, task
 from worker.session.assignments import AssignmentSet
-from worker.session.journal import SLACK
+from worker.session.journal import MIN_APPEND_BUDGET
 
 
 @pytest.fixture
@@ -19,86 +19,88 @@ def path(tmp_path: Path) -> Path:
 @pytest.fixture
 def kept(path: Path) -> AssignmentSet:
     made = AssignmentSet(path)
-    made.apply(Complete(sequence=1, assignments=wanted(task("a"), task("b"))))
-    made.saving()()
+    made.apply(Complete(sequence=1, assignments=make_assignments(task("a"), task("b"))))
+    made.prepare_save()()
     return made
 
 
-def loaded(path: Path) -> Assignments:
+def load_assignments(path: Path) -> Assignments:
     again = AssignmentSet(path)
     again.load()
     return again.current
 
 
-def add(kept: AssignmentSet, *names: str, removed: dict[str, list[str]] | None = None) -> None:
-    changed = wanted(*(task(name) for name in names))
+def add_tasks(kept: AssignmentSet, *names: str, removed: dict[str, list[str]] | None = None) -> None:
+    changed = make_assignments(*(task(name) for name in names))
     kept.apply(Incremental(sequence=kept.sequence + 1, changed=changed, removed=removed or {}))
 
 
 def test_messages_are_appended_and_read_again_in_order(kept: AssignmentSet, path: Path) -> None:
     before = path.read_bytes()
-    add(kept, "c", removed={"tasks": ["a"]})
-    add(kept, "a")
-    kept.saving()()
+    add_tasks(kept, "c", removed={"tasks": ["a"]})
+    add_tasks(kept, "a")
+    kept.prepare_save()()
     assert path.read_bytes().startswith(before)
-    assert loaded(path) == kept.current
+    assert load_assignments(path) == kept.current
     assert [*kept.current.tasks] == ["b", "c", "a"]
 
 
-def test_a_torn_end_loses_the_message_that_was_not_saved_alone(kept: AssignmentSet, path: Path) -> None:
+def test_torn_tail_loses_only_the_incomplete_message(kept: AssignmentSet, path: Path) -> None:
     whole = len(path.read_bytes())
-    add(kept, "c")
-    kept.saving()()
+    add_tasks(kept, "c")
+    kept.prepare_save()()
     data = path.read_bytes()
     for end in range(whole, len(data)):
         path.write_bytes(data[:end])
-        assert [*loaded(path).tasks] == ["a", "b"]
+        assert [*load_assignments(path).tasks] == ["a", "b"]
 
 
-def test_what_follows_a_torn_end_is_not_lost(kept: AssignmentSet, path: Path) -> None:
-    add(kept, "c")
-    kept.saving()()
+def test_messages_saved_after_a_torn_tail_are_kept(kept: AssignmentSet, path: Path) -> None:
+    add_tasks(kept, "c")
+    kept.prepare_save()()
     path.write_bytes(path.read_bytes()[:-3])
     again = AssignmentSet(path)
     again.load()
-    add(again, "d")
-    again.saving()()
-    assert [*loaded(path).tasks] == ["a", "b", "d"]
+    add_tasks(again, "d")
+    again.prepare_save()()
+    assert [*load_assignments(path).tasks] == ["a", "b", "d"]
 
 
-def test_the_next_save_makes_up_for_one_that_failed(kept: AssignmentSet, path: Path) -> None:
+def test_next_save_includes_changes_from_a_failed_save(kept: AssignmentSet, path: Path) -> None:
     path.rename(path.with_name("away"))
-    add(kept, "c")
+    add_tasks(kept, "c")
     with pytest.raises(FileNotFoundError):
-        kept.saving()()
-    add(kept, "d")
-    kept.saving()()
-    assert [*loaded(path).tasks] == ["a", "b", "c", "d"]
+        kept.prepare_save()()
+    add_tasks(kept, "d")
+    kept.prepare_save()()
+    assert [*load_assignments(path).tasks] == ["a", "b", "c", "d"]
 
 
-def test_the_file_does_not_grow_for_ever(kept: AssignmentSet, path: Path) -> None:
+def test_journal_size_is_bounded_by_compaction(kept: AssignmentSet, path: Path) -> None:
     largest = 0
     for _ in range(1500):
-        kept.apply(Incremental(sequence=kept.sequence + 1, changed=wanted(task("a", desired=TaskState.SHUTDOWN))))
-        kept.saving()()
+        kept.apply(
+            Incremental(sequence=kept.sequence + 1, changed=make_assignments(task("a", desired=TaskState.SHUTDOWN)))
+        )
+        kept.prepare_save()()
         largest = max(largest, path.stat().st_size)
-    assert SLACK / 2 < largest < 2 * SLACK
-    assert loaded(path) == kept.current
+    assert MIN_APPEND_BUDGET / 2 < largest < 2 * MIN_APPEND_BUDGET
+    assert load_assignments(path) == kept.current
 
 
-def test_nothing_is_written_where_only_secrets_came(kept: AssignmentSet, path: Path) -> None:
+def test_secret_or_config_only_change_is_not_written(kept: AssignmentSet, path: Path) -> None:
     before = path.read_bytes()
     secret = Secret(id="s", spec=SecretSpec(name="password", data=b"hunter2"))
-    kept.apply(Incremental(sequence=2, changed=wanted(secrets={"s": secret}), removed={"configs": ["x"]}))
-    kept.saving()()
+    kept.apply(Incremental(sequence=2, changed=make_assignments(secrets={"s": secret}), removed={"configs": ["x"]}))
+    kept.prepare_save()()
     assert path.read_bytes() == before
 
 
-def test_a_new_set_takes_the_place_of_all_that_was(kept: AssignmentSet, path: Path) -> None:
-    add(kept, "c")
-    kept.apply(Complete(sequence=9, assignments=wanted(task("z"))))
-    kept.saving()()
-    assert [*loaded(path).tasks] == ["z"]
+def test_complete_set_replaces_the_journal(kept: AssignmentSet, path: Path) -> None:
+    add_tasks(kept, "c")
+    kept.apply(Complete(sequence=9, assignments=make_assignments(task("z"))))
+    kept.prepare_save()()
+    assert [*load_assignments(path).tasks] == ["z"]
     kept.clear()
-    kept.saving()()
-    assert loaded(path) == Assignments()
+    kept.prepare_save()()
+    assert load_assignments(path) == Assignments()

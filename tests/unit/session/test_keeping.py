@@ -7,20 +7,20 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from common.compose.names import AS_PROJECT, RENEWED
+from common.compose.names import COMPOSE_MODE_LABEL, VOLUMES_RENEWED_LABEL
 from common.errors import NotFound
 from common.model import ContainerSpec, Task, TaskSpec, TaskState, Version
 from common.wire import Assignments
-from worker.engine.container.record import State
-from worker.engine.spec.mounts import Heritage, anonymous_volume, inherited
-from worker.session.keeping import Keeping
+from worker.engine.container.record import ContainerState
+from worker.engine.spec.mounts import InheritedStorage, anonymous_volume, inherit_volume
+from worker.session.keeping import SlotVolumes
 from worker.session.translate import task_labels
 from worker.volumes.base import VolumeInfo
 
 START = datetime(2026, 1, 1, tzinfo=UTC)
 
 
-class Volumes:
+class FakeVolumes:
     def __init__(self) -> None:
         self.there: dict[str, VolumeInfo] = {}
 
@@ -36,7 +36,7 @@ class Volumes:
         del self.there[name]
 
 
-class Containers:
+class FakeContainers:
     def __init__(self) -> None:
         self.there: list[Any] = []
 
@@ -47,16 +47,16 @@ class Containers:
         self.there = [container for container in self.there if container.id != id]
 
 
-class Node:
+class FakeNode:
     """Whose tasks have an anonymous volume at /data."""
 
     def __init__(self) -> None:
-        self.containers, self.volumes = Containers(), Volumes()
+        self.containers, self.volumes = FakeContainers(), FakeVolumes()
         self.tasks: dict[str, Task] = {}
-        self.keeping: Any = Keeping(self.containers, self.volumes)  # type: ignore[arg-type]
+        self.keeping: Any = SlotVolumes(self.containers, self.volumes)  # type: ignore[arg-type]
         self.now = START
 
-    def heritage(self, id: str, level: int = 1, **labels: str) -> Heritage | None:
+    def heritage(self, id: str, level: int = 1, **labels: str) -> InheritedStorage | None:
         self.tasks[id] = Task(
             id=id,
             service_id="s",
@@ -64,10 +64,10 @@ class Node:
             name=f"shop_db.1.{id}",
             spec=TaskSpec(container_spec=ContainerSpec(image="x", env=[f"LEVEL={level}"])),
             spec_version=Version(index=level),
-            service_annotations={AS_PROJECT: "true", **labels},
+            service_annotations={COMPOSE_MODE_LABEL: "true", **labels},
             desired_state=TaskState.RUNNING,
         )
-        found: Heritage | None = self.keeping.heritage(self.tasks[id], Assignments(tasks=self.tasks))
+        found: InheritedStorage | None = self.keeping.heritage(self.tasks[id], Assignments(tasks=self.tasks))
         return found
 
     def run(self, id: str, level: int = 1, **labels: str) -> tuple[str, str]:
@@ -75,7 +75,7 @@ class Node:
         heritage = self.heritage(id, level, **labels)
         assert heritage is not None
         self.now += timedelta(seconds=1)
-        point = inherited(anonymous_volume("/data"), heritage)
+        point = inherit_volume(anonymous_volume("/data"), heritage)
         made = VolumeInfo(name=point.name, labels=point.labels, created_at=self.now.isoformat())
         self.volumes.there.setdefault(point.name, made)
         record = SimpleNamespace(mounts=(point,), created=self.now)
@@ -85,7 +85,7 @@ class Node:
             labels=task_labels(self.tasks[id]),
             running=True,
             goes_on=True,
-            state=State(status="running"),
+            state=ContainerState(status="running"),
         )
         self.containers.there.append(container)
         return point.name, heritage.root
@@ -94,8 +94,8 @@ class Node:
         self.now += timedelta(seconds=1)
         self.tasks[id] = replace(self.tasks[id], desired_state=TaskState.SHUTDOWN)
         container = self.find(id)
-        container.running = container.goes_on = False
-        container.state = State(status="exited", finished_at=self.now)
+        container.running = container.is_alive = False
+        container.state = ContainerState(status="exited", finished_at=self.now)
 
     async def remove(self, id: str) -> None:
         await self.keeping.remove(self.find(id))
@@ -106,11 +106,11 @@ class Node:
 
 
 @pytest.fixture
-def node() -> Node:
-    return Node()
+def node() -> FakeNode:
+    return FakeNode()
 
 
-async def test_a_successor_has_the_volume_and_after_a_mere_end_the_files_too(node: Node) -> None:
+async def test_successor_inherits_volume_and_also_files_if_spec_is_unchanged(node: FakeNode) -> None:
     volume, _ = node.run("a")
     node.end("a")
     assert node.run("b") == (volume, "a")
@@ -123,7 +123,7 @@ async def test_a_successor_has_the_volume_and_after_a_mere_end_the_files_too(nod
     assert node.run("d", level=3) == (volume, ""), "also where no container is left"
 
 
-async def test_two_tasks_share_nothing(node: Node) -> None:
+async def test_concurrent_tasks_in_a_slot_share_no_volume_or_files(node: FakeNode) -> None:
     first, _ = node.run("a")
     second, files = node.run("b")
     assert (second != first, files) == (True, "")
@@ -138,21 +138,21 @@ async def test_two_tasks_share_nothing(node: Node) -> None:
     assert [*node.volumes.there] == [third]
 
 
-def test_volumes_are_renewed_once(node: Node) -> None:
+def test_renewal_label_replaces_anonymous_volumes_once(node: FakeNode) -> None:
     first, _ = node.run("a")
     node.end("a")
-    second, _ = node.run("b", level=2, **{RENEWED: "2"})
+    second, _ = node.run("b", level=2, **{VOLUMES_RENEWED_LABEL: "2"})
     node.end("b")
     assert second != first
-    assert node.run("c", level=3, **{RENEWED: "2"}) == (second, "")
+    assert node.run("c", level=3, **{VOLUMES_RENEWED_LABEL: "2"}) == (second, "")
 
 
-def test_services_of_docker_leave_nothing(node: Node) -> None:
+def test_tasks_of_plain_swarm_services_inherit_nothing(node: FakeNode) -> None:
     node.run("a")
     task = replace(node.tasks["a"], service_annotations={})
     assert node.keeping.heritage(task, Assignments()) is None
 
 
-def test_a_run_by_a_schedule_begins_afresh(node: Node) -> None:
-    task = Task(id="t1", service_id="backup", slot=1, service_annotations={AS_PROJECT: ""}, fresh=True)
+def test_scheduled_job_run_inherits_nothing(node: FakeNode) -> None:
+    task = Task(id="t1", service_id="backup", slot=1, service_annotations={COMPOSE_MODE_LABEL: ""}, fresh=True)
     assert node.keeping.heritage(task, Assignments()) is None

@@ -5,13 +5,13 @@ from datetime import UTC, datetime
 import pytest
 
 from tests.harness.tasks import FakeLog
-from worker.engine.container.record import Health, HealthResult, State
-from worker.engine.lifecycle.commands import LONGEST
+from worker.engine.container.record import ContainerState, Health, HealthResult
+from worker.engine.lifecycle.commands import MAX_SUMMARY_LENGTH
 from worker.runtime.base import LogLine
-from worker.session.last_words import last_words
+from worker.session.last_words import read_exit_message
 
 NOW = datetime(2024, 5, 1, tzinfo=UTC)
-NC = [
+NC_USAGE_OUTPUT = [
     "nc: invalid option -- 'k'\n",
     "BusyBox v1.36.1 ()\n",
     "\n",
@@ -21,7 +21,7 @@ NC = [
 ]
 
 
-def log(*lines: str) -> FakeLog:
+def fake_log(*lines: str) -> FakeLog:
     return FakeLog([LogLine(0, 2, line.encode()) for line in lines])
 
 
@@ -32,25 +32,30 @@ def log(*lines: str) -> FakeLog:
         (1, ["\n", "  half a line"], "half a line"),
         (1, [], ""),
         (0, ["bye\n"], ""),
-        (1, NC, "nc: invalid option -- 'k'"),
+        (1, NC_USAGE_OUTPUT, "nc: invalid option -- 'k'"),
         (2, ["usage: tool [-h]\n", "tool: error: no -k\n"], "usage: tool [-h] | tool: error: no -k"),
         (1, ["begun\n", "usage of memory: 5 %\n", "no such table\n"], "begun | usage of memory: 5 % | no such table"),
     ],
 )
-async def test_the_end_of_the_log(code: int, lines: list[str], told: str) -> None:
-    assert await last_words(State(status="exited", exit_code=code), log(*lines)) == told
+async def test_exit_message_quotes_the_relevant_log_lines(code: int, lines: list[str], told: str) -> None:
+    assert await read_exit_message(ContainerState(status="exited", exit_code=code), fake_log(*lines)) == told
 
 
-async def test_of_much_the_end_is_told() -> None:
-    told = await last_words(State(status="exited", exit_code=1), log("x" * 10_000 + "end\n"))
-    assert len(told) == LONGEST
+async def test_long_exit_message_keeps_only_its_tail() -> None:
+    told = await read_exit_message(ContainerState(status="exited", exit_code=1), fake_log("x" * 10_000 + "end\n"))
+    assert len(told) == MAX_SUMMARY_LENGTH
     assert told.startswith("…")
     assert told.endswith("end")
 
 
-async def test_a_health_check_speaks_for_its_container() -> None:
+async def test_unhealthy_container_reports_health_check_output() -> None:
     results = (HealthResult(NOW, NOW, 1, "connection refused\n"), HealthResult(NOW, NOW, -1, "cut off by the stop"))
     health = Health(status="unhealthy", log=results, said=results[0].output)
-    for state in (State(status="running", health=health), State(status="exited", manually_stopped=True, health=health)):
-        assert await last_words(state, log("bye\n")) == "connection refused"
-    assert await last_words(State(status="exited", exit_code=1, health=health), log("bye\n")) == "bye"
+    for state in (
+        ContainerState(status="running", health=health),
+        ContainerState(status="exited", manually_stopped=True, health=health),
+    ):
+        assert await read_exit_message(state, fake_log("bye\n")) == "connection refused"
+    assert (
+        await read_exit_message(ContainerState(status="exited", exit_code=1, health=health), fake_log("bye\n")) == "bye"
+    )

@@ -6,18 +6,18 @@ from typing import Any
 
 import pytest
 
-from common.compose.names import unnamed_volumes
+from common.compose.names import anonymous_volume_pattern
 from common.errors import Conflict, NotFound
 from common.model import Volume, VolumeSpec
 from tests.harness.wait import eventually
 from worker.session import leaving
-from worker.session.leaving import LeavingVolumes
-from worker.volumes.base import ANONYMOUS, VolumeInfo
+from worker.session.leaving import VolumeRemover
+from worker.volumes.base import ANONYMOUS_LABEL, VolumeInfo
 
-LABEL = {"com.docker.stack.namespace": "shop"}
+STACK_LABELS = {"com.docker.stack.namespace": "shop"}
 
 
-class Kept:
+class FakeVolumes:
     """Volumes in memory; `used` cannot be removed."""
 
     def __init__(self, *volumes: VolumeInfo) -> None:
@@ -39,66 +39,70 @@ class Kept:
 
 
 def volume(name: str, labels: dict[str, str] | None = None, created: str = "2026-01-01T00:00:00Z") -> VolumeInfo:
-    return VolumeInfo(name=name, labels=labels or LABEL, created_at=created)
+    return VolumeInfo(name=name, labels=labels or STACK_LABELS, created_at=created)
 
 
-def test_the_managers_are_told_whose_volumes_are_here() -> None:
-    kept: Any = Kept(
+def test_node_reports_its_volumes_and_their_stacks() -> None:
+    kept: Any = FakeVolumes(
         volume("shop_a"), volume("shop_b"), volume("x", {"com.docker.stack.namespace": "blog"}), volume("y", {"a": "b"})
     )
-    made, listed = LeavingVolumes(kept), kept.list()
+    made, listed = VolumeRemover(kept), kept.list()
     kept.list = lambda: listed
     for _ in range(2):
-        assert made.stacks() == ["blog", "shop"]
-        assert made.left() == ["shop_a", "shop_b", "x", "y"]
+        assert made.stack_names() == ["blog", "shop"]
+        assert made.volume_names() == ["shop_a", "shop_b", "x", "y"]
         listed.clear()  # who gets the same list again does not read it
 
 
-def test_the_managers_are_told_no_more_than_they_take() -> None:
-    kept: Any = Kept(*(volume(f"{number:0250}") for number in range(900)))
-    assert LeavingVolumes(kept).left() is None
-    assert LeavingVolumes(kept).marks() is None
+def test_oversized_volume_list_is_not_reported() -> None:
+    kept: Any = FakeVolumes(*(volume(f"{number:0250}") for number in range(900)))
+    assert VolumeRemover(kept).volume_names() is None
+    assert VolumeRemover(kept).option_digests() is None
 
 
-async def test_all_without_a_name_go_by_one_wish() -> None:
-    unnamed, later = LABEL | {ANONYMOUS: ""}, "2026-01-02T00:00:01Z"
-    kept: Any = Kept(volume("a1", unnamed), volume("b2", unnamed), volume("c3", unnamed, later), volume("shop_data"))
-    made = LeavingVolumes(kept)
+async def test_one_request_removes_all_older_anonymous_volumes_of_a_stack() -> None:
+    unnamed, later = STACK_LABELS | {ANONYMOUS_LABEL: ""}, "2026-01-02T00:00:01Z"
+    kept: Any = FakeVolumes(
+        volume("a1", unnamed), volume("b2", unnamed), volume("c3", unnamed, later), volume("shop_data")
+    )
+    made = VolumeRemover(kept)
     running = asyncio.create_task(made.run())
-    spec = VolumeSpec(name=unnamed_volumes("shop"), labels=LABEL)
-    made.want({"all": Volume(id="all", created_at=datetime(2026, 1, 2, tzinfo=UTC), spec=spec)})
-    await eventually(lambda: made.done == ("all",))
+    spec = VolumeSpec(name=anonymous_volume_pattern("shop"), labels=STACK_LABELS)
+    made.set_desired({"all": Volume(id="all", created_at=datetime(2026, 1, 2, tzinfo=UTC), spec=spec)})
+    await eventually(lambda: made.completed_ids == ("all",))
     assert set(kept.volumes) == {"c3", "shop_data"}
     running.cancel()
 
 
-async def test_a_wish_that_names_no_stack_is_for_any_volume_of_that_name() -> None:
-    kept: Any = Kept(volume("shop_data"), volume("shop_other"))
-    made = LeavingVolumes(kept)
+async def test_request_without_a_stack_matches_by_name_alone() -> None:
+    kept: Any = FakeVolumes(volume("shop_data"), volume("shop_other"))
+    made = VolumeRemover(kept)
     running = asyncio.create_task(made.run())
-    made.want({"one": Volume(id="one", created_at=datetime(2026, 1, 2, tzinfo=UTC), spec=VolumeSpec(name="shop_data"))})
-    await eventually(lambda: made.done == ("one",))
+    made.set_desired(
+        {"one": Volume(id="one", created_at=datetime(2026, 1, 2, tzinfo=UTC), spec=VolumeSpec(name="shop_data"))}
+    )
+    await eventually(lambda: made.completed_ids == ("one",))
     assert set(kept.volumes) == {"shop_other"}
     running.cancel()
 
 
-async def test_they_go_when_nothing_uses_them(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(leaving, "AGAIN", 0.01)
+async def test_volume_removal_is_retried_until_the_volume_is_unused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(leaving, "RETRY_DELAY", 0.01)
     later = "2026-01-02T00:00:01Z"
-    kept: Any = Kept(volume("free"), volume("used"), volume("other", {"a": "b"}), volume("new", created=later))
+    kept: Any = FakeVolumes(volume("free"), volume("used"), volume("other", {"a": "b"}), volume("new", created=later))
     kept.used.add("used")
     at = datetime(2026, 1, 2, tzinfo=UTC)
     wishes = {
-        name: Volume(id=name, created_at=at, spec=VolumeSpec(name=name, labels=LABEL))
+        name: Volume(id=name, created_at=at, spec=VolumeSpec(name=name, labels=STACK_LABELS))
         for name in ("free", "used", "other", "new", "never")
     }
-    made = LeavingVolumes(kept)
+    made = VolumeRemover(kept)
     running = asyncio.create_task(made.run())
-    made.want(wishes)
-    await eventually(lambda: set(made.done) == {"free", "other", "new", "never"})
+    made.set_desired(wishes)
+    await eventually(lambda: set(made.completed_ids) == {"free", "other", "new", "never"})
     assert set(kept.volumes) == {"used", "other", "new"}, "another stack's stays, and one that was made since"
     kept.used.clear()
-    await eventually(lambda: "used" in made.done)
-    made.want({})
-    await eventually(lambda: made.done == ())
+    await eventually(lambda: "used" in made.completed_ids)
+    made.set_desired({})
+    await eventually(lambda: made.completed_ids == ())
     running.cancel()

@@ -2,22 +2,22 @@
 
 import socket
 
-from worker.session.link import _limit_acknowledgement
+from worker.session.link import _set_tcp_user_timeout
 
 
-def limit(one: socket.socket) -> int:
+def tcp_user_timeout(one: socket.socket) -> int:
     return one.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT)
 
 
-def test_a_silent_host_is_given_up_only_where_there_is_another_manager() -> None:
+def test_tcp_user_timeout_is_set_only_if_another_manager_exists() -> None:
     with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(server.getsockname()) as one:
-        _limit_acknowledgement(one, limited=True)
-        assert 200 <= limit(one) < 1000
-        _limit_acknowledgement(one, limited=False)
-        assert limit(one) == 0
+        _set_tcp_user_timeout(one, limited=True)
+        assert 200 <= tcp_user_timeout(one) < 1000
+        _set_tcp_user_timeout(one, limited=False)
+        assert tcp_user_timeout(one) == 0
 
 
-def test_a_manager_on_the_same_host_has_no_such_limit() -> None:
+def test_tcp_user_timeout_is_skipped_for_unix_sockets() -> None:
     one, other = socket.socketpair()
     with one, other:
-        _limit_acknowledgement(one, limited=True)
+        _set_tcp_user_timeout(one, limited=True)

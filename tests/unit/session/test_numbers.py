@@ -9,37 +9,37 @@ from typing import Any
 import pytest
 from aiohttp import web
 
-from common.wire import NumberRequest
+from common.wire import MetricRequest
 from worker.engine.container.container import TASK_LABEL
 from worker.session import numbers
 
 
-async def late(_: web.Request) -> web.Response:
+async def hanging_handler(_: web.Request) -> web.Response:
     await asyncio.sleep(3600)
     return web.Response()
 
 
-def says(text: str, status: int = 200) -> Any:
-    async def answer(_: web.Request) -> web.Response:
+def text_handler(text: str, status: int = 200) -> Any:
+    async def handle_request(_: web.Request) -> web.Response:
         return web.Response(text=text, status=status, headers={"Location": "/length"})
 
-    return answer
+    return handle_request
 
 
-ANSWERS = {
-    "/length": says(" 12.5\n"),
-    "/metrics": says('jobs{a="b"} 3\njobs 4\n'),
-    "/words": says("a few"),
-    "/less": says("-1"),
-    "/nan": says("nan"),
-    "/broken": says("12", 500),
-    "/moved": says("12", 302),
-    "/endless": says("1" * 2000),
-    "/late": late,
+HANDLERS = {
+    "/length": text_handler(" 12.5\n"),
+    "/metrics": text_handler('jobs{a="b"} 3\njobs 4\n'),
+    "/words": text_handler("a few"),
+    "/less": text_handler("-1"),
+    "/nan": text_handler("nan"),
+    "/broken": text_handler("12", 500),
+    "/moved": text_handler("12", 302),
+    "/endless": text_handler("1" * 2000),
+    "/late": hanging_handler,
 }
 
 
-class Networks:
+class FakeNetworks:
     """Of one container, which reaches this process."""
 
     def address(self, name: str, networks: list[str]) -> str:
@@ -52,7 +52,7 @@ class Networks:
 @pytest.fixture
 async def port() -> AsyncIterator[int]:
     app = web.Application()
-    app.add_routes([web.get(path, handler) for path, handler in ANSWERS.items()])
+    app.add_routes([web.get(path, handler) for path, handler in HANDLERS.items()])
     runner = web.AppRunner(app, handler_cancellation=True)
     await runner.setup()
     site = web.TCPSite(runner, "127.0.0.1", 0)
@@ -61,9 +61,9 @@ async def port() -> AsyncIterator[int]:
     await runner.cleanup()
 
 
-def engine(*, running: bool = True) -> Any:
+def fake_engine(*, running: bool = True) -> Any:
     container = SimpleNamespace(id="c", running=running, labels={TASK_LABEL: "t"})
-    return SimpleNamespace(networks=Networks(), containers=SimpleNamespace(list=lambda: [container]))
+    return SimpleNamespace(networks=FakeNetworks(), containers=SimpleNamespace(list=lambda: [container]))
 
 
 @pytest.mark.parametrize(
@@ -82,23 +82,26 @@ def engine(*, running: bool = True) -> Any:
         ("/late", "", "no answer within 0.2 seconds"),
     ],
 )
-async def test_an_answer_is_a_number_or_a_reason(
+async def test_scrape_returns_a_number_or_an_error_message(
     port: int, path: str, metric: str, found: float | str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(numbers, "LARGEST", 1000)
+    monkeypatch.setattr(numbers, "MAX_RESPONSE_SIZE", 1000)
     if path == "/late":
-        monkeypatch.setattr(numbers, "PATIENCE", 0.2)
-    request = NumberRequest(task="t", url=f"http://queue:{port}{path}", metric=metric, networks=["work"])
-    assert await numbers.ask(engine(), request) == found
+        monkeypatch.setattr(numbers, "SCRAPE_TIMEOUT", 0.2)
+    request = MetricRequest(task="t", url=f"http://queue:{port}{path}", metric=metric, networks=["work"])
+    assert await numbers.scrape_metric(fake_engine(), request) == found
 
 
-async def test_who_is_not_there_is_not_asked(port: int) -> None:
+async def test_scrape_reports_why_the_target_is_unreachable(port: int) -> None:
     url = f"http://queue:{port}/length"
-    elsewhere = NumberRequest(task="t", url=url, networks=["other"])
-    assert await numbers.ask(engine(), elsewhere) == "queue is no name of a running task on the service's networks"
-    request = NumberRequest(task="t", url=url, networks=["work"])
-    assert await numbers.ask(engine(running=False), request) == "no task runs that could ask"
+    elsewhere = MetricRequest(task="t", url=url, networks=["other"])
+    assert (
+        await numbers.scrape_metric(fake_engine(), elsewhere)
+        == "queue is no name of a running task on the service's networks"
+    )
+    request = MetricRequest(task="t", url=url, networks=["work"])
+    assert await numbers.scrape_metric(fake_engine(running=False), request) == "no task runs that could ask"
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
         url = f"http://localhost:{taken.getsockname()[1]}/"
-        assert await numbers.ask(engine(), NumberRequest(task="t", url=url)) == "Connection refused"
+        assert await numbers.scrape_metric(fake_engine(), MetricRequest(task="t", url=url)) == "Connection refused"

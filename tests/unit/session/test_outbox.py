@@ -6,52 +6,52 @@ import pytest
 
 from common.model import TaskState, TaskStatus
 from worker.session import outbox as outboxes
-from worker.session.outbox import BATCH, Outbox
+from worker.session.outbox import MAX_BATCH_SIZE, StatusOutbox
 
 
 def statuses(state: TaskState, *ids: str) -> dict[str, TaskStatus]:
     return {id: TaskStatus(state=state) for id in ids}
 
 
-async def taken(outbox: Outbox) -> dict[str, TaskState]:
+async def take_states(outbox: StatusOutbox) -> dict[str, TaskState]:
     async with asyncio.timeout(5):
-        batch = await outbox.take()
+        batch = await outbox.take_batch()
     return {update.task_id: update.status.state for update in batch.updates}
 
 
-async def test_a_state_that_is_passed_is_overtaken(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(outboxes, "PATIENCE", 3600.0)
-    outbox = Outbox()
+async def test_transient_state_waits_for_the_next_status(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(outboxes, "TRANSIENT_STATE_DELAY", 3600.0)
+    outbox = StatusOutbox()
     outbox.put(statuses(TaskState.PREPARING, "a", "b"))
-    taking = asyncio.create_task(taken(outbox))
+    taking = asyncio.create_task(take_states(outbox))
     await asyncio.sleep(0)
     outbox.put(statuses(TaskState.RUNNING, "a"))
     assert await taking == {"a": TaskState.RUNNING, "b": TaskState.PREPARING}
 
 
-async def test_a_state_in_which_a_task_stays_is_told_all_the_same(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(outboxes, "PATIENCE", 0.001)
-    outbox = Outbox()
+async def test_transient_state_is_sent_after_the_delay(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(outboxes, "TRANSIENT_STATE_DELAY", 0.001)
+    outbox = StatusOutbox()
     outbox.put(statuses(TaskState.PREPARING, "a"))
-    assert await taken(outbox) == {"a": TaskState.PREPARING}
+    assert await take_states(outbox) == {"a": TaskState.PREPARING}
     outbox.put(statuses(TaskState.STARTING, "a"))
-    assert await taken(outbox) == {"a": TaskState.STARTING}
+    assert await take_states(outbox) == {"a": TaskState.STARTING}
 
 
-async def test_what_is_said_after_a_status_follows_it() -> None:
-    outbox = Outbox()
-    await outbox.sent()
+async def test_sent_waits_only_for_previously_queued_statuses() -> None:
+    outbox = StatusOutbox()
+    await outbox.wait_sent()
     outbox.put(statuses(TaskState.RUNNING, "a"))
-    sent = asyncio.create_task(outbox.sent())
+    sent = asyncio.create_task(outbox.wait_sent())
     await asyncio.sleep(0)
     assert not sent.done()
-    await taken(outbox)
+    await take_states(outbox)
     outbox.put(statuses(TaskState.RUNNING, "b"))
     await sent
 
 
-async def test_more_than_fits_goes_in_the_next_batch() -> None:
-    outbox = Outbox()
-    outbox.put(statuses(TaskState.RUNNING, *map(str, range(BATCH + 1))))
-    assert len(await taken(outbox)) == BATCH
-    assert await taken(outbox) == {str(BATCH): TaskState.RUNNING}
+async def test_statuses_beyond_the_batch_size_go_in_the_next_batch() -> None:
+    outbox = StatusOutbox()
+    outbox.put(statuses(TaskState.RUNNING, *map(str, range(MAX_BATCH_SIZE + 1))))
+    assert len(await take_states(outbox)) == MAX_BATCH_SIZE
+    assert await take_states(outbox) == {str(MAX_BATCH_SIZE): TaskState.RUNNING}

@@ -12,7 +12,7 @@ from common.wire import Assignments, Peer, ServiceEndpoint
 from tests.harness.wait import eventually
 from worker.session import services
 from worker.session.services import ServiceNetworks
-from worker.web.plan import Needs
+from worker.web.plan import ProxyInputs
 
 WEB = ServiceEndpoint(service_id="web", service_name="web", network_id="n1", vip="10.0.0.2")
 
@@ -24,13 +24,13 @@ def assignments(*networks: str) -> Assignments:
     )
 
 
-class SlowNetworks:
+class FakeClusterNetworks:
     """A ClusterNetworks that programs when `open` says so. `broken`: networks that cannot come. `room`: for how many there is."""
 
-    shows_clients = True
-    taken_ports = own_subnets = ()
-    web_trouble = ""
-    raw_refusals: Mapping[str, str] = MappingProxyType({})
+    preserves_client_ip = True
+    conflicting_ports = local_subnets = ()
+    proxy_error = ""
+    raw_config_errors: Mapping[str, str] = MappingProxyType({})
 
     def __init__(self, room: int = 9) -> None:
         self.room = room
@@ -40,40 +40,40 @@ class SlowNetworks:
         self.known: list[str] = []
         self.programmed: list[ServiceEndpoint] = []
 
-    def described(self) -> None: ...
+    def wireguard_info(self) -> None: ...
 
-    def told(self, description: None) -> None: ...
+    def record_keys_sent(self, description: None) -> None: ...
 
-    def rotate(self, asked: int) -> None: ...
+    def rotate_keys(self, asked: int) -> None: ...
 
-    def guests(self) -> Sequence[str]:
+    def attached_containers(self) -> Sequence[str]:
         return []
 
-    async def ensure(self, network: Network, *, patient: bool = False) -> None:
+    async def ensure_network(self, network: Network, *, patient: bool = False) -> None:
         if network.id in self.broken or (network.id not in self.known and len(self.known) >= self.room):
             raise Conflict("its subnet is in use")
         if network.id not in self.known:
             self.known.append(network.id)
 
-    async def forget_idle(self, needed: Callable[[], set[str]]) -> None:
+    async def remove_unused(self, needed: Callable[[], set[str]]) -> None:
         self.known = [id for id in self.known if id in needed()]
 
-    async def reach(self, peers: list[Peer]) -> None: ...
+    async def set_peers(self, peers: list[Peer]) -> None: ...
 
-    async def program(self, endpoints: list[ServiceEndpoint], web: Needs) -> None:
+    async def set_endpoints(self, endpoints: list[ServiceEndpoint], web: ProxyInputs) -> None:
         await self.open.wait()
         self.programmed = endpoints
 
 
-async def test_catching_up_means_that_all_updates_so_far_are_programmed() -> None:
-    networks = SlowNetworks()
+async def test_caught_up_waits_until_earlier_updates_are_programmed() -> None:
+    networks = FakeClusterNetworks()
     networks.open.clear()
     async with asyncio.TaskGroup() as group:
         followed = ServiceNetworks(networks, set)
         running = group.create_task(followed.run())
-        await followed.caught_up()
+        await followed.wait_programmed()
         followed.update(assignments("n1"))
-        waiting = group.create_task(followed.caught_up())
+        waiting = group.create_task(followed.wait_programmed())
         await eventually(lambda: networks.known == ["n1"])
         assert not waiting.done()
         networks.open.set()
@@ -82,74 +82,74 @@ async def test_catching_up_means_that_all_updates_so_far_are_programmed() -> Non
         running.cancel()
 
 
-async def test_one_network_that_fails_holds_nothing_up_and_is_tried_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(services, "RETRY", 0.001)
-    networks = SlowNetworks()
+async def test_failing_network_is_retried_without_blocking_others(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(services, "RETRY_DELAY", 0.001)
+    networks = FakeClusterNetworks()
     networks.broken = {"n1"}
     async with asyncio.TaskGroup() as group:
         followed = ServiceNetworks(networks, set)
         running = group.create_task(followed.run())
         followed.update(assignments("n1", "n2"))
-        await followed.caught_up()
+        await followed.wait_programmed()
         assert (networks.known, networks.programmed) == (["n2"], [WEB])
         networks.broken = set()
         await eventually(lambda: networks.known == ["n2", "n1"])
         running.cancel()
 
 
-async def test_a_port_that_another_program_has_is_asked_for_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(services, "LOOK_AGAIN", 0.001)
-    networks = SlowNetworks()
-    networks.taken_ports = ("22/tcp",)
+async def test_port_held_by_another_process_is_retried(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(services, "PORT_RETRY_INTERVAL", 0.001)
+    networks = FakeClusterNetworks()
+    networks.conflicting_ports = ("22/tcp",)
     async with asyncio.TaskGroup() as group:
         followed = ServiceNetworks(networks, set)
         running = group.create_task(followed.run())
         followed.update(assignments("n1"))
-        await followed.caught_up()
+        await followed.wait_programmed()
         networks.programmed = []
         await eventually(lambda: networks.programmed == [WEB])
         running.cancel()
 
 
-async def test_a_network_goes_once_nothing_needs_it() -> None:
-    networks, in_use = SlowNetworks(), {"n1"}
+async def test_network_is_removed_once_unused() -> None:
+    networks, in_use = FakeClusterNetworks(), {"n1"}
     async with asyncio.TaskGroup() as group:
         followed = ServiceNetworks(networks, lambda: in_use)
         running = group.create_task(followed.run())
         followed.update(assignments("n1"))
         followed.update(Assignments())
-        await followed.caught_up()
+        await followed.wait_programmed()
         followed.update(assignments("n1"))
-        await followed.caught_up()
+        await followed.wait_programmed()
         followed.update(Assignments())
-        await followed.caught_up()
+        await followed.wait_programmed()
         assert networks.known == ["n1"]
         in_use.clear()
-        followed.look_again()
+        followed.request_resync()
         await eventually(lambda: networks.known == [])
         running.cancel()
 
 
-async def test_a_network_takes_the_place_of_one_that_nothing_needs() -> None:
-    networks = SlowNetworks(room=1)
+async def test_unused_network_is_removed_to_make_way_for_a_new_one() -> None:
+    networks = FakeClusterNetworks(room=1)
     async with asyncio.TaskGroup() as group:
         followed = ServiceNetworks(networks, set)
         running = group.create_task(followed.run())
         for id in ("n1", "n2"):
             followed.update(assignments(id))
-            await followed.caught_up()
+            await followed.wait_programmed()
             assert networks.known == [id]
         running.cancel()
 
 
-async def test_a_stop_that_comes_with_a_change_is_a_stop() -> None:
-    networks = SlowNetworks()
+async def test_cancellation_concurrent_with_a_wakeup_stops_the_loop() -> None:
+    networks = FakeClusterNetworks()
     networks.broken.add("n1")
     followed = ServiceNetworks(networks, set)
     followed.update(assignments("n1"))
     running = asyncio.ensure_future(followed.run())
-    await followed.caught_up()  # what failed waits to be tried again
-    followed.look_again()
+    await followed.wait_programmed()  # what failed waits to be tried again
+    followed.request_resync()
     running.cancel()
     await asyncio.wait([running], timeout=1)
     assert running.cancelled()

@@ -7,7 +7,7 @@ from common.errors import InvalidArgument
 from common.model import NodeDescription
 from common.model.shared import Platform
 from tests.harness.tasks import task
-from worker.session.templates import context
+from worker.session.templates import build_template_context
 
 NODE = NodeDescription(hostname="host1", platform=Platform(architecture="amd64", os="linux"))
 
@@ -29,27 +29,27 @@ NODE = NodeDescription(hostname="host1", platform=Platform(architecture="amd64",
         ("{{range $name, $value := .Service.Labels}}{{$name}}={{$value}}{{end}}", "tier=front"),
     ],
 )
-def test_expands(text: str, expected: str) -> None:
+def test_template_is_expanded(text: str, expected: str) -> None:
     mine = msgspec.structs.replace(task(slot=3), service_annotations={"tier": "front"})
-    assert context(mine, NODE).expand(text) == expected
+    assert build_template_context(mine, NODE).expand(text) == expected
 
 
-def test_a_global_service_has_its_node_for_a_slot() -> None:
+def test_global_task_uses_its_node_id_as_the_slot() -> None:
     mine = msgspec.structs.replace(task(slot=0), name="web.node.t1")
-    assert context(mine, NODE).expand("{{.Service.Name}} {{.Task.Slot}}") == "web node"
+    assert build_template_context(mine, NODE).expand("{{.Service.Name}} {{.Task.Slot}}") == "web node"
 
 
-def test_functions_are_known_only_where_they_are_given() -> None:
-    with_env = context(task(), NODE, {"env": {"HOME": "/root"}.get})
+def test_template_functions_are_available_only_when_provided() -> None:
+    with_env = build_template_context(task(), NODE, {"env": {"HOME": "/root"}.get})
     assert with_env.expand('{{env "HOME"}}') == "/root"
     with pytest.raises(InvalidArgument, match="env"):
-        context(task(), NODE).expand('{{env "HOME"}}')
+        build_template_context(task(), NODE).expand('{{env "HOME"}}')
 
 
 @pytest.mark.parametrize(
     "text",
     ["{{.Nonsense}}", "{{if .Service.Labels.x}}{{end}}", "{{json .Service}}", "{{'}}", "{{range 1000000000}}{{end}}"],
 )
-def test_refuses_what_it_does_not_know(text: str) -> None:
+def test_invalid_or_unsupported_template_is_rejected(text: str) -> None:
     with pytest.raises(InvalidArgument, match="template"):
-        context(task(), NODE).expand(text)
+        build_template_context(task(), NODE).expand(text)

@@ -9,24 +9,24 @@ import aiohttp
 import pytest
 
 from worker.sharing import body
-from worker.sharing.body import PIECE, Body
+from worker.sharing.body import CHUNK_SIZE, BatchedBodyReader
 
 PACKET = bytes(range(256)) * 16
-SIZE = 4 * PIECE
+SIZE = 4 * CHUNK_SIZE
 
 
 @asynccontextmanager
-async def answered() -> AsyncIterator[tuple[aiohttp.ClientResponse, asyncio.StreamWriter]]:
+async def pending_response() -> AsyncIterator[tuple[aiohttp.ClientResponse, asyncio.StreamWriter]]:
     """An answer of SIZE bytes, none of which is sent yet, and where to write them."""
     accepted = asyncio.Queue[asyncio.StreamWriter]()
 
-    async def begin(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def send_headers(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.readuntil(b"\r\n\r\n")
         writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % SIZE)
         accepted.put_nowait(writer)
 
     async with (
-        await asyncio.start_server(begin, "127.0.0.1", 0) as server,
+        await asyncio.start_server(send_headers, "127.0.0.1", 0) as server,
         aiohttp.ClientSession() as session,
         session.get(f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}/") as answer,
         asyncio.timeout(60),
@@ -38,28 +38,28 @@ async def answered() -> AsyncIterator[tuple[aiohttp.ClientResponse, asyncio.Stre
             writer.close()
 
 
-async def test_packets_are_gathered_and_the_end_is_not_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(body, "DELAY", 3600)
+async def test_packets_are_coalesced_without_delaying_the_last_chunk(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(body, "MAX_CHUNK_DELAY", 3600)
 
     async def trickle() -> None:
         for _ in range(SIZE // len(PACKET)):
             writer.write(PACKET)
             await asyncio.sleep(0.001)
 
-    async with answered() as (answer, writer), asyncio.TaskGroup() as group:
+    async with pending_response() as (answer, writer), asyncio.TaskGroup() as group:
         assert answer.connection is not None
         assert answer.connection.transport is not None
         line = answer.connection.transport.get_extra_info("socket")
         group.create_task(trickle())
-        pieces = [piece async for piece in Body(answer)]
+        pieces = [piece async for piece in BatchedBodyReader(answer)]
         assert b"".join(pieces) == PACKET * (SIZE // len(PACKET))
         assert len(pieces[0]) > 8 * len(PACKET)
         assert line.getsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT) == 1
 
 
-async def test_little_comes_through_although_no_more_follows() -> None:
-    async with answered() as (answer, writer):
-        pieces = Body(answer)
+async def test_small_chunk_is_delivered_when_no_more_data_follows() -> None:
+    async with pending_response() as (answer, writer):
+        pieces = BatchedBodyReader(answer)
         for word in (b"one", b"two"):
             waiting = asyncio.ensure_future(anext(pieces))
             await asyncio.sleep(0)

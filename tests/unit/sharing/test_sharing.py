@@ -10,17 +10,17 @@ from common.model import Node, NodeDescription, NodeStatus
 from common.wire import BlobSourceRequest, Holds
 from manager.remote.managers import NoManagers
 from manager.sharing import sharing
-from manager.sharing.sharing import HEARING, PATIENCE, Sharing
-from manager.state.bootstrap import manager_node
+from manager.sharing.sharing import INDEX_WARMUP_PERIOD, LEADER_WAIT_TIMEOUT, BlobTracker
+from manager.state.bootstrap import new_manager_node
 from manager.store.base import Put
 from manager.store.memory_log import MemoryLog
 from manager.store.store import open_store
 
 DIGEST = b"a" * 32
-QUESTION = BlobSourceRequest(id="question", digest=DIGEST)
+SOURCE_REQUEST = BlobSourceRequest(id="question", digest=DIGEST)
 
 
-class Others(NoManagers):
+class FakePeerManagers(NoManagers):
     """`leads`: as `leader` tells it. Nobody else answers."""
 
     leads: str | None = ""
@@ -29,13 +29,13 @@ class Others(NoManagers):
         return self.leads
 
 
-class World:
+class SharingHarness:
     """One manager of two nodes."""
 
-    def __init__(self, others: Others) -> None:
+    def __init__(self, others: FakePeerManagers) -> None:
         self.now, self.recounts = 100.0, 0
         self.others = others
-        self.sharing = Sharing(others._store, others, bytes, self._recount, lambda: self.now)
+        self.sharing = BlobTracker(others._store, others, bytes, self._recount, lambda: self.now)
 
     def _recount(self) -> None:
         self.recounts += 1
@@ -43,56 +43,56 @@ class World:
     async def ask(self) -> asyncio.Future[str]:
         """A question that is under way: from which node, or "upstream"."""
 
-        async def answer() -> str:
-            found = await self.sharing.ask("asker", QUESTION)
+        async def resolve_source() -> str:
+            found = await self.sharing.find_source("asker", SOURCE_REQUEST)
             return found.node_id or ("upstream" if found.upstream else "")
 
-        asked = asyncio.ensure_future(answer())
+        asked = asyncio.ensure_future(resolve_source())
         await asyncio.wait([asked], timeout=0.02)
         return asked
 
 
 @pytest.fixture
-async def world(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[World]:
-    monkeypatch.setattr(sharing, "LOOK", 0.001)
+async def world(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[SharingHarness]:
+    monkeypatch.setattr(sharing, "LEADER_POLL_INTERVAL", 0.001)
     async with open_store(MemoryLog()) as store:
         await store.commit([Put(_node(name)) for name in ("holder", "asker")])
-        yield World(Others(store))
+        yield SharingHarness(FakePeerManagers(store))
 
 
 def _node(name: str) -> Node:
     described = NodeDescription(peers=f"{name}:7946")
-    return replace(manager_node(name), status=NodeStatus(state="ready"), description=described)
+    return replace(new_manager_node(name), status=NodeStatus(state="ready"), description=described)
 
 
-async def test_a_new_leader_hears_first_who_has_a_blob(world: World) -> None:
+async def test_new_leader_waits_for_holder_reports(world: SharingHarness) -> None:
     asked = await world.ask()
     assert not asked.done()
     assert world.recounts == 1
-    world.sharing.tell("holder", Holds(public=[DIGEST]))
+    world.sharing.handle_report("holder", Holds(public=[DIGEST]))
     assert await asked == "holder"
 
 
-async def test_what_nobody_has_comes_from_the_upstream_when_all_have_told(world: World) -> None:
+async def test_unheld_blob_comes_from_upstream_after_the_report_window(world: SharingHarness) -> None:
     asked = await world.ask()
     assert not asked.done()
-    world.now += HEARING
+    world.now += INDEX_WARMUP_PERIOD
     assert await asked == "upstream"
 
 
 @pytest.mark.parametrize("before", [None, "dead:2377"])
-async def test_a_new_leader_is_waited_for(world: World, before: str | None) -> None:
+async def test_request_waits_for_a_new_leader(world: SharingHarness, before: str | None) -> None:
     world.others.leads = before
     asked = await world.ask()
     assert not asked.done()
     world.others.leads = ""
-    world.sharing.tell("holder", Holds(public=[DIGEST]))
+    world.sharing.handle_report("holder", Holds(public=[DIGEST]))
     assert await asked == "holder"
 
 
-async def test_without_a_leader_for_long_nobody_waits(world: World) -> None:
+async def test_requests_stop_waiting_after_a_long_time_without_a_leader(world: SharingHarness) -> None:
     world.others.leads = None
     asked = await world.ask()
-    world.now += PATIENCE
+    world.now += LEADER_WAIT_TIMEOUT
     assert await asked == "upstream"
     assert (await world.ask()).done()

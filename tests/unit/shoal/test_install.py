@@ -15,7 +15,7 @@ from shoal.install import command, steps
 PACKAGES = Path(__file__).parents[3] / "packaging/apt.txt"
 
 
-class Machine:
+class FakeMachine:
     """`programs` on its PATH write down how they are called; systemd is there. Nobody has raised its kernel's limits."""
 
     def __init__(self, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -24,13 +24,13 @@ class Machine:
         self._log = folder / "log"
         self.programs.mkdir()
         monkeypatch.setenv("PATH", str(self.programs))
-        monkeypatch.setattr(steps, "UNIT", self.unit)
-        monkeypatch.setattr(steps, "LIMITS", folder / "etc/sysctl.d/10-shoal.conf")
-        monkeypatch.setattr(kernel_limits, "SETTINGS", folder / "sys")
-        for limit in kernel_limits.LIMITS:
+        monkeypatch.setattr(steps, "UNIT_FILE", self.unit)
+        monkeypatch.setattr(steps, "SYSCTL_FILE", folder / "etc/sysctl.d/10-shoal.conf")
+        monkeypatch.setattr(kernel_limits, "SYSCTL_DIR", folder / "sys")
+        for limit in kernel_limits.KERNEL_LIMITS:
             limit.path.parent.mkdir(parents=True, exist_ok=True)
             limit.path.write_text("128\n")
-        monkeypatch.setattr(steps, "SYSTEMD", folder)
+        monkeypatch.setattr(steps, "SYSTEMD_RUN_DIR", folder)
         monkeypatch.setattr(steps, "_has_group", lambda: "groupadd --system shoal" in self.calls)
         monkeypatch.setattr("os.geteuid", lambda: 0)
 
@@ -45,13 +45,13 @@ class Machine:
 
 
 @pytest.fixture
-def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
-    made = Machine(tmp_path, monkeypatch)
+def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeMachine:
+    made = FakeMachine(tmp_path, monkeypatch)
     made.has("systemctl", "groupadd", "groupdel", "mount", "ps", "catatonit", "haproxy", "restic", "rsync")
     return made
 
 
-def test_nothing_is_done_unasked(machine: Machine, capsys: pytest.CaptureFixture[str]) -> None:
+def test_setup_without_yes_only_prints_the_plan(machine: FakeMachine, capsys: pytest.CaptureFixture[str]) -> None:
     machine.has("apt-get")
     assert command.main([]) == 0
     said = capsys.readouterr().out
@@ -62,7 +62,7 @@ def test_nothing_is_done_unasked(machine: Machine, capsys: pytest.CaptureFixture
     assert not machine.unit.exists()
 
 
-def test_one_command_makes_a_node_and_another_ends_it(machine: Machine) -> None:
+def test_setup_installs_the_service_and_remove_uninstalls_it(machine: FakeMachine) -> None:
     machine.has(
         "dnf", script=f"cd {machine.programs}; for name in conmon crun git; do : >$name; /bin/chmod +x $name; done"
     )
@@ -74,9 +74,9 @@ def test_one_command_makes_a_node_and_another_ends_it(machine: Machine) -> None:
         "systemctl enable shoald.service",
         "systemctl restart shoald.service",
     ]
-    assert f'ExecStart="{steps.program()}"\n' in machine.unit.read_text()
+    assert f'ExecStart="{steps.shoald_path()}"\n' in machine.unit.read_text()
 
-    assert [step.text for step in steps.install()] == [
+    assert [step.text for step in steps.plan_install()] == [
         "systemctl enable shoald.service",
         "systemctl restart shoald.service",
     ]
@@ -85,58 +85,56 @@ def test_one_command_makes_a_node_and_another_ends_it(machine: Machine) -> None:
     assert not machine.unit.exists()
 
 
-def test_limits_of_the_kernel_are_raised_and_no_higher_one_is_lowered(
-    machine: Machine, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_kernel_limits_are_raised_but_never_lowered(machine: FakeMachine, capsys: pytest.CaptureFixture[str]) -> None:
     machine.has("conmon", "crun", "git")
-    watchers, neighbours, *others = kernel_limits.LIMITS
+    watchers, neighbours, *others = kernel_limits.KERNEL_LIMITS
     neighbours.path.write_text("1000000\n")
     others[0].path.unlink()  # as IPv6's where the kernel has none
     assert command.main([]) == 0
     assert f"  sysctl {watchers.name}=8192\n" in capsys.readouterr().out
-    assert watchers.present == 128
+    assert watchers.current_value == 128
     assert command.main(["--yes"]) == 0
-    assert (watchers.present, neighbours.present) == (8192, 1_000_000)
-    text = steps.LIMITS.read_text()
+    assert (watchers.current_value, neighbours.current_value) == (8192, 1_000_000)
+    text = steps.SYSCTL_FILE.read_text()
     assert f"{watchers.name} = 8192\n" in text
     assert neighbours.name not in text
     assert others[0].name not in text
 
     watchers.path.write_text("128\n")  # by another program
-    assert next(step.text for step in steps.install()) == f"sysctl {watchers.name}=8192"
+    assert next(step.text for step in steps.plan_install()) == f"sysctl {watchers.name}=8192"
     assert command.main(["--yes"]) == 0
-    assert (watchers.present, steps.LIMITS.read_text()) == (8192, text)
+    assert (watchers.current_value, steps.SYSCTL_FILE.read_text()) == (8192, text)
     assert command.main(["--remove", "--yes"]) == 0
-    assert not steps.LIMITS.exists()
+    assert not steps.SYSCTL_FILE.exists()
 
 
-def test_a_container_with_systemd_has_no_kernel_of_its_own(
-    machine: Machine, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+def test_setup_continues_when_sysctls_are_read_only(
+    machine: FakeMachine, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     machine.has("conmon", "crun", "git")
     write = Path.write_text
 
-    def refused(path: Path, text: str) -> int:
-        if path.is_relative_to(kernel_limits.SETTINGS):
+    def write_unless_sysctl(path: Path, text: str) -> int:
+        if path.is_relative_to(kernel_limits.SYSCTL_DIR):
             raise OSError(errno.EROFS, "Read-only file system")
         return write(path, text)
 
-    monkeypatch.setattr(Path, "write_text", refused)
+    monkeypatch.setattr(Path, "write_text", write_unless_sysctl)
     assert command.main(["--yes"]) == 0
     assert "=8192\n  not possible here: Read-only file system\n" in capsys.readouterr().out
     assert machine.calls[-1] == "systemctl restart shoald.service"
 
 
-def test_haproxy_does_not_take_the_ports_by_itself(machine: Machine) -> None:
+def test_packaged_haproxy_service_is_disabled_after_installation(machine: FakeMachine) -> None:
     machine.has("apt-get")
     (machine.programs / "haproxy").unlink()
-    said = [step.text for step in steps.install()]
+    said = [step.text for step in steps.plan_install()]
     installed = said.index("apt-get install --yes --no-install-recommends conmon crun haproxy git")
     assert said[installed + 1] == "systemctl disable --now haproxy.service"
 
 
-def test_packages_are_told_one_by_one_and_all_that_was_said_where_it_fails(
-    machine: Machine, capfd: pytest.CaptureFixture[str]
+def test_installer_output_is_summarized_unless_it_fails(
+    machine: FakeMachine, capfd: pytest.CaptureFixture[str]
 ) -> None:
     said = "Reading package lists...\nPreparing to unpack conmon.deb ...\nSetting up conmon (2.1) ..."
     machine.has("apt-get", script=f"echo '{said}'")
@@ -158,12 +156,14 @@ def test_packages_are_told_one_by_one_and_all_that_was_said_where_it_fails(
         ("Installing:", ""),
     ],
 )
-def test_dnf_says_it_in_its_own_words(line: str, name: str) -> None:
-    found = steps._PACKAGE.match(line)
+def test_package_names_are_parsed_from_dnf_output(line: str, name: str) -> None:
+    found = steps._PACKAGE_PROGRESS.match(line)
     assert (found["name"] if found else "") == name
 
 
-def test_a_step_that_fails_ends_it_with_a_sentence(machine: Machine, capsys: pytest.CaptureFixture[str]) -> None:
+def test_failed_step_aborts_setup_with_an_error_message(
+    machine: FakeMachine, capsys: pytest.CaptureFixture[str]
+) -> None:
     machine.has("conmon", "crun", "git")
     machine.has("groupadd", script="exit 9")
     assert command.main(["--yes"]) == 1
@@ -171,32 +171,38 @@ def test_a_step_that_fails_ends_it_with_a_sentence(machine: Machine, capsys: pyt
     assert not machine.unit.exists()
 
 
-def test_an_unknown_package_manager_is_said(machine: Machine, capsys: pytest.CaptureFixture[str]) -> None:
+def test_unknown_package_manager_is_reported(machine: FakeMachine, capsys: pytest.CaptureFixture[str]) -> None:
     assert command.main([]) == 1
     assert "lacks conmon, crun, git, and has neither apt-get nor dnf" in capsys.readouterr().err
 
 
-def test_a_daemon_names_all_that_it_lacks_at_once(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_daemon_reports_all_missing_dependencies_together(
+    machine: FakeMachine, monkeypatch: pytest.MonkeyPatch
+) -> None:
     machine.has("apt-get")
-    monkeypatch.setattr(needs, "NEEDS", (*needs.NEEDS, needs.Need("libnone.so.9", "", "libnone9", "none", vital=True)))
+    monkeypatch.setattr(
+        needs,
+        "REQUIREMENTS",
+        (*needs.REQUIREMENTS, needs.Requirement("libnone.so.9", "", "libnone9", "none", vital=True)),
+    )
     with pytest.raises(InvalidArgument) as caught:
-        needs.check(Settings())
+        needs.check_requirements(Settings())
     assert caught.value.message == (
         "this machine lacks conmon, crun, libnone.so.9: run `apt-get install --yes --no-install-recommends conmon crun libnone9`"
     )
     with pytest.raises(InvalidArgument, match="lacks conmon, libnone"):
-        needs.check(Settings(runtime="ps"))
+        needs.check_requirements(Settings(runtime="ps"))
 
 
-def test_paths_are_written_as_systemd_reads_them() -> None:
-    assert 'ExecStart="/opt/100%% \\"mine\\"/shoald"\n' in steps.unit(Path('/opt/100% "mine"/shoald'))
+def test_unit_file_escapes_paths_for_systemd() -> None:
+    assert 'ExecStart="/opt/100%% \\"mine\\"/shoald"\n' in steps.render_unit(Path('/opt/100% "mine"/shoald'))
 
 
-def test_developers_machines_get_the_same_packages() -> None:
-    assert {need.apt for need in needs.NEEDS} - {"mount"} <= {*PACKAGES.read_text().splitlines()}
+def test_apt_package_list_covers_the_runtime_dependencies() -> None:
+    assert {need.apt for need in needs.REQUIREMENTS} - {"mount"} <= {*PACKAGES.read_text().splitlines()}
 
 
-def test_the_version_is_told() -> None:
+def test_version_flag_prints_the_version() -> None:
     done = subprocess.run(
         [sys.executable, "-m", "shoal", "daemon", "--version"], capture_output=True, text=True, check=True
     )

@@ -29,5 +29,5 @@ asyncio.run(main())
 """
 
 
-def test_a_burst_leaves_nothing() -> None:
+def test_memory_is_released_after_an_allocation_burst() -> None:
     subprocess.run([sys.executable, "-c", BURST], cwd=REPO, check=True, timeout=300)

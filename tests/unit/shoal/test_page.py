@@ -25,7 +25,9 @@ def tree(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-def packed(tree: Path, monkeypatch: pytest.MonkeyPatch, target: str = "wheel", version: str = "standard") -> Any:
+def run_build_hook(
+    tree: Path, monkeypatch: pytest.MonkeyPatch, target: str = "wheel", version: str = "standard"
+) -> Any:
     """(files by their places in the package, warnings)"""
     name = "hatchling.builders.hooks.plugin.interface"
     monkeypatch.setitem(sys.modules, name, ModuleType(name))
@@ -42,31 +44,31 @@ def packed(tree: Path, monkeypatch: pytest.MonkeyPatch, target: str = "wheel", v
 
 
 @pytest.mark.parametrize(("target", "place"), [("wheel", "shoal/dashboard/dist"), ("sdist", "dashboard/dist")])
-def test_the_page_is_built_and_carried(tree: Path, monkeypatch: pytest.MonkeyPatch, target: str, place: str) -> None:
-    assert packed(tree, monkeypatch, target) == ({str(tree / "dashboard/dist"): place}, [])
+def test_dashboard_is_built_and_included(tree: Path, monkeypatch: pytest.MonkeyPatch, target: str, place: str) -> None:
+    assert run_build_hook(tree, monkeypatch, target) == ({str(tree / "dashboard/dist"): place}, [])
 
 
-def test_an_archive_has_it_built(tree: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_sdist_reuses_its_prebuilt_dashboard(tree: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tree / "PKG-INFO").touch()
     (tree / "dashboard/dist").mkdir(parents=True)
     (tree / "dashboard/dist/index.html").write_text("old")
-    assert packed(tree, monkeypatch)[0]
+    assert run_build_hook(tree, monkeypatch)[0]
     assert (tree / "dashboard/dist/index.html").read_text() == "old"
 
 
-def test_without_node_all_else_is_carried(tree: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_dashboard_is_omitted_without_npm(tree: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tree / "bin/npm").unlink()
     monkeypatch.setenv("PATH", f"{tree}/bin")
-    assert packed(tree, monkeypatch) == ({}, [])
+    assert run_build_hook(tree, monkeypatch) == ({}, [])
 
 
-def test_a_build_that_fails_is_told(tree: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failed_dashboard_build_is_a_warning(tree: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tree / "packaging/dashboard").write_text("#!/bin/sh\nexit 1\n")
-    files, warnings = packed(tree, monkeypatch)
+    files, warnings = run_build_hook(tree, monkeypatch)
     assert files == {}
     assert "`shoal dashboard`" in warnings[0]
 
 
 def test_an_editable_installation_builds_nothing(tree: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert packed(tree, monkeypatch, version="editable") == ({}, [])
+    assert run_build_hook(tree, monkeypatch, version="editable") == ({}, [])
     assert not (tree / "dashboard").exists()

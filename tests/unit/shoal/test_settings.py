@@ -7,14 +7,14 @@ import pytest
 from common.errors import InvalidArgument
 from common.settings import Settings, decode, encode
 from common.store_address import etcd_urls
-from shoal.settings import load
+from shoal.settings import load_settings
 
 
 def _load(*argv: str, env: dict[str, str] | None = None) -> Settings:
-    return load(["--runtime", "sh", "--conmon", "sh", *argv], env or {})[0]
+    return load_settings(["--runtime", "sh", "--conmon", "sh", *argv], env or {})[0]
 
 
-def test_the_last_place_wins(tmp_path: Path) -> None:
+def test_flags_override_environment_which_overrides_the_file(tmp_path: Path) -> None:
     file = tmp_path / "shoald.toml"
     file.write_text('log-level = "debug"\nlog-driver = "none"\nlabels = ["a=1"]\nlog-opts = { max-size = "1m" }\n')
     env = {"SHOAL_LOG_DRIVER": "local", "SHOAL_LABELS": "b=2,c=3", "SHOAL_SHUTDOWN_TIMEOUT": "3"}
@@ -25,7 +25,7 @@ def test_the_last_place_wins(tmp_path: Path) -> None:
     assert settings.shutdown_timeout == 3
 
 
-def test_flags_reach_every_setting() -> None:
+def test_flags_set_path_list_and_map_settings() -> None:
     settings = _load(
         "--root", "/a", "--hosts", "unix:///x", "--hosts", "unix:///y", "--log-opts", "max-file=3", "--dns", "1.1.1.1"
     )
@@ -35,7 +35,7 @@ def test_flags_reach_every_setting() -> None:
     assert settings.log_opts == {"max-file": "3"}
 
 
-def test_a_store_in_etcd_names_its_members() -> None:
+def test_etcd_store_url_lists_its_members() -> None:
     settings = _load("--store", "etcd://10.0.0.1:2379,[::1]:2379,etcd.example:2379", "--store-prefix", "/shoal/prod")
     assert settings.store_prefix == "/shoal/prod"
     assert etcd_urls(settings.store) == ["http://10.0.0.1:2379", "http://[::1]:2379", "http://etcd.example:2379"]
@@ -43,18 +43,18 @@ def test_a_store_in_etcd_names_its_members() -> None:
 
 
 @pytest.mark.parametrize("store", ["etcd://root:geheim@a:1", "etcd://a:1,root:geheim@b:1", "etcd://root:ge@heim@a"])
-def test_an_account_for_etcd_is_refused_and_not_repeated(store: str) -> None:
+def test_etcd_url_with_credentials_is_rejected_without_echoing_them(store: str) -> None:
     with pytest.raises(InvalidArgument, match="must have no account") as refused:
         etcd_urls(store)
     assert "heim" not in refused.value.message
 
 
-def test_settings_survive_the_way_to_the_child() -> None:
+def test_settings_round_trip_through_encoding() -> None:
     settings = _load("--root", "/a")
     assert decode(encode(settings)) == settings
 
 
-def test_daemons_with_other_roots_have_other_names() -> None:
+def test_different_roots_get_distinct_bridge_table_and_cgroup_names() -> None:
     one, two = _load("--root", "/a"), _load("--root", "/b")
     assert {one.bridge_name, one.nft_table, one.cgroup_root}.isdisjoint(
         {two.bridge_name, two.nft_table, two.cgroup_root}
@@ -106,7 +106,7 @@ def test_daemons_with_other_roots_have_other_names() -> None:
         (["--shutdown-timeout", "soon"], "invalid setting"),
     ],
 )
-def test_bad_settings_are_refused_with_a_sentence(argv: list[str], sentence: str) -> None:
+def test_invalid_settings_are_rejected_with_a_clear_message(argv: list[str], sentence: str) -> None:
     with pytest.raises(InvalidArgument, match=sentence):
         _load(*argv)
 
@@ -118,7 +118,7 @@ def test_an_unknown_setting_in_the_file_is_refused(tmp_path: Path) -> None:
         _load("--config", str(file))
 
 
-def test_what_was_meant_is_said(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_unknown_setting_suggests_the_closest_name(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     file = tmp_path / "shoald.toml"
     file.write_text("registy = 'off'\n")
     with pytest.raises(InvalidArgument, match="did you mean registry"):
@@ -130,13 +130,13 @@ def test_what_was_meant_is_said(tmp_path: Path, capsys: pytest.CaptureFixture[st
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_the_file_is_read_however_an_editor_saved_it(tmp_path: Path, encoding: str) -> None:
+def test_config_file_may_be_utf8_with_bom_or_utf16(tmp_path: Path, encoding: str) -> None:
     file = tmp_path / "shoald.toml"
     file.write_text('labels = ["owner=Zoë"]\n', encoding=encoding)
     assert _load("--config", str(file)).labels == ["owner=Zoë"]
 
 
-def test_another_encoding_is_named_and_not_guessed_at(tmp_path: Path) -> None:
+def test_config_file_in_another_encoding_is_rejected(tmp_path: Path) -> None:
     file = tmp_path / "shoald.toml"
     file.write_text('labels = ["owner=Zoë"]\n', encoding="cp1252")
     with pytest.raises(InvalidArgument, match=r"line 1 is not UTF-8 \(byte 0xeb\)"):

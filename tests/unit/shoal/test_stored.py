@@ -10,17 +10,17 @@ from common.version import VERSION
 from shoal import stored
 
 
-def test_a_new_folder_is_stamped(tmp_path: Path) -> None:
-    stored.check(tmp_path)
-    assert json.loads((tmp_path / "format.json").read_text()) == {"format": stored.FORMAT, "shoal": VERSION}
+def test_new_root_directory_gets_a_format_file(tmp_path: Path) -> None:
+    stored.check_data_format(tmp_path)
+    assert json.loads((tmp_path / "format.json").read_text()) == {"format": stored.FORMAT_VERSION, "shoal": VERSION}
 
 
 @pytest.mark.parametrize("stamp", [None, "", '{"format": 1, "shoal": "0.1.0"}'])
-def test_older_data_is_taken_over(tmp_path: Path, stamp: str | None) -> None:
+def test_older_data_is_adopted(tmp_path: Path, stamp: str | None) -> None:
     (tmp_path / "swarm").mkdir()
     if stamp is not None:
         (tmp_path / "format.json").write_text(stamp)
-    stored.check(tmp_path)
+    stored.check_data_format(tmp_path)
     assert json.loads((tmp_path / "format.json").read_text())["shoal"] == VERSION
 
 
@@ -28,5 +28,5 @@ def test_newer_data_is_refused_and_left_as_it_is(tmp_path: Path) -> None:
     path = tmp_path / "format.json"
     path.write_text('{"format": 99, "shoal": "7.0.0", "more": 1}')
     with pytest.raises(Conflict, match=r"was written by Shoal 7\.0\.0.*Nothing was changed: install Shoal 7\.0\.0"):
-        stored.check(tmp_path)
+        stored.check_data_format(tmp_path)
     assert json.loads(path.read_text())["format"] == 99

@@ -2,12 +2,12 @@
 
 import pytest
 
-from manager.etcd.heir import SILENCE, Heir, Incumbent
+from manager.etcd.heir import UNREACHABLE_TIMEOUT, Incumbent, Standby
 
 LEADER = Incumbent("leader:1", b"key", 7, ["third:1"])
 
 
-class World:
+class StandbyHarness:
     """The line, the clock and the wires."""
 
     def __init__(self) -> None:
@@ -15,7 +15,7 @@ class World:
         self.deposed: list[Incumbent] = []
         self.now = 0.0
         self.answers: dict[str, bool | None] = {"leader:1": True, "third:1": True}
-        self.heir = Heir(self, lambda: self.now, self.reach)
+        self.heir = Standby(self, lambda: self.now, self.reach)
 
     def incumbent(self) -> Incumbent | None:
         return self.leader
@@ -29,39 +29,39 @@ class World:
     async def look(self, after: float = 0.1, **answers: bool | None) -> list[Incumbent]:
         self.now += after
         self.answers |= {f"{name}:1": answer for name, answer in answers.items()}
-        await self.heir.look()
+        await self.heir.check_leader()
         return self.deposed
 
 
-async def test_a_leader_whose_port_refuses_is_deposed_at_once() -> None:
-    world = World()
+async def test_leader_that_refuses_connections_is_deposed_immediately() -> None:
+    world = StandbyHarness()
     assert await world.look() == []
     assert await world.look(leader=False) == [LEADER]
 
 
 async def test_a_silent_leader_is_deposed_after_a_second() -> None:
-    world = World()
+    world = StandbyHarness()
     assert await world.look() == []
     assert await world.look(leader=None) == []
-    assert await world.look(after=SILENCE) == [LEADER]
+    assert await world.look(after=UNREACHABLE_TIMEOUT) == [LEADER]
 
 
-async def test_who_is_alone_does_not_judge() -> None:
-    world = World()
+async def test_isolated_standby_does_not_depose_the_leader() -> None:
+    world = StandbyHarness()
     await world.look()
-    assert await world.look(after=SILENCE, leader=None, third=None) == []
+    assert await world.look(after=UNREACHABLE_TIMEOUT, leader=None, third=None) == []
     assert await world.look(leader=True) == []
     assert await world.look(leader=None, third=True) == []  # it was heard a moment ago
 
 
 @pytest.mark.parametrize("answer", [None, False])
-async def test_a_leader_that_was_never_reached_leads_on(answer: bool | None) -> None:
-    world = World()
-    assert await world.look(after=SILENCE, leader=answer) == []
+async def test_leader_that_was_never_reachable_is_not_deposed(answer: bool | None) -> None:
+    world = StandbyHarness()
+    assert await world.look(after=UNREACHABLE_TIMEOUT, leader=answer) == []
 
 
-async def test_only_the_next_in_line_looks() -> None:
-    world = World()
+async def test_only_the_next_candidate_deposes_the_leader() -> None:
+    world = StandbyHarness()
     await world.look()
     world.leader = None
-    assert await world.look(after=SILENCE, leader=False) == []
+    assert await world.look(after=UNREACHABLE_TIMEOUT, leader=False) == []

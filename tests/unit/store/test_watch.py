@@ -9,7 +9,7 @@ from common.errors import Unavailable
 from common.model import Secret, SecretSpec
 from manager.store.base import Delete, Event, Put
 from manager.store.codec import encode_transaction
-from manager.store.foreign import Foreign
+from manager.store.foreign import UnknownFields
 from manager.store.store import StateMachine
 from manager.store.watch import Watch, Watchers
 
@@ -29,7 +29,7 @@ async def test_a_watcher_that_falls_behind_is_cut_off() -> None:
         await anext(watch)
 
 
-async def test_a_watcher_that_nobody_holds_costs_nothing() -> None:
+async def test_unreferenced_watcher_is_garbage_collected() -> None:
     watchers = Watchers()
     held, dropped = watchers.watch(), watchers.watch()
     del dropped
@@ -42,9 +42,9 @@ async def test_a_watcher_that_nobody_holds_costs_nothing() -> None:
 async def test_a_restored_snapshot_is_one_event_with_the_difference() -> None:
     ahead, behind = StateMachine(), StateMachine()
     entries = [
-        encode_transaction([Put(secret("stays")), Put(secret("goes")), Put(secret("changes"))], NOW, Foreign()),
+        encode_transaction([Put(secret("stays")), Put(secret("goes")), Put(secret("changes"))], NOW, UnknownFields()),
         encode_transaction(
-            [Put(secret("changes", 1)), Put(secret("comes")), Delete(secret("goes", 1))], NOW, Foreign()
+            [Put(secret("changes", 1)), Put(secret("comes")), Delete(secret("goes", 1))], NOW, UnknownFields()
         ),
     ]
     for index, entry in enumerate(entries, 1):

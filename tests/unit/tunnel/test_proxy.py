@@ -13,21 +13,23 @@ from aiohttp.test_utils import TestClient, TestServer
 from common import http
 from common.errors import NotFound
 from common.identity.tls import Tls
-from common.reach import WHERE, ContainerPlace
-from tests.harness.identities import Root
+from common.reach import LOCATE_PATH, ContainerLocation
+from tests.harness.identities import RootIssuer
 from tests.harness.ports import free_port
 from worker.membership.membership import Membership
-from worker.tunnel.pool import Pool
-from worker.tunnel.proxy import Proxy
-from worker.tunnel.stream import Stream
+from worker.tunnel.pool import TunnelPool
+from worker.tunnel.proxy import TunnelProxy
+from worker.tunnel.stream import TunnelStream
 
 ID, TASK = "c" * 64, "t" * 25
-PLACE = ContainerPlace(task_id=TASK, task_name=f"web.1.{TASK}", container_id=ID, node_id="n2", host="two")
+CONTAINER_LOCATION = ContainerLocation(
+    task_id=TASK, task_name=f"web.1.{TASK}", container_id=ID, node_id="n2", host="two"
+)
 NAMES = ("web.1", TASK, ID)
-SENTENCE = f"this task's container is web.1.{TASK} on node two"
+LOCATION_HINT = f"this task's container is web.1.{TASK} on node two"
 
 
-class Told:
+class CannedStream:
     """What a node answers to any request."""
 
     def __init__(self, answer: bytes) -> None:
@@ -40,22 +42,26 @@ class Told:
 
 
 @asynccontextmanager
-async def asked(place: ContainerPlace, told: bytes = b"") -> AsyncIterator[TestClient[Any, Any]]:
-    async def ask(path: str, default: Any, **_: str) -> Any:
-        return msgspec.to_builtins(place) if path.removeprefix(f"{WHERE}/") in NAMES else default
+async def proxy_client(place: ContainerLocation, told: bytes = b"") -> AsyncIterator[TestClient[Any, Any]]:
+    async def locate_container(path: str, default: Any, **_: str) -> Any:
+        return msgspec.to_builtins(place) if path.removeprefix(f"{LOCATE_PATH}/") in NAMES else default
 
     async def missing(request: web.Request) -> web.Response:
         ref = request.match_info["id"]
         raise NotFound(f"No such container: {ref}", ("container", ref))
 
     @asynccontextmanager
-    async def own() -> AsyncIterator[Stream]:
+    async def open_local_stream() -> AsyncIterator[TunnelStream]:
         assert told, "it is on another node"
-        yield cast(Stream, Told(told))
+        yield cast(TunnelStream, CannedStream(told))
 
-    member = SimpleNamespace(node_id="n1", tls=Tls(Root().identity("n1", "manager")))
-    app = http.application()
-    app.middlewares.append(Proxy(ask, cast(Membership, member), Pool(cast(Membership, member), own)).answer)
+    member = SimpleNamespace(node_id="n1", tls=Tls(RootIssuer().identity("n1", "manager")))
+    app = http.create_application()
+    app.middlewares.append(
+        TunnelProxy(
+            locate_container, cast(Membership, member), TunnelPool(cast(Membership, member), open_local_stream)
+        ).middleware
+    )
     for path in ("json", "logs", "rename", "stop"):
         app.router.add_route("*", f"/containers/{{id}}/{path}", missing)
     async with TestClient(TestServer(app)) as client:
@@ -65,30 +71,34 @@ async def asked(place: ContainerPlace, told: bytes = b"") -> AsyncIterator[TestC
 @pytest.mark.parametrize(
     ("method", "path", "more"),
     [
-        ("POST", "web.1/rename", f": {SENTENCE}: ask there"),
-        ("GET", "web.1/logs", f": {SENTENCE}: ask there"),  # its node is of an earlier release, and has no such port
-        ("GET", f"{TASK}/json", f": {SENTENCE}: use that name"),
+        ("POST", "web.1/rename", f": {LOCATION_HINT}: ask there"),
+        (
+            "GET",
+            "web.1/logs",
+            f": {LOCATION_HINT}: ask there",
+        ),  # its node is of an earlier release, and has no such port
+        ("GET", f"{TASK}/json", f": {LOCATION_HINT}: use that name"),
         ("GET", "other/logs", ""),
     ],
 )
-async def test_where_nothing_is_handed_on_the_node_is_named(method: str, path: str, more: str) -> None:
-    async with asked(PLACE) as client, client.request(method, f"/containers/{path}") as response:
+async def test_error_names_the_node_when_a_request_is_not_forwarded(method: str, path: str, more: str) -> None:
+    async with proxy_client(CONTAINER_LOCATION) as client, client.request(method, f"/containers/{path}") as response:
         assert response.status == 404
         assert (await response.json())["message"] == f"No such container: {path.partition('/')[0]}{more}"
 
 
-async def test_on_its_own_node_a_container_has_to_be_called_by_its_name() -> None:
-    here = msgspec.structs.replace(PLACE, node_id="n1", host="one")
-    async with asked(here) as client, client.post("/containers/web.1/rename") as response:
+async def test_error_suggests_the_full_name_for_a_local_container() -> None:
+    here = msgspec.structs.replace(CONTAINER_LOCATION, node_id="n1", host="one")
+    async with proxy_client(here) as client, client.post("/containers/web.1/rename") as response:
         assert (await response.json())["message"].endswith(f"is web.1.{TASK} on node one: use that name")
 
 
-async def test_a_node_that_cannot_be_reached_is_named() -> None:
-    place = msgspec.structs.replace(PLACE, address=f"127.0.0.1:{free_port()}", grant="some")
-    async with asked(place) as client, client.get("/containers/web.1/logs") as response:
+async def test_error_names_an_unreachable_node() -> None:
+    place = msgspec.structs.replace(CONTAINER_LOCATION, address=f"127.0.0.1:{free_port()}", grant="some")
+    async with proxy_client(place) as client, client.get("/containers/web.1/logs") as response:
         assert response.status == 503
         assert (
-            f"{SENTENCE}: ask there, because node two cannot be reached at {place.address}"
+            f"{LOCATION_HINT}: ask there, because node two cannot be reached at {place.address}"
             in (await response.json())["message"]
         )
 
@@ -98,17 +108,17 @@ async def test_a_node_that_cannot_be_reached_is_named() -> None:
     [
         (
             "page not found",
-            f"No such container: web.1: {SENTENCE}: ask there, because node two is of an earlier release",
+            f"No such container: web.1: {LOCATION_HINT}: ask there, because node two is of an earlier release",
         ),
         ("No such container: web.1", "No such container: web.1"),
     ],
 )
-async def test_a_node_that_does_not_know_the_endpoint_is_named(said: str, heard: str) -> None:
-    place = msgspec.structs.replace(PLACE, node_id="n1", address="127.0.0.1:1")
+async def test_error_names_a_node_that_lacks_the_endpoint(said: str, heard: str) -> None:
+    place = msgspec.structs.replace(CONTAINER_LOCATION, node_id="n1", address="127.0.0.1:1")
     body = msgspec.json.encode({"message": said})
     answer = b"HTTP/1.1 404 Not Found\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%b" % (
         len(body),
         body,
     )
-    async with asked(place, answer) as client, client.post("/containers/web.1/stop") as response:
+    async with proxy_client(place, answer) as client, client.post("/containers/web.1/stop") as response:
         assert (response.status, (await response.json())["message"]) == (404, heard)

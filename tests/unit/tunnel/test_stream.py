@@ -4,10 +4,10 @@ import asyncio
 
 import pytest
 
-from worker.tunnel.stream import join
+from worker.tunnel.stream import relay_streams
 
 
-class _Silent:
+class _SilentStream:
     """It says nothing, and hears all."""
 
     async def read(self) -> bytes:
@@ -17,18 +17,18 @@ class _Silent:
     async def send(self, data: bytes) -> None:
         pass
 
-    async def end(self) -> None:
+    async def write_eof(self) -> None:
         pass
 
 
-class _Gone(_Silent):
+class _DisconnectedClient(_SilentStream):
     async def read(self) -> bytes:
         return b""
 
-    async def gone(self) -> None:
+    async def wait_disconnected(self) -> None:
         raise ConnectionResetError("the client went away")
 
 
-async def test_a_client_that_goes_away_is_a_lost_connection() -> None:
+async def test_client_disconnect_raises_connection_reset() -> None:
     with pytest.raises(ConnectionResetError, match="the client went away"):
-        await join(_Gone(), _Silent())
+        await relay_streams(_DisconnectedClient(), _SilentStream())

@@ -1,20 +1,22 @@
 """What a node says of its services' use, by what it has counted."""
 
-from worker.engine.counted import Counters, Disk, Sample
-from worker.session.usage import report
+from worker.engine.counted import DiskSpace, UsageCounters, UsageSample
+from worker.session.usage import build_usage_report
 
 SECOND = 10**9
 
 
-def test_tasks_of_a_service_are_added_and_new_ones_count_from_nothing() -> None:
-    before = Sample(100.0, Counters(0, 5), {"t1": Counters(0, 1, 1000), "t2": Counters(9 * SECOND, 1, 9000)})
+def test_task_usage_is_summed_per_service_and_new_tasks_start_at_zero() -> None:
+    before = UsageSample(
+        100.0, UsageCounters(0, 5), {"t1": UsageCounters(0, 1, 1000), "t2": UsageCounters(9 * SECOND, 1, 9000)}
+    )
     tasks = {
-        "t1": Counters(10 * SECOND, 7, 11000),
-        "t2": Counters(5 * SECOND, 7, 5000),  # started again
-        "t3": Counters(5 * SECOND, 7, 1000),
-        "other": Counters(SECOND, 7),
+        "t1": UsageCounters(10 * SECOND, 7, 11000),
+        "t2": UsageCounters(5 * SECOND, 7, 5000),  # started again
+        "t3": UsageCounters(5 * SECOND, 7, 1000),
+        "other": UsageCounters(SECOND, 7),
     }
-    now = Sample(110.0, Counters(15 * SECOND, 50), tasks, Disk(77, 23))
-    told = report(300, before, now, {"t1": "web", "t2": "web", "t3": "db"})
+    now = UsageSample(110.0, UsageCounters(15 * SECOND, 50), tasks, DiskSpace(77, 23))
+    told = build_usage_report(300, before, now, {"t1": "web", "t2": "web", "t3": "db"})
     assert told.node == (1.5, 50, 77)
     assert told.services == {"web": (1.5, 14, 1500), "db": (0.5, 7, 100)}

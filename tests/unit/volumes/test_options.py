@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from common.errors import InvalidArgument, ShoalError
-from worker.volumes.options import check_options, mount_volume, mount_words
+from worker.volumes.options import mount_arguments, mount_volume, validate_volume_options
 
 
 @pytest.mark.parametrize(
@@ -17,8 +17,8 @@ from worker.volumes.options import check_options, mount_volume, mount_words
         {"type": "nfs", "device": ":/export", "o": "addr=10.0.0.1,ro"},
     ],
 )
-def test_kept_as_given(options: dict[str, str]) -> None:
-    assert check_options(options) == options
+def test_valid_options_are_returned_unchanged(options: dict[str, str]) -> None:
+    assert validate_volume_options(options) == options
 
 
 @pytest.mark.parametrize(
@@ -32,9 +32,9 @@ def test_kept_as_given(options: dict[str, str]) -> None:
         ({"type": "tmpfs", "device": "a\0b"}, "zero byte"),
     ],
 )
-def test_refused(options: dict[str, str], reason: str) -> None:
+def test_invalid_options_are_rejected(options: dict[str, str], reason: str) -> None:
     with pytest.raises(InvalidArgument, match=reason):
-        check_options(options)
+        validate_volume_options(options)
 
 
 @pytest.mark.parametrize(
@@ -47,11 +47,13 @@ def test_refused(options: dict[str, str], reason: str) -> None:
         ({"type": "nfs", "device": "server:/x", "o": "soft"}, ("server:/x", "soft")),
     ],
 )
-def test_in_mounts_words(options: dict[str, str], words: tuple[str, str]) -> None:
-    assert mount_words(options) == words
+def test_options_translate_to_mount_source_and_options(options: dict[str, str], words: tuple[str, str]) -> None:
+    assert mount_arguments(options) == words
 
 
-async def test_a_password_is_no_argument_of_mount(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_password_is_not_passed_on_the_mount_command_line(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Only in the table that mount(8) reads."""
     told, table = tmp_path / "told", tmp_path / "table"
     (tmp_path / "mount").write_text(f'#!/bin/sh\nfor word; do echo "$word"; done >{told}\ncat "$2" >{table}\n')
@@ -63,7 +65,7 @@ async def test_a_password_is_no_argument_of_mount(tmp_path: Path, monkeypatch: p
     assert table.read_text() == f"//127.0.0.1/a\\040b {tmp_path} cifs username=me,password=hush\n"
 
 
-async def test_mount_takes_such_a_table(tmp_path: Path) -> None:
+async def test_mount_accepts_the_generated_fstab(tmp_path: Path) -> None:
     """It looks for the file system; where it did not know the table's form it would say so."""
     with pytest.raises(ShoalError, match="unknown filesystem type 'none-such'"):
         await mount_volume({"type": "none-such", "device": "x y", "o": "password=a#b"}, tmp_path)

@@ -6,24 +6,24 @@ from pathlib import Path
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from common.model import WebAddress
+from common.model import WebRoute
 from common.wire import WebSettings
-from tests.harness.haproxy import complaints
-from worker.web.configuration import files, shape, without_raw
-from worker.web.plan import Plan
-from worker.web.sites import Pool, Site
-from worker.web.slots import Server
+from tests.harness.haproxy import haproxy_config_errors
+from worker.web.configuration import config_fingerprint, drop_rejected_raw_lines, render_files
+from worker.web.plan import ProxyPlan
+from worker.web.sites import ServicePool, Site
+from worker.web.slots import ServerSlot
 
-SHOP = Site("shop.example.com", (Pool("s1", WebAddress(host="shop.example.com", also=["www.example.com"])),))
+SHOP = Site("shop.example.com", (ServicePool("s1", WebRoute(host="shop.example.com", also=["www.example.com"])),))
 
 
-def plan(*sites: Site, **more: object) -> Plan:
+def plan(*sites: Site, **more: object) -> ProxyPlan:
     made = {"servers": {site.name: ["s1.0", "s1.1"] for site in sites}, "plain": 1, "secure": 1}
-    return Plan(sites=sites, **{**made, **more})  # type: ignore[arg-type]
+    return ProxyPlan(sites=sites, **{**made, **more})  # type: ignore[arg-type]
 
 
-def test_the_whole_text() -> None:
-    made = files(plan(SHOP, sources=("10.0.0.3",)), {("shop.example.com", "s1.0"): Server("10.0.0.5:80")})
+def test_generated_files_match_the_expected_output() -> None:
+    made = render_files(plan(SHOP, sources=("10.0.0.3",)), {("shop.example.com", "s1.0"): ServerSlot("10.0.0.5:80")})
     texts = {name: data.decode() for name, data in made.items()}
     assert texts.pop("haproxy.cfg") == (Path(__file__).with_name("shop.cfg")).read_text()
     assert texts == {
@@ -36,18 +36,25 @@ def test_the_whole_text() -> None:
     }
 
 
-def test_the_shape_differs_where_haproxy_cannot_change_while_it_runs() -> None:
+def test_shape_changes_only_when_haproxy_needs_a_reload() -> None:
     other = Site(
-        "spare.0", (Pool("s1", WebAddress(host="other.example.com", path="/x", also=["www.other.example.com"])),)
+        "spare.0", (ServicePool("s1", WebRoute(host="other.example.com", path="/x", also=["www.other.example.com"])),)
     )
     compressed, sticky = (
-        Site("spare.1", (Pool("s1", WebAddress(host="own.example.com", **{setting: True})),))  # type: ignore[arg-type]
+        Site("spare.1", (ServicePool("s1", WebRoute(host="own.example.com", **{setting: True})),))  # type: ignore[arg-type]
         for setting in ("compress", "sticky")
     )
     page = WebSettings(pages={"p1": b"one"})
-    assert shape(plan()) == shape(plan(SHOP)) == shape(plan(SHOP, other)) == shape(plan(SHOP, servers={}))
-    assert shape(plan(compressed)) == shape(plan(compressed, servers={})), "servers come by themselves"
-    assert shape(plan(sticky)) != shape(plan(sticky, servers={})), "but not with cookies"
+    assert (
+        config_fingerprint(plan())
+        == config_fingerprint(plan(SHOP))
+        == config_fingerprint(plan(SHOP, other))
+        == config_fingerprint(plan(SHOP, servers={}))
+    )
+    assert config_fingerprint(plan(compressed)) == config_fingerprint(plan(compressed, servers={})), (
+        "servers come by themselves"
+    )
+    assert config_fingerprint(plan(sticky)) != config_fingerprint(plan(sticky, servers={})), "but not with cookies"
     others = [
         plan(SHOP, settings=page),
         plan(SHOP, plain=2),
@@ -55,11 +62,11 @@ def test_the_shape_differs_where_haproxy_cannot_change_while_it_runs() -> None:
         plan(compressed),
         plan(sticky),
     ]
-    assert len({shape(one) for one in (plan(), *others)}) == 1 + len(others)
+    assert len({config_fingerprint(one) for one in (plan(), *others)}) == 1 + len(others)
 
 
-def test_requests_are_told_where_that_is_wanted(tmp_path: Path) -> None:
-    quiet, told = (files(plan(SHOP, logged=logged), {})["haproxy.cfg"].decode() for logged in (False, True))
+def test_access_logging_adds_only_the_log_directives(tmp_path: Path) -> None:
+    quiet, told = (render_files(plan(SHOP, logged=logged), {})["haproxy.cfg"].decode() for logged in (False, True))
     more = [line.strip() for line in told.splitlines() if line not in quiet.splitlines()]
     assert more == [
         'log "fd@${LOG}" len 4000 format raw local0',
@@ -69,25 +76,25 @@ def test_requests_are_told_where_that_is_wanted(tmp_path: Path) -> None:
         "http-request set-var(txn.told_host) 'var(txn.host),bytes(0,255),base64'",
         "http-request set-var(txn.told_path) 'path,field(1,#),bytes(0,2000),base64'",
     ]
-    assert complaints(plan(SHOP, logged=True), {}, tmp_path) == ""
+    assert haproxy_config_errors(plan(SHOP, logged=True), {}, tmp_path) == ""
 
 
-def test_who_is_to_blame_for_a_refusal() -> None:
-    address = WebAddress(host="raw.example.com", path="/x", raw=["no such thing"])
-    both = plan(SHOP, Site("raw", (Pool("s1", address),)))
-    config = files(both, {})["haproxy.cfg"]
+def test_config_error_is_attributed_to_the_route_with_raw_lines() -> None:
+    address = WebRoute(host="raw.example.com", path="/x", raw=["no such thing"])
+    both = plan(SHOP, Site("raw", (ServicePool("s1", address),)))
+    config = render_files(both, {})["haproxy.cfg"]
     line = config.decode().splitlines().index("  no such thing") + 1
     for refusal in (f"config : parsing [haproxy.cfg:{line}] : unknown keyword", "config : backend 'raw' : no such"):
-        bare, at = without_raw(both, config, refusal)
+        bare, at = drop_rejected_raw_lines(both, config, refusal)
         assert (at, [site.address.raw for site in bare.sites]) == ("raw.example.com/x", [[], []])
-    assert without_raw(both, config, "config : parsing [haproxy.cfg:3] : unknown") == (both, "")
+    assert drop_rejected_raw_lines(both, config, "config : parsing [haproxy.cfg:3] : unknown") == (both, "")
 
 
 _TEXT = st.text(st.characters(exclude_categories=["Cs"]), max_size=30)
-_NAMES = st.text("!#$%&'*+.^_`|~09AZaz-", min_size=1, max_size=10)
-_HEADERS = st.dictionaries(_NAMES, _TEXT, max_size=3)
-_ADDRESSES = st.builds(
-    WebAddress,
+_HEADER_NAMES = st.text("!#$%&'*+.^_`|~09AZaz-", min_size=1, max_size=10)
+_HEADERS = st.dictionaries(_HEADER_NAMES, _TEXT, max_size=3)
+_ROUTES = st.builds(
+    WebRoute,
     host=st.sampled_from(["shop.example.com", "*.example.com"]),
     path=_TEXT.map(lambda text: f"/{text}"),
     strip=st.booleans(),
@@ -102,20 +109,23 @@ _ADDRESSES = st.builds(
 
 
 @settings(max_examples=15, deadline=None)
-@given(st.lists(_ADDRESSES, min_size=1, max_size=8, unique_by=lambda address: address.at), _TEXT, _TEXT)
-def test_what_users_write_stays_text(addresses: list[WebAddress], account: str, page: str) -> None:
+@given(st.lists(_ROUTES, min_size=1, max_size=8, unique_by=lambda address: address.at), _TEXT, _TEXT)
+def test_user_input_cannot_inject_directives(addresses: list[WebRoute], account: str, page: str) -> None:
     """HAProxy takes all of it, and no line begins with a word of theirs."""
     told = WebSettings(accounts={"a1": f"{account}:{page}\n".encode()}, pages={"p1": page.encode()}, thumbprint=account)
-    sites = [Site(f"site{number}", (Pool("s1", address, number % 2 == 1),)) for number, address in enumerate(addresses)]
+    sites = [
+        Site(f"site{number}", (ServicePool("s1", address, number % 2 == 1),))
+        for number, address in enumerate(addresses)
+    ]
     wanted = plan(*sites, settings=told)
     with tempfile.TemporaryDirectory(dir="/dev/shm") as folder:
-        assert complaints(wanted, {}, Path(folder)) == ""
-    config = files(wanted, {})["haproxy.cfg"].decode()
+        assert haproxy_config_errors(wanted, {}, Path(folder)) == ""
+    config = render_files(wanted, {})["haproxy.cfg"].decode()
     words = {line.split(maxsplit=1)[0] for line in config.split("\n") if line and not line.startswith("#")}
-    assert words <= _KNOWN
+    assert words <= _KNOWN_KEYWORDS
 
 
-_KNOWN = {
+_KNOWN_KEYWORDS = {
     *("global", "defaults", "frontend", "backend", "userlist", "user", "mode", "option", "timeout", "retries", "retry-on", "bind"),
     *("expose-experimental-directives", "stats", "chroot", "uid", "gid", "maxconn", "tune.bufsize", "lua-load"),
     *("ssl-default-bind-options", "ssl-default-bind-ciphers", "acl", "http-request", "http-response", "http-after-response"),

@@ -14,105 +14,108 @@ import pytest
 from aiohttp import ClientSession
 
 from common import http, inotify, kernel_limits, needs
-from common.checkup import CHECKUP, ERROR, MEMBERSHIP, REPAIRED, UNKNOWN, WARNING, Finding
+from common.checkup import CHECKUP_PATH, ERROR, MEMBERSHIP, REPAIRED, UNKNOWN, WARNING, Finding
 from common.errors import Unavailable
 from common.identity import Identity
 from common.identity.certificate import Certificate
 from common.settings import Settings
 from tests.harness.ports import free_port
 from tests.harness.serving import serving
-from worker.api.checkup import _others, routes
+from worker.api.checkup import _unchecked_nodes_finding, routes
 from worker.checkup import checks, checkup
-from worker.checkup.checks import Ward
-from worker.checkup.checkup import Checkup
+from worker.checkup.checks import CheckContext
+from worker.checkup.checkup import NodeChecker
 from worker.runtime.inotify import Inotify
 
 DAY = 86400.0
-OWN = Identity(node_id="a")
+NODE_IDENTITY = Identity(node_id="a")
 LIMITS = dict.fromkeys(("MemoryLimit", "SwapLimit", "CpuCfsQuota", "CPUShares", "CPUSet", "PidsLimit"), True)
 
 
-def disk_of(free: int, inodes: int, counted: int = 1000) -> os.statvfs_result:
+def fake_statvfs(free: int, inodes: int, counted: int = 1000) -> os.statvfs_result:
     return os.statvfs_result((4096, 4096, 1000, free, free, counted, inodes, inodes, 0, 255))
 
 
-def only(found: Iterable[Finding]) -> tuple[str, str]:
+def single_finding(found: Iterable[Finding]) -> tuple[str, str]:
     """Level and text of the one finding, which has a next step."""
     (one,) = found
     assert one.next
     return one.level, one.text
 
 
-def test_what_is_right_is_not_told() -> None:
-    ward = Ward(Settings(), OWN)
+def test_healthy_node_has_no_findings() -> None:
+    ward = CheckContext(Settings(), NODE_IDENTITY)
     fine = (
         checks.membership(ward),
         checks.certificates(ward),
-        checks.space(Path("/x"), disk_of(100, 100)),
-        checks.space(Path("/x"), disk_of(100, 0, counted=0)),
-        checks.synchronised(0),
-        checks.limits(LIMITS),
-        checks.modules("6.1", ["6.1", "6.2"]),
-        checks.modules("6.1", []),
-        checks.threads(900, 1000),
-        checks.tracked(0, 0),
-        checks.tracked(900, 1000),
-        checks.available(50, 1000),
+        checks.check_free_space(Path("/x"), fake_statvfs(100, 100)),
+        checks.check_free_space(Path("/x"), fake_statvfs(100, 0, counted=0)),
+        checks.check_clock_state(0),
+        checks.check_cgroup_limits(LIMITS),
+        checks.check_kernel_modules("6.1", ["6.1", "6.2"]),
+        checks.check_kernel_modules("6.1", []),
+        checks.check_thread_count(900, 1000),
+        checks.check_conntrack_usage(0, 0),
+        checks.check_conntrack_usage(900, 1000),
+        checks.check_available_memory(50, 1000),
     )
     assert [finding for found in fine for finding in found] == []
 
 
-def test_a_disk_that_fills_up() -> None:
-    level, text = only(checks.space(Path("/x"), disk_of(99, 500)))
+def test_low_disk_space_or_inodes_are_reported() -> None:
+    level, text = single_finding(checks.check_free_space(Path("/x"), fake_statvfs(99, 500)))
     assert (level, text.partition(":")[0]) == (WARNING, "only 9.9% of the space on the disk of /x is free")
-    level, text = only(checks.space(Path("/x"), disk_of(500, 9)))
+    level, text = single_finding(checks.check_free_space(Path("/x"), fake_statvfs(500, 9)))
     assert (level, text.partition(":")[0]) == (ERROR, "only 0.9% of the inodes on the disk of /x is free")
 
 
-def test_what_is_wrong_with_the_machine() -> None:
-    assert only(checks.synchronised(5))[0] == WARNING
+def test_clock_cgroup_kernel_and_resource_problems_are_reported() -> None:
+    assert single_finding(checks.check_clock_state(5))[0] == WARNING
     assert (
-        "lack memory limit, pids limit:" in only(checks.limits(LIMITS | {"MemoryLimit": False, "PidsLimit": False}))[1]
+        "lack memory limit, pids limit:"
+        in single_finding(checks.check_cgroup_limits(LIMITS | {"MemoryLimit": False, "PidsLimit": False}))[1]
     )
-    (gone,) = checks.modules("6.1", ["6.2", "6.3"])
+    (gone,) = checks.check_kernel_modules("6.1", ["6.2", "6.3"])
     assert (gone.level, gone.next) == (WARNING, "restart the machine: it has another kernel")
-    assert only(checks.threads(901, 1000)) == (
+    assert single_finding(checks.check_thread_count(901, 1000)) == (
         ERROR,
         "901 of at most 1000 threads run on this machine: new processes will fail",
     )
-    (full,) = checks.tracked(901, 1000)
+    (full,) = checks.check_conntrack_usage(901, 1000)
     assert (full.level, full.next) == (ERROR, "`sysctl net.netfilter.nf_conntrack_max=2000`")
-    assert only(checks.available(49, 1000))[1].startswith("only 4.9% of this machine's memory is available")
+    assert single_finding(checks.check_available_memory(49, 1000))[1].startswith(
+        "only 4.9% of this machine's memory is available"
+    )
 
 
-def test_a_full_table_of_neighbours(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    monkeypatch.setattr(kernel_limits, "SETTINGS", tmp_path)
-    limit = kernel_limits.NEIGHBOURS["IPv4"]
+def test_full_neighbor_table_is_reported(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    monkeypatch.setattr(kernel_limits, "SYSCTL_DIR", tmp_path)
+    limit = kernel_limits.NEIGHBOR_LIMITS["IPv4"]
     limit.path.parent.mkdir(parents=True)
     limit.path.write_text("1024\n")
     seen = "entries  allocs   table_fulls\n{entries:08x} 00000001 00000000\n{entries:08x} 00000001 {full:08x}\n"
-    assert [*checks.overflown("IPv4", limit, seen.format(entries=2000, full=0))] == []
-    assert [*checks.overflown("IPv4", limit, seen.format(entries=500, full=7))] == []
-    (full,) = checks.overflown("IPv4", limit, seen.format(entries=1024, full=7))
+    assert [*checks.check_neighbor_overflow("IPv4", limit, seen.format(entries=2000, full=0))] == []
+    assert [*checks.check_neighbor_overflow("IPv4", limit, seen.format(entries=500, full=7))] == []
+    (full,) = checks.check_neighbor_overflow("IPv4", limit, seen.format(entries=1024, full=7))
     assert (full.level, "is full with 1024 entries" in full.text) == (ERROR, True)
     assert full.next.startswith("`shoald setup --yes` raises net.ipv4.neigh.default.gc_thresh3;")
     limit.path.write_text(f"{limit.least}\n")
     assert limit.remedy().startswith(f"`sysctl {limit.name}={2 * limit.least}`")
 
 
-async def test_no_inotify_instance_is_free(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+async def test_exhausted_inotify_instances_are_reported(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """A daemon that starts says so, and the doctor before that."""
-    monkeypatch.setattr(kernel_limits, "SETTINGS", tmp_path)
-    kernel_limits.WATCHERS.path.parent.mkdir(parents=True)
-    kernel_limits.WATCHERS.path.write_text("128\n")
-    ward, free = Ward(Settings(), OWN), [os.open(os.devnull, os.O_RDONLY) for _ in range(8)]
+    monkeypatch.setattr(kernel_limits, "SYSCTL_DIR", tmp_path)
+    kernel_limits.INOTIFY_INSTANCES.path.parent.mkdir(parents=True)
+    kernel_limits.INOTIFY_INSTANCES.path.write_text("128\n")
+    ward, free = CheckContext(Settings(), NODE_IDENTITY), [os.open(os.devnull, os.O_RDONLY) for _ in range(8)]
 
-    def given() -> int:
+    def fake_open_instance() -> int:
         if not free:
             raise OSError(errno.EMFILE, "Too many open files")
         return free.pop()
 
-    monkeypatch.setattr(inotify, "open_instance", given)
+    monkeypatch.setattr(inotify, "open_instance", fake_open_instance)
     assert [*checks.watchers(ward)] == []
     (few,) = checks.watchers(ward)
     assert (few.level, "fs.inotify.max_user_instances" in few.next) == (ERROR, True)
@@ -122,8 +125,8 @@ async def test_no_inotify_instance_is_free(monkeypatch: pytest.MonkeyPatch, tmp_
         Inotify().start_up()
 
 
-def test_what_keeps_a_node_from_its_cluster() -> None:
-    (one,) = checks.membership(Ward(Settings(), OWN, "it was removed"))
+def test_membership_error_is_reported() -> None:
+    (one,) = checks.membership(CheckContext(Settings(), NODE_IDENTITY, "it was removed"))
     assert (one.level, one.text) == (ERROR, "it was removed")
 
 
@@ -131,96 +134,98 @@ def test_what_keeps_a_node_from_its_cluster() -> None:
     ("age", "left", "told"),
     [(60, 31, []), (80, 29, []), (91, 29, ["29 days"]), (9, 1, ["24 hours"]), (90, -1, ["over"])],
 )
-def test_a_certificate_near_its_end(age: float, left: float, told: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_expiring_or_expired_certificate_is_reported(
+    age: float, left: float, told: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(checks, "time", SimpleNamespace(time=lambda: age * DAY))
     server = Certificate(b"", b"", b"", b"", 0.0, (age + left) * DAY)
-    found = [*checks.certificates(Ward(Settings(), OWN, served={"tls-cert": server}))]
+    found = [*checks.certificates(CheckContext(Settings(), NODE_IDENTITY, served={"tls-cert": server}))]
     assert [one.text.split(" in ")[-1].removeprefix("the certificate of --tls-cert is ") for one in found] == told
     assert [one.level for one in found] == [ERROR if left < 0 else WARNING] * len(told)
 
 
-def test_a_setting_that_another_program_changed() -> None:
-    level, text = only(checks.settings_changed(["net/ipv4/ip_forward"], repaired=False))
+def test_sysctl_changed_by_another_process_is_reported() -> None:
+    level, text = single_finding(checks.changed_sysctl_findings(["net/ipv4/ip_forward"], repaired=False))
     assert (level, text.partition(",")[0]) == (
         ERROR,
         "the kernel's setting net.ipv4.ip_forward is not 1 any more",
     )
-    (one,) = checks.settings_changed(["net/ipv4/ip_forward"], repaired=True)
+    (one,) = checks.changed_sysctl_findings(["net/ipv4/ip_forward"], repaired=True)
     assert (one.level, one.next) == (REPAIRED, "")
-    assert [*checks.settings_changed([], repaired=True)] == []
+    assert [*checks.changed_sysctl_findings([], repaired=True)] == []
 
 
-def test_managers_and_registries_that_take_no_connection(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unreachable_managers_and_registries_are_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("HTTP_PROXY", "HTTPS_PROXY", "http_proxy", "https_proxy"):
         monkeypatch.delenv(name, raising=False)
     closed = free_port()
     with socket.create_server(("127.0.0.1", 0)) as server:
         there, gone = (f"127.0.0.1:{port}" for port in (server.getsockname()[1], closed))
         own = Identity(node_id="a", advertise="127.0.0.1:1", managers=["127.0.0.1:1", there, gone])
-        assert only(checks.managers(Ward(Settings(), own)))[1] == (
+        assert single_finding(checks.managers(CheckContext(Settings(), own)))[1] == (
             f"no connection to the manager at 127.0.0.1, port {closed}: Connection refused"
         )
         settings = Settings(registry_mirrors=[f"http://{there}"], registry_caches=[f"team=http://me:secret@{gone}"])
-        assert only(checks.registry(Ward(settings, OWN))) == (
+        assert single_finding(checks.registry(CheckContext(settings, NODE_IDENTITY))) == (
             WARNING,
             f"no connection to the registry 127.0.0.1, port {closed}, which the settings name: Connection refused",
         )
 
 
-def test_a_missing_program(monkeypatch: pytest.MonkeyPatch) -> None:
-    wanted = [needs.Need("no-such-program", "does much", "a", "b", vital=vital) for vital in (True, False)]
-    monkeypatch.setattr(needs, "NEEDS", wanted)
-    found = [*checks.programs(Ward(Settings(), OWN))]
+def test_missing_dependency_is_an_error_only_if_required(monkeypatch: pytest.MonkeyPatch) -> None:
+    wanted = [needs.Requirement("no-such-program", "does much", "a", "b", vital=vital) for vital in (True, False)]
+    monkeypatch.setattr(needs, "REQUIREMENTS", wanted)
+    found = [*checks.programs(CheckContext(Settings(), NODE_IDENTITY))]
     assert [one.level for one in found] == [ERROR, WARNING]
     assert found[0].text == "this machine lacks no-such-program: does much"
 
 
-def test_every_check_can_be_done_here(tmp_path: Path) -> None:
+def test_every_check_runs_on_this_host(tmp_path: Path) -> None:
     """Whatever they find on this machine."""
-    ward = Ward(Settings(root=tmp_path, state=tmp_path), OWN)
+    ward = CheckContext(Settings(root=tmp_path, state=tmp_path), NODE_IDENTITY)
     for check in checks.CHECKS:
         assert all(one.level in (ERROR, WARNING) for one in check(ward)), check
 
 
-def of_node(*made: checks.Check) -> Checkup:
-    membership: Any = SimpleNamespace(identity=OWN, trouble="")
-    return Checkup(Settings(), membership, made)
+def make_checkup(*made: checks.Check) -> NodeChecker:
+    membership: Any = SimpleNamespace(identity=NODE_IDENTITY, trouble="")
+    return NodeChecker(Settings(), membership, made)
 
 
-async def test_a_check_that_hangs_is_told_and_not_begun_twice(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(checkup, "LIMIT", 0.01)
+async def test_hung_check_is_reported_and_not_started_twice(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(checkup, "CHECK_TIMEOUT", 0.01)
     release, begun = Event(), []
 
-    def stuck(_: Ward) -> Iterator[Finding]:
+    def stuck(_: CheckContext) -> Iterator[Finding]:
         begun.append(1)
         release.wait()
         yield Finding(level=ERROR, topic="stuck", text="done")
 
-    def quick(_: Ward) -> Iterator[Finding]:
+    def quick(_: CheckContext) -> Iterator[Finding]:
         yield Finding(level=WARNING, topic="quick", text="found")
 
-    health = of_node(stuck)
+    health = make_checkup(stuck)
     try:
         for _ in range(2):
-            (one,) = await health.examine(False)
+            (one,) = await health.run_checks(False)
             assert (one.level, one.topic) == (UNKNOWN, "stuck")
             assert one.text == "the check of stuck could not be done: it took longer than 0 seconds"
         assert len(begun) == 1
     finally:
         release.set()
-    monkeypatch.setattr(checkup, "LIMIT", 60.0)
-    assert [one.text for one in await health.examine(False)] == ["done"]
-    assert [one.text for one in await of_node(quick).examine(False)] == ["found"]
+    monkeypatch.setattr(checkup, "CHECK_TIMEOUT", 60.0)
+    assert [one.text for one in await health.run_checks(False)] == ["done"]
+    assert [one.text for one in await make_checkup(quick).run_checks(False)] == ["found"]
 
 
 async def test_a_check_that_fails_does_not_hide_the_others() -> None:
-    def broken(_: Ward) -> Iterator[Finding]:
+    def broken(_: CheckContext) -> Iterator[Finding]:
         raise OSError("no such disk")
 
-    def quick(_: Ward) -> Iterator[Finding]:
+    def quick(_: CheckContext) -> Iterator[Finding]:
         yield Finding(level=WARNING, topic="quick", text="found")
 
-    found = await of_node(broken, quick).examine(False)
+    found = await make_checkup(broken, quick).run_checks(False)
     assert [one.text for one in found] == ["the check of broken could not be done: no such disk", "found"]
 
 
@@ -231,8 +236,8 @@ async def test_a_check_that_fails_does_not_hide_the_others() -> None:
         ("cannot connect: refused", "`shoal info`"),
     ],
 )
-def test_a_manager_that_a_wrong_clock_keeps_away(reason: str, step: str) -> None:
-    assert step in _others(Unavailable(reason)).next
+def test_not_yet_valid_certificate_suggests_clock_skew(reason: str, step: str) -> None:
+    assert step in _unchecked_nodes_finding(Unavailable(reason)).next
 
 
 async def test_a_removed_manager_is_not_asked_about_the_cluster() -> None:
@@ -242,12 +247,12 @@ async def test_a_removed_manager_is_not_asked_about_the_cluster() -> None:
     health = SimpleNamespace(node_id="a", is_out=True, examine=AsyncMock(return_value=[out]))
     manager = SimpleNamespace(wanted=True, ask_any=AsyncMock(side_effect=AssertionError))
     (route,) = routes(SimpleNamespace(networks=networks), manager, health)  # type: ignore[arg-type]
-    app = http.application()
+    app = http.create_application()
     app.add_routes([route])
     async with (
         serving(app) as address,
         ClientSession() as client,
-        client.post(f"http://{address}{CHECKUP}", json={}) as response,
+        client.post(f"http://{address}{CHECKUP_PATH}", json={}) as response,
     ):
         found = (await response.json())["findings"]
     assert [one["text"] for one in found] == [

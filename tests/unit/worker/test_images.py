@@ -5,11 +5,11 @@ from typing import Any
 
 from common.errors import NotFound
 from common.model import Deployment, PinnedImage
-from common.parse import packed_header
+from common.parse import encode_header
 from common.reference import Reference
-from worker.distribution.credentials import CONFIG, Credentials
+from worker.distribution.credentials import CONFIG_HEADER, Credentials
 from worker.node.refusal import PullDenied
-from worker.projects.images import completed
+from worker.projects.images import pin_deployment_images
 
 IMAGES = {
     "one": "a.io/x",
@@ -22,7 +22,7 @@ IMAGES = {
 }
 
 
-async def test_what_a_deployment_says_itself_is_not_asked_for() -> None:
+async def test_only_missing_digests_and_credentials_are_filled_in() -> None:
     async def describe(image: Reference, account: Credentials) -> dict[str, Any]:
         asked.append((image.domain, account.username))
         if image.domain == "d.io" and account.username != "cluster":
@@ -36,10 +36,10 @@ async def test_what_a_deployment_says_itself_is_not_asked_for() -> None:
     project = {"services": {name: {"image": image} for name, image in IMAGES.items()}}
     said = Deployment(project=project, images={"given": PinnedImage()}, accounts={"same": ""}, only=[*IMAGES][:-1])
     own, cluster = (
-        packed_header({"a.io": {"username": "me"}}),
-        packed_header({"username": "cluster", "serveraddress": "d.io"}),
+        encode_header({"a.io": {"username": "me"}}),
+        encode_header({"username": "cluster", "serveraddress": "d.io"}),
     )
-    found = await completed(engine, said, {CONFIG: own}, {"d.io": cluster})
+    found = await pin_deployment_images(engine, said, {CONFIG_HEADER: own}, {"d.io": cluster})
     assert sorted(asked) == [("a.io", "me"), ("b.io", ""), ("d.io", "cluster")]
     assert {name: image.digest for name, image in found.images.items()} == {
         "one": "sha256:1",

@@ -6,29 +6,27 @@ from pathlib import Path
 import pytest
 
 from common.settings import Settings
-from worker.node.host import _registries, tool_versions
+from worker.node.host import _registry_config, tool_versions
 
 
-def test_a_program_that_does_not_tell_its_version_in_time_may_do_so_later(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_version_lookup_is_retried_after_a_timeout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     crun = tmp_path / "crun"
     crun.write_text("#!/bin/sh\necho crun version 1.2\n")
     crun.chmod(0o755)
     settings = Settings(runtime=str(crun), conmon=str(tmp_path / "conmon"))
 
-    def late(*_: object, **__: object) -> None:
+    def raise_timeout(*_: object, **__: object) -> None:
         raise subprocess.TimeoutExpired("crun", 5)
 
     with monkeypatch.context() as busy:
-        busy.setattr(subprocess, "run", late)
+        busy.setattr(subprocess, "run", raise_timeout)
         assert tool_versions(settings) == {"crun": "unknown", "conmon": "unknown"}
     assert tool_versions(settings) == {"crun": "1.2", "conmon": "unknown"}  # there is no conmon
 
 
 def test_mirrors_and_insecure_registries_are_shown() -> None:
     mirrors = ["https://me:secret@one", "quay.io=https://two/"]
-    shown = _registries(Settings(registry_mirrors=mirrors, insecure_registries=["10.9.0.0/16", "reg:5000"]))
+    shown = _registry_config(Settings(registry_mirrors=mirrors, insecure_registries=["10.9.0.0/16", "reg:5000"]))
     assert shown["Mirrors"] == ["https://***@one/"]
     assert shown["InsecureRegistryCIDRs"] == ["10.9.0.0/16", "::1/128", "127.0.0.0/8"]
     found = {name: (index["Mirrors"], index["Secure"]) for name, index in shown["IndexConfigs"].items()}

@@ -11,24 +11,24 @@ from common.model import Deployment
 from worker.projects import file
 
 
-async def test_each_user_has_one_file_read_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_compose_file_reads_are_serialized_per_user(monkeypatch: pytest.MonkeyPatch) -> None:
     reading: list[str] = []
     most = dict.fromkeys(("anna", "bert"), 0)
     both = asyncio.Barrier(2)
 
     async def read(*_: object) -> Deployment:
-        name = caller.present().name
+        name = caller.current().name
         reading.append(name)
         most[name] = max(most[name], reading.count(name))
         await both.wait()  # users do not wait for one another
         reading.remove(name)
         return Deployment()
 
-    async def ask(name: str) -> None:
-        caller.enter(Caller(name, "deploy", ("shop",)))
-        await file.read(Path("/nowhere"), "compose.yaml", "shop")
+    async def read_as_user(name: str) -> None:
+        caller.set_caller(Caller(name, "deploy", ("shop",)))
+        await file.load_compose_file(Path("/nowhere"), "compose.yaml", "shop")
 
-    monkeypatch.setattr(file, "_read", read)
+    monkeypatch.setattr(file, "_load_in_child", read)
     async with asyncio.timeout(30):
-        await asyncio.gather(*(ask(name) for name in [*most] * 5))
+        await asyncio.gather(*(read_as_user(name) for name in [*most] * 5))
     assert most == {"anna": 1, "bert": 1}

@@ -3,7 +3,7 @@
 import pytest
 from yarl import URL
 
-from worker.node.proxies import proxy
+from worker.node.proxies import proxy_for_url
 
 
 @pytest.fixture(autouse=True)
@@ -12,19 +12,19 @@ def _environment(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.delenv(name, raising=False)
 
 
-def test_each_scheme_has_its_own_which_may_lack_one(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert proxy(URL("https://reg.test")) is None
+def test_proxy_is_chosen_by_scheme_and_defaults_to_http(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert proxy_for_url(URL("https://reg.test")) is None
     monkeypatch.setenv("https_proxy", "proxy:3128")
-    assert proxy(URL("https://reg.test")) == URL("http://proxy:3128")
-    assert proxy(URL("http://reg.test")) is None
+    assert proxy_for_url(URL("https://reg.test")) == URL("http://proxy:3128")
+    assert proxy_for_url(URL("http://reg.test")) is None
     monkeypatch.setenv("HTTPS_PROXY", "https://user:word@other")
-    assert proxy(URL("https://reg.test")) == URL("https://user:word@other")
+    assert proxy_for_url(URL("https://reg.test")) == URL("https://user:word@other")
 
 
 @pytest.mark.parametrize("host", ["localhost", "127.0.0.1", "127.9.9.9:5000", "[::1]:5000"])
-def test_loopback_is_reached_without(host: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_loopback_bypasses_the_proxy(host: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("HTTP_PROXY", "http://proxy")
-    assert proxy(URL(f"http://{host}")) is None
+    assert proxy_for_url(URL(f"http://{host}")) is None
 
 
 @pytest.mark.parametrize(
@@ -48,7 +48,7 @@ def test_loopback_is_reached_without(host: str, monkeypatch: pytest.MonkeyPatch)
         ("10.0.0.0/99", "10.1.2.3", False),
     ],
 )
-def test_exemptions(exempt: str, host: str, is_exempt: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_proxy_patterns(exempt: str, host: str, is_exempt: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("HTTP_PROXY", "http://proxy")
     monkeypatch.setenv("NO_PROXY", exempt)
-    assert (proxy(URL(f"http://{host}")) is None) is is_exempt
+    assert (proxy_for_url(URL(f"http://{host}")) is None) is is_exempt

@@ -6,12 +6,12 @@ import subprocess
 import pytest
 
 from common.errors import Conflict
-from worker.node.users import on_machine
+from worker.node.users import map_to_host_ids
 
 
-def test_a_process_that_has_just_ended_is_named() -> None:
-    assert on_machine(os.getpid(), {"uid": 1, "gid": 2}) == (1, 2)
+def test_exited_process_raises_conflict_with_its_pid() -> None:
+    assert map_to_host_ids(os.getpid(), {"uid": 1, "gid": 2}) == (1, 2)
     ended = subprocess.Popen(["true"])
     ended.wait()
     with pytest.raises(Conflict, match=f"process {ended.pid} has ended"):
-        on_machine(ended.pid, {"uid": 0, "gid": 0})
+        map_to_host_ids(ended.pid, {"uid": 0, "gid": 0})

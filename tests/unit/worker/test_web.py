@@ -7,17 +7,17 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from common.errors import InvalidArgument, NotFound
-from worker.api.images import _fetch
+from worker.api.images import _download
 from worker.node import web as fetching
 
 
-async def answer(url: str) -> str:
-    async with fetching.fetch(url, f"fetching {url} failed") as response:
+async def fetch_text(url: str) -> str:
+    async with fetching.fetch_url(url, f"fetching {url} failed") as response:
         return await response.text()
 
 
 @pytest.mark.parametrize("name", ["127.0.0.1", "localhost", "[::ffff:127.0.0.1]"])
-async def test_another_machines_redirect_does_not_lead_to_this_one(name: str) -> None:
+async def test_remote_redirect_to_a_local_address_is_rejected(name: str) -> None:
     asked = []
 
     async def serve(request: web.Request) -> web.Response:
@@ -31,17 +31,17 @@ async def test_another_machines_redirect_does_not_lead_to_this_one(name: str) ->
     async with TestServer(app) as server:
         url = str(server.make_url("/first"))
         if name != "[::ffff:127.0.0.1]":  # which only a server for IPv6 answers
-            assert await answer(url) == "own", "who names this machine means it"
+            assert await fetch_text(url) == "own", "who names this machine means it"
         asked.clear()
         with (
-            patch.object(fetching._Names, "mean_this_machine", return_value=False),
+            patch.object(fetching._GuardedResolver, "resolves_to_local", return_value=False),
             pytest.raises(InvalidArgument, match="which is this machine's own"),
         ):
-            await answer(url)
+            await fetch_text(url)
     assert asked == ["/first"]
 
 
-async def test_an_import_fetches_by_http_unless_it_is_told_otherwise() -> None:
+async def test_import_url_defaults_to_http() -> None:
     async def serve(_: web.Request) -> web.Response:
         return web.Response(body=b"archive")
 
@@ -49,8 +49,8 @@ async def test_an_import_fetches_by_http_unless_it_is_told_otherwise() -> None:
     app.router.add_get("/x.tar", serve)
     async with TestServer(app) as server:
         place = f"127.0.0.1:{server.port}"
-        assert b"".join([piece async for piece in _fetch(f"{place}/x.tar")]) == b"archive"
+        assert b"".join([piece async for piece in _download(f"{place}/x.tar")]) == b"archive"
         with pytest.raises(NotFound, match="the server answered 404"):
-            _ = [piece async for piece in _fetch(f"http://{place}/no.tar")]
+            _ = [piece async for piece in _download(f"http://{place}/no.tar")]
     with pytest.raises(InvalidArgument, match="give an http or https address"):
-        _ = [piece async for piece in _fetch("ftp://127.0.0.1/x.tar")]
+        _ = [piece async for piece in _download("ftp://127.0.0.1/x.tar")]

@@ -8,33 +8,33 @@ from typing import NamedTuple, cast
 from aiohttp import web
 from yarl import URL
 
-VERSION = "api_version"  # its name in a request's match
-_PATH = re.compile(r"/v([0-9.]+)(/.*)")
+VERSION_MATCH_KEY = "api_version"  # its name in a request's match
+_VERSIONED_PATH = re.compile(r"/v([0-9.]+)(/.*)")
 
 
-class _Asked(NamedTuple):
+class _RoutingRequest(NamedTuple):
     """What a router looks at. A clone of the request would cost more than all else that finding its route does."""
 
     method: str
     rel_url: URL
 
 
-class Versioned(web.DynamicResource):
+class VersionPrefixResource(web.DynamicResource):
     """All routes of `router` once more, below "/v" with any version. A route of its own for each would be twice the patterns to
     compile at a start, and a hundred to try for each request."""
 
     def __init__(self, router: web.UrlDispatcher) -> None:
-        super().__init__(f"/v{{{VERSION}:[0-9.]+}}{{path:/.*}}")
+        super().__init__(f"/v{{{VERSION_MATCH_KEY}:[0-9.]+}}{{path:/.*}}")
         self._router = router
 
     async def resolve(self, request: web.Request) -> tuple[web.UrlMappingMatchInfo | None, set[str]]:
-        found = _PATH.fullmatch(request.rel_url.raw_path)
-        if found is None or _PATH.fullmatch(found[2]):
+        found = _VERSIONED_PATH.fullmatch(request.rel_url.raw_path)
+        if found is None or _VERSIONED_PATH.fullmatch(found[2]):
             return None, set()
-        alone = _Asked(request.method, URL.build(path=found[2], encoded=True))
+        alone = _RoutingRequest(request.method, URL.build(path=found[2], encoded=True))
         match = await self._router.resolve(cast(web.Request, alone))
         if match.http_exception is not None:
             refused = match.http_exception
             return None, refused.allowed_methods if isinstance(refused, web.HTTPMethodNotAllowed) else set()
-        match[VERSION] = found[1]
+        match[VERSION_MATCH_KEY] = found[1]
         return match, set()

@@ -10,78 +10,78 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Protocol
 
-from worker.api.versions.asked import Version
+from worker.api.versions.asked import ApiVersion
 
 
-class Rule(Protocol):
-    def apply(self, value: Any, oldest: Version, newest: Version) -> None:
+class VersionRule(Protocol):
+    def apply(self, value: Any, oldest: ApiVersion, newest: ApiVersion) -> None:
         """Change an answer in place for a client who knows these versions."""
 
 
 @dataclass(frozen=True)
-class Added:
+class AddedIn:
     """Fields that are there from a version on."""
 
-    version: Version
+    version: ApiVersion
     paths: tuple[str, ...]
 
-    def apply(self, value: Any, oldest: Version, newest: Version) -> None:
+    def apply(self, value: Any, oldest: ApiVersion, newest: ApiVersion) -> None:
         if newest < self.version:
-            _remove(value, self.paths)
+            _remove_fields(value, self.paths)
 
 
 @dataclass(frozen=True)
-class Dropped:
+class RemovedIn:
     """Fields that are gone from a version on."""
 
-    version: Version
+    version: ApiVersion
     paths: tuple[str, ...]
 
-    def apply(self, value: Any, oldest: Version, newest: Version) -> None:
+    def apply(self, value: Any, oldest: ApiVersion, newest: ApiVersion) -> None:
         if oldest >= self.version:
-            _remove(value, self.paths)
+            _remove_fields(value, self.paths)
 
 
 @dataclass(frozen=True)
-class Filled:
+class DefaultsBefore:
     """Fields of the object at a path that were there until a version also where they say nothing."""
 
-    version: Version
+    version: ApiVersion
     path: str
     fields: Mapping[str, Any]
 
-    def apply(self, value: Any, oldest: Version, newest: Version) -> None:
+    def apply(self, value: Any, oldest: ApiVersion, newest: ApiVersion) -> None:
         if oldest < self.version:
-            for found in _at(value, _parts(self.path)):
+            for found in _objects_at(value, _split_path(self.path)):
                 found |= {name: nothing for name, nothing in self.fields.items() if name not in found}
 
 
 @dataclass(frozen=True)
-class Before:
+class TransformBefore:
     """What the object at a path was like until a version."""
 
-    version: Version
+    version: ApiVersion
     path: str
     change: Callable[[dict[str, Any]], None]
 
-    def apply(self, value: Any, oldest: Version, newest: Version) -> None:
+    def apply(self, value: Any, oldest: ApiVersion, newest: ApiVersion) -> None:
         if newest < self.version:
-            for found in _at(value, _parts(self.path)):
+            for found in _objects_at(value, _split_path(self.path)):
                 self.change(found)
 
 
-def _remove(value: Any, paths: Iterable[str]) -> None:
+def _remove_fields(value: Any, paths: Iterable[str]) -> None:
     for path in paths:
-        *folders, name = _parts(path)
-        for parent in _at(value, folders):
+        *folders, name = _split_path(path)
+        for parent in _objects_at(value, folders):
             parent.pop(name, None)
 
 
-def _parts(path: str) -> list[str]:
+def _split_path(path: str) -> list[str]:
     return path.split(".") if path else []
 
 
-def _at(value: Any, parts: list[str]) -> Iterator[dict[str, Any]]:
+def _objects_at(value: Any, parts: list[str]) -> Iterator[dict[str, Any]]:
     """The objects at a path; none where the path ends early."""
     if not parts:
         if isinstance(value, dict):
@@ -91,6 +91,6 @@ def _at(value: Any, parts: list[str]) -> Iterator[dict[str, Any]]:
     if name == "*":
         items = value.values() if isinstance(value, dict) else value if isinstance(value, list) else ()
         for item in items:
-            yield from _at(item, rest)
+            yield from _objects_at(item, rest)
     elif isinstance(value, dict) and name in value:
-        yield from _at(value[name], rest)
+        yield from _objects_at(value[name], rest)

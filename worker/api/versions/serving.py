@@ -12,35 +12,41 @@ from multidict import MultiDict
 
 from common.errors import InvalidArgument
 from common.http import Handler
-from worker.api.versions.asked import ASKED, Version, check_version, span, version
-from worker.api.versions.changes import ANSWERS
-from worker.api.versions.paths import VERSION
+from worker.api.versions.asked import (
+    API_VERSION_KEY,
+    ApiVersion,
+    check_version,
+    request_version,
+    response_version_range,
+)
+from worker.api.versions.changes import RESPONSE_RULES
+from worker.api.versions.paths import VERSION_MATCH_KEY
 
 Query = MultiDict[str]
 
 
-def in_versions(route: web.RouteDef) -> Handler:
+def versioned_handler(route: web.RouteDef) -> Handler:
     """The route's handler for all versions that are served; the others are refused."""
     return partial(_serve, f"{route.method} {route.path}", route.handler)
 
 
 async def _serve(name: str, handler: Handler, request: web.Request) -> web.StreamResponse:
-    if (text := request.match_info.get(VERSION)) is not None:
-        request[ASKED] = check_version(text)
-    response = await handler(modern(name, request))
-    if name in ANSWERS and isinstance(response, web.Response) and response.status == 200 and response.body:
-        response.body = msgspec.json.encode(shaped(name, request, msgspec.json.decode(response.text or "")))
+    if (text := request.match_info.get(VERSION_MATCH_KEY)) is not None:
+        request[API_VERSION_KEY] = check_version(text)
+    response = await handler(upgrade_request(name, request))
+    if name in RESPONSE_RULES and isinstance(response, web.Response) and response.status == 200 and response.body:
+        response.body = msgspec.json.encode(adapt_response(name, request, msgspec.json.decode(response.text or "")))
     return response
 
 
-def shaped(name: str, request: web.Request, answer: Any) -> Any:
+def adapt_response(name: str, request: web.Request, answer: Any) -> Any:
     """An answer of the endpoint `name`, changed in place to what the client's version has."""
-    for rule in ANSWERS[name]:
-        rule.apply(answer, *span(request))
+    for rule in RESPONSE_RULES[name]:
+        rule.apply(answer, *response_version_range(request))
     return answer
 
 
-def _with_filter(query: Query, name: str, value: str) -> None:
+def _add_default_filter(query: Query, name: str, value: str) -> None:
     try:
         filters = msgspec.json.decode(query.get("filters") or "{}", type=dict[str, Any])
     except msgspec.MsgspecError as error:
@@ -48,39 +54,39 @@ def _with_filter(query: Query, name: str, value: str) -> None:
     query["filters"] = msgspec.json.encode({name: [value]} | filters).decode()
 
 
-def _named_volumes(query: Query) -> None:
+def _include_named_volumes(query: Query) -> None:
     """Named volumes were pruned too."""
-    _with_filter(query, "all", "true")
+    _add_default_filter(query, "all", "true")
 
 
-def _one_filter(query: Query) -> None:
+def _convert_legacy_filter(query: Query) -> None:
     """A repository's pattern had a parameter of its own."""
     if pattern := query.get("filter"):
-        _with_filter(query, "reference", pattern)
+        _add_default_filter(query, "reference", pattern)
 
 
-def _all_streams(query: Query) -> None:
+def _attach_all_streams(query: Query) -> None:
     """A web socket had all streams, whatever was asked for."""
     query.update({"stdin": "1", "stdout": "1", "stderr": "1"})
 
 
-def _any_end(query: Query) -> None:
+def _drop_wait_condition(query: Query) -> None:
     """A wait knew no conditions."""
     query.popall("condition", None)
 
 
-_QUERIES: dict[str, tuple[Version, Callable[[Query], None]]] = {
-    "GET /containers/{id}/attach/ws": ((1, 42), _all_streams),
-    "GET /images/json": ((1, 41), _one_filter),
-    "POST /containers/{id}/wait": ((1, 30), _any_end),
-    "POST /volumes/prune": ((1, 42), _named_volumes),
+_QUERY_UPGRADES: dict[str, tuple[ApiVersion, Callable[[Query], None]]] = {
+    "GET /containers/{id}/attach/ws": ((1, 42), _attach_all_streams),
+    "GET /images/json": ((1, 41), _convert_legacy_filter),
+    "POST /containers/{id}/wait": ((1, 30), _drop_wait_condition),
+    "POST /volumes/prune": ((1, 42), _include_named_volumes),
 }
 
 
-def modern(name: str, request: web.Request) -> web.Request:
+def upgrade_request(name: str, request: web.Request) -> web.Request:
     """The request to the endpoint `name` with its query as the newest version has it. Raises InvalidArgument."""
-    until, change = _QUERIES.get(name, ((0, 0), None))
-    if change is None or version(request) >= until:
+    until, change = _QUERY_UPGRADES.get(name, ((0, 0), None))
+    if change is None or request_version(request) >= until:
         return request
     query = MultiDict(request.query)
     change(query)

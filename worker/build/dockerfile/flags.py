@@ -5,71 +5,71 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from common.errors import InvalidArgument
-from common.meant import meant
+from common.meant import closest_match
 from worker.build.dockerfile.instructions import RunMount
 from worker.build.dockerfile.lines import split_words
 
 _ALIASES = {"src": "source", "dst": "target", "destination": "target", "ro": "readonly", "rw": "readwrite"}
-_COMMON = {"type", "target", "readonly", "readwrite", "id"}
-_OWNED = {"mode", "uid", "gid"}
-_KNOWN = {
-    "bind": _COMMON | {"source", "from"},
-    "cache": _COMMON | _OWNED | {"source", "from", "sharing"},
-    "tmpfs": _COMMON | {"source", "from", "size"},
-    "secret": _COMMON | _OWNED | {"source", "required", "env"},
-    "ssh": _COMMON | _OWNED | {"required"},
+_COMMON_KEYS = {"type", "target", "readonly", "readwrite", "id"}
+_OWNERSHIP_KEYS = {"mode", "uid", "gid"}
+_KEYS_BY_MOUNT_TYPE = {
+    "bind": _COMMON_KEYS | {"source", "from"},
+    "cache": _COMMON_KEYS | _OWNERSHIP_KEYS | {"source", "from", "sharing"},
+    "tmpfs": _COMMON_KEYS | {"source", "from", "size"},
+    "secret": _COMMON_KEYS | _OWNERSHIP_KEYS | {"source", "required", "env"},
+    "ssh": _COMMON_KEYS | _OWNERSHIP_KEYS | {"required"},
 }
-_SWITCHES = ("readonly", "readwrite", "required")
+_BOOLEAN_KEYS = ("readonly", "readwrite", "required")
 
 
-class Flags:
+class InstructionFlags:
     """The flags in front of `text`; `rest` is what follows them. Every flag must be asked for: `done()` refuses the others."""
 
     def __init__(self, keyword: str, text: str, escape: str) -> None:
         self._keyword = keyword
-        self._found: list[tuple[str, str | None]] = []
-        self._known: list[str] = []
+        self._remaining: list[tuple[str, str | None]] = []
+        self._valid_names: list[str] = []
         while text.startswith("--"):
             word = split_words(text, escape)[0]
             text = text[len(word) :].lstrip()
             if word == "--":
                 break
-            name, equals, value = _unquoted(word, escape)[2:].partition("=")
-            self._found.append((name.lower(), value if equals else None))
-        self.rest = text
+            name, equals, value = _unquote(word, escape)[2:].partition("=")
+            self._remaining.append((name.lower(), value if equals else None))
+        self.remainder = text
 
-    def all(self, name: str) -> list[str]:
+    def pop_all(self, name: str) -> list[str]:
         """All values of a flag that may come several times. Raises InvalidArgument for one without a value."""
-        self._known.append(name)
-        found = [value for key, value in self._found if key == name]
-        self._found = [(key, value) for key, value in self._found if key != name]
+        self._valid_names.append(name)
+        found = [value for key, value in self._remaining if key == name]
+        self._remaining = [(key, value) for key, value in self._remaining if key != name]
         if None in found:
             raise InvalidArgument(f"missing a value on flag: --{name}")
         return [value for value in found if value is not None]
 
-    def one(self, name: str) -> str:
-        found = self.all(name)
+    def pop_value(self, name: str) -> str:
+        found = self.pop_all(name)
         if len(found) > 1:
             raise InvalidArgument(f"flag --{name} of {self._keyword} is given more than once")
         return found[0] if found else ""
 
-    def switch(self, name: str) -> bool | None:
+    def pop_bool(self, name: str) -> bool | None:
         """None where it is not given."""
-        self._found = [(key, "true" if key == name and value is None else value) for key, value in self._found]
-        text = self.one(name).lower()
+        self._remaining = [(key, "true" if key == name and value is None else value) for key, value in self._remaining]
+        text = self.pop_value(name).lower()
         if text not in ("", "true", "false"):
             raise InvalidArgument(f"expected boolean value for flag --{name}, got: {text}")
         return None if not text else text == "true"
 
-    def done(self) -> None:
-        if self._found:
-            name = self._found[0][0]
-            near = meant(name, self._known)
+    def reject_unknown(self) -> None:
+        if self._remaining:
+            name = self._remaining[0][0]
+            near = closest_match(name, self._valid_names)
             hint = f" (did you mean --{near}?)" if near else ""
             raise InvalidArgument(f"unknown flag: --{name} of {self._keyword}{hint}")
 
 
-def _unquoted(word: str, escape: str) -> str:
+def _unquote(word: str, escape: str) -> str:
     """Without the quotes and escapes around it; variables stay."""
     found, quote, position = "", "", 0
     while position < len(word):
@@ -86,24 +86,24 @@ def _unquoted(word: str, escape: str) -> str:
     return found
 
 
-def run_mount(text: str) -> RunMount:
+def parse_run_mount(text: str) -> RunMount:
     """One `--mount=type=cache,target=/x,…`. Raises InvalidArgument."""
     given: dict[str, str | None] = {}
-    for field in _fields(text):
+    for field in _split_fields(text):
         name, equals, value = field.partition("=")
         name = _ALIASES.get(name.lower(), name.lower())
-        if not equals and name not in _SWITCHES:
+        if not equals and name not in _BOOLEAN_KEYS:
             raise InvalidArgument(f"invalid field '{field}' must be a key=value pair in --mount={text}")
         given[name] = value if equals else None
     kind = (given.get("type") or "bind").lower()
-    if kind not in _KNOWN:
+    if kind not in _KEYS_BY_MOUNT_TYPE:
         raise InvalidArgument(f"unsupported mount type {kind!r}: use bind, cache, tmpfs, secret or ssh")
-    if unknown := sorted(set(given) - _KNOWN[kind]):
+    if unknown := sorted(set(given) - _KEYS_BY_MOUNT_TYPE[kind]):
         raise InvalidArgument(f"unexpected key '{unknown[0]}' for mount type '{kind}'")
-    return _checked(kind, given, text)
+    return _validate_mount(kind, given, text)
 
 
-def _checked(kind: str, given: Mapping[str, str | None], text: str) -> RunMount:
+def _validate_mount(kind: str, given: Mapping[str, str | None], text: str) -> RunMount:
     source, id = given.get("source") or "", given.get("id") or ""
     if kind == "secret" and source and id:
         raise InvalidArgument(f"a secret is named by its id or by its source, not by both, in --mount={text}")
@@ -115,7 +115,7 @@ def _checked(kind: str, given: Mapping[str, str | None], text: str) -> RunMount:
         id=id or (source if kind == "secret" else ""),
         read_only=_read_only(given),
         sharing=(given.get("sharing") or "shared").lower(),
-        required=_flag(given, "required"),
+        required=_parse_bool(given, "required"),
         env=given.get("env"),
         mode=given.get("mode") or "",
         uid=given.get("uid") or "",
@@ -133,11 +133,11 @@ def _checked(kind: str, given: Mapping[str, str | None], text: str) -> RunMount:
 
 def _read_only(given: Mapping[str, str | None]) -> bool | None:
     if "readonly" in given:
-        return _flag(given, "readonly")
-    return not _flag(given, "readwrite") if "readwrite" in given else None
+        return _parse_bool(given, "readonly")
+    return not _parse_bool(given, "readwrite") if "readwrite" in given else None
 
 
-def _flag(given: Mapping[str, str | None], name: str) -> bool:
+def _parse_bool(given: Mapping[str, str | None], name: str) -> bool:
     if name not in given:
         return False
     text = (given[name] or "true").lower()
@@ -146,7 +146,7 @@ def _flag(given: Mapping[str, str | None], name: str) -> bool:
     return text in ("true", "1")
 
 
-def _fields(text: str) -> Sequence[str]:
+def _split_fields(text: str) -> Sequence[str]:
     """Fields between commas; a field in double quotes may hold commas itself."""
     fields, field, quoted = [], "", False
     for char in text:

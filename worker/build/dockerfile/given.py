@@ -6,57 +6,57 @@ import json
 from typing import Any
 
 from common.errors import InvalidArgument
-from common.masking import masked
-from worker.build.dockerfile.flags import Flags
+from common.masking import mask_credentials
+from worker.build.dockerfile.flags import InstructionFlags
 from worker.build.dockerfile.instructions import Command
-from worker.build.dockerfile.lines import Line, split_words
+from worker.build.dockerfile.lines import LogicalLine, split_words
 
-FLAGGED = ("FROM", "RUN", "COPY", "ADD", "HEALTHCHECK")
+KEYWORDS_WITH_FLAGS = ("FROM", "RUN", "COPY", "ADD", "HEALTHCHECK")
 
 
-class Given:
+class InstructionArgs:
     """What one instruction's parser works on."""
 
-    def __init__(self, line: Line, escape: str) -> None:
+    def __init__(self, line: LogicalLine, escape: str) -> None:
         self.line = line
         self.escape = escape
-        self.flags = Flags(line.keyword, line.rest, escape) if line.keyword in FLAGGED else None
-        self.rest = self.flags.rest if self.flags else line.rest
-        self.base: dict[str, Any] = {"text": masked(line.text), "line": line.number}
+        self.flags = InstructionFlags(line.keyword, line.rest, escape) if line.keyword in KEYWORDS_WITH_FLAGS else None
+        self.text = self.flags.remainder if self.flags else line.rest
+        self.common_fields: dict[str, Any] = {"text": mask_credentials(line.text), "line": line.number}
 
-    def needs(self, what: str = "at least one argument") -> str:
-        if not self.rest:
+    def require_text(self, what: str = "at least one argument") -> str:
+        if not self.text:
             raise InvalidArgument(f"{self.line.keyword} requires {what}")
-        return self.rest
+        return self.text
 
-    def words(self) -> list[str]:
-        return split_words(self.rest, self.escape)
+    def tokens(self) -> list[str]:
+        return split_words(self.text, self.escape)
 
-    def single(self) -> str:
-        if len(self.words()) != 1:
+    def require_one_word(self) -> str:
+        if len(self.tokens()) != 1:
             raise InvalidArgument(f"{self.line.keyword} requires exactly one argument")
-        return self.rest
+        return self.text
 
-    def exact(self) -> list[str] | None:
+    def json_form(self) -> list[str] | None:
         """The words of the JSON form; None where it is not that."""
-        if not self.rest.startswith("["):
+        if not self.text.startswith("["):
             return None
         try:
-            value = json.loads(self.rest)
+            value = json.loads(self.text)
         except ValueError:
             return None
         return value if isinstance(value, list) and all(isinstance(word, str) for word in value) else None
 
     def command(self) -> Command:
         """It may be empty: a CMD without words takes the base's command away."""
-        exact = self.exact()
-        return Command((self.rest,), shell=True) if exact is None else Command(tuple(exact))
+        exact = self.json_form()
+        return Command((self.text,), shell=True) if exact is None else Command(tuple(exact))
 
     def pairs(self) -> tuple[tuple[str, str], ...]:
         """name=value …, or the older "name value"."""
-        words = split_words(self.needs(), self.escape)
+        words = split_words(self.require_text(), self.escape)
         if "=" not in words[0]:
-            value = self.rest[len(words[0]) :].strip()
+            value = self.text[len(words[0]) :].strip()
             if not value:
                 raise InvalidArgument(
                     f"{self.line.keyword} must have two arguments: write {self.line.keyword} {words[0]}=VALUE"

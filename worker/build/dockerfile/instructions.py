@@ -86,7 +86,7 @@ class Copy(Instruction, frozen=True, kw_only=True):
     keep_git: bool = False
     heredocs: tuple[Heredoc, ...] = ()
 
-    def heredoc(self, source: str) -> Heredoc | None:
+    def find_heredoc(self, source: str) -> Heredoc | None:
         """The one that a source means."""
         name = source.lstrip("<-").strip("'\"") if source.startswith("<<") else ""
         return {document.name: document for document in self.heredocs}.get(name)

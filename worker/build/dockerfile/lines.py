@@ -11,11 +11,11 @@ from collections.abc import Iterator, Sequence
 import msgspec
 
 from common.errors import InvalidArgument
-from common.limits import DOCKERFILE_LINES
+from common.limits import MAX_DOCKERFILE_LINES
 
 _DIRECTIVE = re.compile(r"#\s*([a-zA-Z][a-zA-Z0-9]*)\s*=\s*(.+?)\s*")
 _HEREDOC = re.compile(r"(\d*)<<(-?)([^<]*)")
-_WITH_HEREDOCS = ("RUN", "COPY", "ADD")
+_HEREDOC_KEYWORDS = ("RUN", "COPY", "ADD")
 
 
 class Heredoc(msgspec.Struct, frozen=True):
@@ -31,7 +31,7 @@ class Heredoc(msgspec.Struct, frozen=True):
         return re.sub(r"(?m)^\t+", "", self.data) if self.chomp else self.data
 
 
-class Line(msgspec.Struct, frozen=True, kw_only=True):
+class LogicalLine(msgspec.Struct, frozen=True, kw_only=True):
     """One instruction: its keyword in capitals and all behind it. `number`: of its first line, from 1."""
 
     keyword: str
@@ -51,21 +51,21 @@ class Directives(msgspec.Struct, frozen=True, kw_only=True):
     check: str = ""
 
 
-def mistake(number: int, message: str) -> InvalidArgument:
+def parse_error(number: int, message: str) -> InvalidArgument:
     """An error at a line of the Dockerfile."""
     return InvalidArgument(f"dockerfile parse error on line {number}: {message}")
 
 
-def read(text: str) -> tuple[Directives, list[Line]]:
+def split_lines(text: str) -> tuple[Directives, list[LogicalLine]]:
     """Raises InvalidArgument naming the line."""
     lines = text.removeprefix("\ufeff").replace("\r\n", "\n").split("\n")
-    if len(lines) > DOCKERFILE_LINES:
-        raise InvalidArgument(f"the Dockerfile has more than {DOCKERFILE_LINES} lines")
-    directives = _directives(lines)
-    return directives, list(_instructions(lines, directives.escape))
+    if len(lines) > MAX_DOCKERFILE_LINES:
+        raise InvalidArgument(f"the Dockerfile has more than {MAX_DOCKERFILE_LINES} lines")
+    directives = _parse_directives(lines)
+    return directives, list(_logical_lines(lines, directives.escape))
 
 
-def _directives(lines: Sequence[str]) -> Directives:
+def _parse_directives(lines: Sequence[str]) -> Directives:
     found: dict[str, str] = {}
     for number, line in enumerate(lines, 1):
         match = _DIRECTIVE.fullmatch(line.strip())
@@ -73,56 +73,56 @@ def _directives(lines: Sequence[str]) -> Directives:
         if match is None or name not in Directives.__struct_fields__:
             break
         if name in found:
-            raise mistake(number, f"only one {name} parser directive can be used")
+            raise parse_error(number, f"only one {name} parser directive can be used")
         found[name] = match[2]
     if found.get("escape", "\\") not in ("\\", "`"):
         raise InvalidArgument(f"invalid escape token {found['escape']!r}: it must be a backslash or a backtick")
     return Directives(**found)
 
 
-def _instructions(lines: Sequence[str], escape: str) -> Iterator[Line]:
+def _logical_lines(lines: Sequence[str], escape: str) -> Iterator[LogicalLine]:
     token = re.escape(escape)
     continued = re.compile(rf"(?s)(?:(.*[^{token}])|){token}[ \t]*")
     position = 0
     while position < len(lines):
         first = position + 1
-        text = _plain(lines[position]).lstrip()
+        text = _strip_comment(lines[position]).lstrip()
         position += 1
         while text and (match := continued.fullmatch(text)):
             text = match[1] or ""
-            more, position = _next(lines, position)
+            more, position = _next_continuation(lines, position)
             if more is None:
                 break
             text += more
             if not text:
                 break
         if text.strip():
-            line, position = _with_heredocs(_split(text.strip(), first), lines, position, escape)
+            line, position = _read_heredocs(_split_keyword(text.strip(), first), lines, position, escape)
             yield line
 
 
-def _next(lines: Sequence[str], position: int) -> tuple[str | None, int]:
+def _next_continuation(lines: Sequence[str], position: int) -> tuple[str | None, int]:
     """The line that goes on with an instruction: comments and empty lines between do not count. None at the end."""
     while position < len(lines):
-        text = _plain(lines[position])
+        text = _strip_comment(lines[position])
         position += 1
         if text.strip():
             return text, position
     return None, position
 
 
-def _plain(line: str) -> str:
+def _strip_comment(line: str) -> str:
     """Without a comment that fills the line."""
     return "" if line.lstrip().startswith("#") else line
 
 
-def _split(text: str, number: int) -> Line:
+def _split_keyword(text: str, number: int) -> LogicalLine:
     parts = text.split(None, 1)
-    return Line(keyword=parts[0].upper(), rest=parts[1].strip() if len(parts) > 1 else "", number=number)
+    return LogicalLine(keyword=parts[0].upper(), rest=parts[1].strip() if len(parts) > 1 else "", number=number)
 
 
-def _with_heredocs(line: Line, lines: Sequence[str], position: int, escape: str) -> tuple[Line, int]:
-    wanted = list(_announced(line, escape))
+def _read_heredocs(line: LogicalLine, lines: Sequence[str], position: int, escape: str) -> tuple[LogicalLine, int]:
+    wanted = list(_heredoc_markers(line, escape))
     found = []
     for heredoc in wanted:
         body: list[str] = []
@@ -133,23 +133,23 @@ def _with_heredocs(line: Line, lines: Sequence[str], position: int, escape: str)
                 break
             body.append(text + "\n")
         else:
-            raise mistake(line.number, f"unterminated heredoc: no line is {heredoc.name!r}")
+            raise parse_error(line.number, f"unterminated heredoc: no line is {heredoc.name!r}")
         found.append(msgspec.structs.replace(heredoc, data="".join(body)))
     return msgspec.structs.replace(line, heredocs=tuple(found)), position
 
 
-def _announced(line: Line, escape: str) -> Iterator[Heredoc]:
+def _heredoc_markers(line: LogicalLine, escape: str) -> Iterator[Heredoc]:
     keyword, rest = line.keyword, line.rest
     if keyword == "ONBUILD":
         parts = rest.split(None, 1)
         keyword, rest = parts[0].upper() if parts else "", parts[1] if len(parts) > 1 else ""
-    if keyword in _WITH_HEREDOCS and "<<" in rest and not rest.startswith("["):
+    if keyword in _HEREDOC_KEYWORDS and "<<" in rest and not rest.startswith("["):
         for word in split_words(rest, escape):
-            if heredoc := heredoc_of(word):
+            if heredoc := parse_heredoc_marker(word):
                 yield heredoc
 
 
-def heredoc_of(word: str) -> Heredoc | None:
+def parse_heredoc_marker(word: str) -> Heredoc | None:
     """What a word like <<-"EOF" announces; None where it announces nothing."""
     match = _HEREDOC.fullmatch(word)
     if match is None or not match[3]:

@@ -9,17 +9,17 @@ from typing import Any
 import msgspec
 
 from common.errors import InvalidArgument, Unsupported
-from common.meant import meant
+from common.meant import closest_match
 from common.notation.units import parse_duration
 from worker.build.dockerfile import instructions as ins
-from worker.build.dockerfile.flags import run_mount
-from worker.build.dockerfile.given import Given
+from worker.build.dockerfile.flags import parse_run_mount
+from worker.build.dockerfile.given import InstructionArgs
 from worker.build.dockerfile.instructions import Instruction
-from worker.build.dockerfile.lines import Directives, Line, mistake, read
+from worker.build.dockerfile.lines import Directives, LogicalLine, parse_error, split_lines
 
-_NAME = re.compile(r"[a-z][a-z0-9-_.]*")
-_NEVER_TRIGGERED = ("ONBUILD", "FROM", "MAINTAINER")
-_TIMES = {
+_STAGE_NAME = re.compile(r"[a-z][a-z0-9-_.]*")
+_FORBIDDEN_TRIGGERS = ("ONBUILD", "FROM", "MAINTAINER")
+_HEALTHCHECK_DURATIONS = {
     "interval": "interval",
     "timeout": "timeout",
     "start-period": "start_period",
@@ -32,10 +32,10 @@ class Dockerfile(msgspec.Struct, frozen=True):
     instructions: list[Instruction]
 
 
-def parse(text: str) -> Dockerfile:
+def parse_dockerfile(text: str) -> Dockerfile:
     """Raises InvalidArgument, Unsupported."""
-    directives, lines = read(text)
-    check_syntax(directives.syntax)
+    directives, lines = split_lines(text)
+    check_syntax_directive(directives.syntax)
     parsed = [parse_line(line, directives.escape) for line in lines]
     if not parsed:
         what = "is a file with no instructions" if text else "cannot be empty"
@@ -43,126 +43,131 @@ def parse(text: str) -> Dockerfile:
     return Dockerfile(directives, parsed)
 
 
-def is_built_in(frontend: str) -> bool:
+def is_builtin_frontend(frontend: str) -> bool:
     """The frontends that Docker publishes are what is built in; others would be programs of their own."""
     name = frontend.partition("@")[0].removeprefix("docker.io/").partition(":")[0]
     return name in ("docker/dockerfile", "docker/dockerfile-upstream")
 
 
-def check_syntax(image: str) -> None:
-    if image and not is_built_in(image):
+def check_syntax_directive(image: str) -> None:
+    if image and not is_builtin_frontend(image):
         raise Unsupported(
             f"the directive 'syntax={image}' is not supported: only docker/dockerfile is, which is built in"
         )
 
 
-def parse_line(line: Line, escape: str) -> Instruction:
+def parse_line(line: LogicalLine, escape: str) -> Instruction:
     parser = _PARSERS.get(line.keyword)
     if parser is None:
-        near = meant(line.keyword, _PARSERS)
-        raise mistake(
+        near = closest_match(line.keyword, _PARSERS)
+        raise parse_error(
             line.number, f"unknown instruction: {line.keyword}" + (f" (did you mean {near}?)" if near else "")
         )
     try:
-        return parser(Given(line, escape))
+        return parser(InstructionArgs(line, escape))
     except Unsupported as error:
         raise Unsupported(f"line {line.number} of the Dockerfile: {error.message}") from None
     except InvalidArgument as error:
-        raise mistake(line.number, error.message) from None
+        raise parse_error(line.number, error.message) from None
 
 
-def _from(given: Given) -> Instruction:
+def _parse_from(given: InstructionArgs) -> Instruction:
     assert given.flags is not None
-    platform = given.flags.one("platform")
-    given.flags.done()
-    words = given.words()
+    platform = given.flags.pop_value("platform")
+    given.flags.reject_unknown()
+    words = given.tokens()
     if len(words) not in (1, 3) or (len(words) == 3 and words[1].lower() != "as"):
         raise InvalidArgument("FROM requires either one argument, or three: FROM <source> [AS <name>]")
     name = words[2].lower() if len(words) == 3 else ""
-    if name and not _NAME.fullmatch(name):
+    if name and not _STAGE_NAME.fullmatch(name):
         raise InvalidArgument(
             f"invalid name for build stage: {words[2]!r}, name can't start with a number or contain symbols"
         )
-    return ins.From(image=words[0], name=name, platform=platform, **given.base)
+    return ins.From(image=words[0], name=name, platform=platform, **given.common_fields)
 
 
-def _arg(given: Given) -> Instruction:
-    given.needs()
+def _parse_arg(given: InstructionArgs) -> Instruction:
+    given.require_text()
     pairs = []
-    for word in given.words():
+    for word in given.tokens():
         name, equals, value = word.partition("=")
         if not name:
             raise InvalidArgument("ARG names can not be blank")
         pairs.append((name, value if equals else None))
-    return ins.Arg(pairs=tuple(pairs), **given.base)
+    return ins.Arg(pairs=tuple(pairs), **given.common_fields)
 
 
-def _run(given: Given) -> Instruction:
+def _parse_run(given: InstructionArgs) -> Instruction:
     assert given.flags is not None
     flags = given.flags
-    if (security := flags.one("security")) not in ("", "sandbox"):
+    if (security := flags.pop_value("security")) not in ("", "sandbox"):
         raise Unsupported(
             f"RUN --security={security} is not supported: commands always run with a container's own rights"
         )
-    if flags.all("device"):
+    if flags.pop_all("device"):
         raise Unsupported("RUN --device is not supported: devices cannot be given to a build")
-    mounts = tuple(run_mount(text) for text in flags.all("mount"))
-    network = flags.one("network")
+    mounts = tuple(parse_run_mount(text) for text in flags.pop_all("mount"))
+    network = flags.pop_value("network")
     if network not in ("", "default", "none", "host"):
         raise InvalidArgument(f"invalid network mode {network!r} for RUN: use default, none or host")
-    flags.done()
-    given.needs()
-    return ins.Run(command=given.command(), mounts=mounts, network=network, heredocs=given.line.heredocs, **given.base)
+    flags.reject_unknown()
+    given.require_text()
+    return ins.Run(
+        command=given.command(), mounts=mounts, network=network, heredocs=given.line.heredocs, **given.common_fields
+    )
 
 
-def _copy(given: Given) -> Instruction:
+def _parse_copy(given: InstructionArgs) -> Instruction:
     assert given.flags is not None
     flags, adds = given.flags, given.line.keyword == "ADD"
     fields: dict[str, Any] = {
-        "owner": flags.one("chown"),
-        "mode": flags.one("chmod"),
-        "link": bool(flags.switch("link")),
-        "exclude": tuple(flags.all("exclude")),
+        "owner": flags.pop_value("chown"),
+        "mode": flags.pop_value("chmod"),
+        "link": bool(flags.pop_bool("link")),
+        "exclude": tuple(flags.pop_all("exclude")),
     }
     if adds:
-        fields |= {"checksum": flags.one("checksum"), "unpack": flags.switch("unpack")}
-        fields |= {"keep_git": bool(flags.switch("keep-git-dir"))}
+        fields |= {"checksum": flags.pop_value("checksum"), "unpack": flags.pop_bool("unpack")}
+        fields |= {"keep_git": bool(flags.pop_bool("keep-git-dir"))}
     else:
-        fields |= {"origin": flags.one("from"), "parents": bool(flags.switch("parents"))}
+        fields |= {"origin": flags.pop_value("from"), "parents": bool(flags.pop_bool("parents"))}
         if "$" in str(fields["origin"]):
             raise InvalidArgument("'--from' doesn't support variable expansion, define alias stage instead")
-    flags.done()
-    exact = given.exact()
-    words = given.words() if exact is None else exact
+    flags.reject_unknown()
+    exact = given.json_form()
+    words = given.tokens() if exact is None else exact
     if len(words) < 2:
         raise InvalidArgument(f"{given.line.keyword} requires at least two arguments: the sources and the destination")
     return ins.Copy(
         sources=tuple(words[:-1]), destination=words[-1], adds=adds,
-        heredocs=given.line.heredocs, **fields, **given.base,
+        heredocs=given.line.heredocs, **fields, **given.common_fields,
     )  # fmt: skip
 
 
-def _healthcheck(given: Given) -> Instruction:
+def _parse_healthcheck(given: InstructionArgs) -> Instruction:
     assert given.flags is not None
-    times: dict[str, Any] = {_TIMES[name]: _nanoseconds(given.flags.one(name), name) for name in _TIMES}
-    retries = given.flags.one("retries") or "0"
+    times: dict[str, Any] = {
+        _HEALTHCHECK_DURATIONS[name]: _parse_duration_flag(given.flags.pop_value(name), name)
+        for name in _HEALTHCHECK_DURATIONS
+    }
+    retries = given.flags.pop_value("retries") or "0"
     if not retries.isdigit():
         raise InvalidArgument(f"--retries: {retries!r} is no number")
-    given.flags.done()
-    kind, _, given.rest = given.needs().partition(" ")
-    given.rest = given.rest.strip()
+    given.flags.reject_unknown()
+    kind, _, given.text = given.require_text().partition(" ")
+    given.text = given.text.strip()
     if kind.upper() == "NONE":
-        if given.rest:
+        if given.text:
             raise InvalidArgument("HEALTHCHECK NONE takes no arguments")
-        return ins.Healthcheck(command=None, **given.base)
+        return ins.Healthcheck(command=None, **given.common_fields)
     if kind.upper() != "CMD":
         raise InvalidArgument(f"unknown type {kind!r} in HEALTHCHECK (try CMD)")
-    if not given.rest:
+    if not given.text:
         raise InvalidArgument("missing command after HEALTHCHECK CMD")
-    return ins.Healthcheck(command=given.command(), retries=int(retries), **times, **given.base)
+    return ins.Healthcheck(command=given.command(), retries=int(retries), **times, **given.common_fields)
 
 
-def _nanoseconds(text: str, name: str) -> int:
+def _parse_duration_flag(text: str, name: str) -> int:
     try:
         nanoseconds = parse_duration(text) if text else 0
     except ValueError:
@@ -172,50 +177,52 @@ def _nanoseconds(text: str, name: str) -> int:
     return nanoseconds
 
 
-def _onbuild(given: Given) -> Instruction:
-    keyword, _, rest = given.needs().partition(" ")
-    if keyword.upper() in _NEVER_TRIGGERED:
+def _parse_onbuild(given: InstructionArgs) -> Instruction:
+    keyword, _, rest = given.require_text().partition(" ")
+    if keyword.upper() in _FORBIDDEN_TRIGGERS:
         raise InvalidArgument(f"{keyword.upper()} isn't allowed as an ONBUILD trigger")
     known = keyword.upper() in _PARSERS  # if not, it may be by the builder that uses the image
     line = msgspec.structs.replace(given.line, keyword=keyword.upper() if known else keyword, rest=rest.strip())
     if known:
         parse_line(line, given.escape)
-    return ins.OnBuild(trigger="\n".join([line.text, *(doc.data + doc.name for doc in line.heredocs)]), **given.base)
+    return ins.OnBuild(
+        trigger="\n".join([line.text, *(doc.data + doc.name for doc in line.heredocs)]), **given.common_fields
+    )
 
 
-def _shell(given: Given) -> Instruction:
-    words = given.exact()
+def _parse_shell(given: InstructionArgs) -> Instruction:
+    words = given.json_form()
     if not words:
         raise InvalidArgument("SHELL requires the arguments to be in JSON form")
-    return ins.Shell(words=tuple(words), **given.base)
+    return ins.Shell(words=tuple(words), **given.common_fields)
 
 
-def _volume(given: Given) -> Instruction:
-    given.needs()
-    words = given.exact()
-    paths = given.words() if words is None else words
+def _parse_volume(given: InstructionArgs) -> Instruction:
+    given.require_text()
+    words = given.json_form()
+    paths = given.tokens() if words is None else words
     if not paths or not all(paths):
         raise InvalidArgument("VOLUME specified can not be an empty string")
-    return ins.Volume(paths=tuple(paths), **given.base)
+    return ins.Volume(paths=tuple(paths), **given.common_fields)
 
 
-_PARSERS: dict[str, Callable[[Given], Instruction]] = {
-    "FROM": _from,
-    "ARG": _arg,
-    "RUN": _run,
-    "COPY": _copy,
-    "ADD": _copy,
-    "ENV": lambda given: ins.Env(pairs=given.pairs(), **given.base),
-    "LABEL": lambda given: ins.Label(pairs=given.pairs(), **given.base),
-    "WORKDIR": lambda given: ins.Workdir(path=given.needs("exactly one argument"), **given.base),
-    "USER": lambda given: ins.User(user=given.single(), **given.base),
-    "SHELL": _shell,
-    "CMD": lambda given: ins.Cmd(command=given.command(), **given.base),
-    "ENTRYPOINT": lambda given: ins.Entrypoint(command=given.command(), **given.base),
-    "EXPOSE": lambda given: ins.Expose(ports=given.needs(), **given.base),
-    "VOLUME": _volume,
-    "STOPSIGNAL": lambda given: ins.StopSignal(signal=given.single(), **given.base),
-    "HEALTHCHECK": _healthcheck,
-    "ONBUILD": _onbuild,
-    "MAINTAINER": lambda given: ins.Maintainer(name=given.needs("exactly one argument"), **given.base),
+_PARSERS: dict[str, Callable[[InstructionArgs], Instruction]] = {
+    "FROM": _parse_from,
+    "ARG": _parse_arg,
+    "RUN": _parse_run,
+    "COPY": _parse_copy,
+    "ADD": _parse_copy,
+    "ENV": lambda given: ins.Env(pairs=given.pairs(), **given.common_fields),
+    "LABEL": lambda given: ins.Label(pairs=given.pairs(), **given.common_fields),
+    "WORKDIR": lambda given: ins.Workdir(path=given.require_text("exactly one argument"), **given.common_fields),
+    "USER": lambda given: ins.User(user=given.require_one_word(), **given.common_fields),
+    "SHELL": _parse_shell,
+    "CMD": lambda given: ins.Cmd(command=given.command(), **given.common_fields),
+    "ENTRYPOINT": lambda given: ins.Entrypoint(command=given.command(), **given.common_fields),
+    "EXPOSE": lambda given: ins.Expose(ports=given.require_text(), **given.common_fields),
+    "VOLUME": _parse_volume,
+    "STOPSIGNAL": lambda given: ins.StopSignal(signal=given.require_one_word(), **given.common_fields),
+    "HEALTHCHECK": _parse_healthcheck,
+    "ONBUILD": _parse_onbuild,
+    "MAINTAINER": lambda given: ins.Maintainer(name=given.require_text("exactly one argument"), **given.common_fields),
 }

@@ -10,21 +10,21 @@ import re
 from collections.abc import Iterable, Mapping
 
 from common.errors import InvalidArgument
-from common.expressions import compiled
-from common.limits import MADE_TEXT, MADE_TEXTS
+from common.expressions import compile_regex
+from common.limits import MAX_EXPANSION, MAX_TOTAL_EXPANSION
 
-_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*|[0-9]+|[@*#?!$-]")
+_VARIABLE_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*|[0-9]+|[@*#?!$-]")
 
 
 def expand(text: str, variables: Mapping[str, str], escape: str = "\\") -> str:
     """One word: quotes and escapes taken away, variables put in. Raises InvalidArgument."""
-    return "".join(piece for piece, _ in _Lexer(text, variables, escape).pieces())
+    return "".join(piece for piece, _ in _Lexer(text, variables, escape).read_tokens())
 
 
 def expand_words(text: str, variables: Mapping[str, str], escape: str = "\\") -> list[str]:
     """Several words between spaces; a variable without quotes may give several."""
     words, word, inside = [], "", False
-    for piece, quoted in _Lexer(text, variables, escape).pieces():
+    for piece, quoted in _Lexer(text, variables, escape).read_tokens():
         if quoted:
             word, inside = word + piece, True
             continue
@@ -37,9 +37,9 @@ def expand_words(text: str, variables: Mapping[str, str], escape: str = "\\") ->
     return [*words, word] if inside else words
 
 
-def expand_body(text: str, variables: Mapping[str, str], escape: str = "\\") -> str:
+def expand_heredoc(text: str, variables: Mapping[str, str], escape: str = "\\") -> str:
     """The body of a heredoc: variables and escapes, but quotes are plain characters."""
-    return "".join(piece for piece, _ in _Lexer(text, variables, escape, quotes=False).pieces())
+    return "".join(piece for piece, _ in _Lexer(text, variables, escape, quotes=False).read_tokens())
 
 
 class Expander:
@@ -47,113 +47,113 @@ class Expander:
 
     def __init__(self, escape: str) -> None:
         self.escape = escape
-        self._made = 0
+        self._expanded_length = 0
 
     def expand(self, text: str, variables: Mapping[str, str]) -> str:
         """Raises InvalidArgument."""
         found = expand(text, variables, self.escape)
-        self._made += len(found)
-        if self._made > MADE_TEXTS:
-            raise InvalidArgument(f"variables make more than {MADE_TEXTS >> 20} MB of these instructions")
+        self._expanded_length += len(found)
+        if self._expanded_length > MAX_TOTAL_EXPANSION:
+            raise InvalidArgument(f"variables make more than {MAX_TOTAL_EXPANSION >> 20} MB of these instructions")
         return found
 
 
 class _Lexer:
     def __init__(self, text: str, variables: Mapping[str, str], escape: str, *, quotes: bool = True) -> None:
         self._text = text
-        self._at = 0
+        self._position = 0
         self._variables = variables
         self._escape = escape
         self._quotes = "'\"" if quotes else ""
-        self._put_in = 0  # characters
+        self._substituted_length = 0  # characters
 
-    def _put(self, value: str) -> str:
-        self._put_in += len(value)
-        if self._put_in > MADE_TEXT:
+    def _count_substitution(self, value: str) -> str:
+        self._substituted_length += len(value)
+        if self._substituted_length > MAX_EXPANSION:
             start = self._text if len(self._text) <= 40 else f"{self._text[:40]}…"
-            raise InvalidArgument(f"variables make more than {MADE_TEXT >> 20} MB of {start!r}")
+            raise InvalidArgument(f"variables make more than {MAX_EXPANSION >> 20} MB of {start!r}")
         return value
 
-    def pieces(self, stop: str = "") -> list[tuple[str, bool]]:
+    def read_tokens(self, stop: str = "") -> list[tuple[str, bool]]:
         """(text, whether it was quoted), up to a `stop` outside of quotes, which is taken too."""
         found: list[tuple[str, bool]] = []
-        while self._at < len(self._text):
-            char = self._take()
+        while self._position < len(self._text):
+            char = self._next_char()
             if char == stop:
                 return found
             if char in self._quotes:
-                found.append((self._single() if char == "'" else self._double(), True))
+                found.append((self._read_single_quoted() if char == "'" else self._read_double_quoted(), True))
             elif char == "$":
-                found.append((self._dollar(), False))
+                found.append((self._read_variable(), False))
             elif char == self._escape:
-                found += [(self._take(), True)] if self._at < len(self._text) else []
+                found += [(self._next_char(), True)] if self._position < len(self._text) else []
             else:
                 found.append((char, False))
         if stop:
             raise InvalidArgument(f"unexpected end of {self._text!r}: a closing {stop!r} is missing")
         return found
 
-    def _take(self) -> str:
-        self._at += 1
-        return self._text[self._at - 1]
+    def _next_char(self) -> str:
+        self._position += 1
+        return self._text[self._position - 1]
 
     def _peek(self) -> str:
-        return self._text[self._at : self._at + 1]
+        return self._text[self._position : self._position + 1]
 
-    def _single(self) -> str:
-        end = self._text.find("'", self._at)
+    def _read_single_quoted(self) -> str:
+        end = self._text.find("'", self._position)
         if end < 0:
             raise InvalidArgument(f"unexpected end of {self._text!r}: a closing single quote is missing")
-        piece, self._at = self._text[self._at : end], end + 1
+        piece, self._position = self._text[self._position : end], end + 1
         return piece
 
-    def _double(self) -> str:
+    def _read_double_quoted(self) -> str:
         found = ""
-        while self._at < len(self._text):
-            char = self._take()
+        while self._position < len(self._text):
+            char = self._next_char()
             if char == '"':
                 return found
             if char == "$":
-                found += self._dollar()
+                found += self._read_variable()
             elif char == self._escape and self._peek() and self._peek() in f'"${self._escape}':
-                found += self._take()
+                found += self._next_char()
             else:
                 found += char
         raise InvalidArgument(f"unexpected end of {self._text!r}: a closing double quote is missing")
 
-    def _dollar(self) -> str:
+    def _read_variable(self) -> str:
         braces = self._peek() == "{"
-        match = _NAME.match(self._text, self._at + braces)
+        match = _VARIABLE_NAME.match(self._text, self._position + braces)
         if not match:
             if braces:
                 raise InvalidArgument(f"bad substitution in {self._text!r}: a variable's name must follow '${{'")
             return "$"
-        self._at = match.end()
+        self._position = match.end()
         value = self._variables.get(match[0])
-        return self._put(self._modified(match[0], value) if braces else value or "")
+        return self._count_substitution(self._apply_modifier(match[0], value) if braces else value or "")
 
-    def _modified(self, name: str, value: str | None) -> str:
+    def _apply_modifier(self, name: str, value: str | None) -> str:
         """What follows the name in "${name…}"."""
         if not self._peek():
             raise InvalidArgument(f"unexpected end of {self._text!r}: a closing brace is missing")
-        operator = self._take()
+        operator = self._next_char()
         if operator == "}":
             return value or ""
         if operator == ":" and self._peek() and self._peek() in "-+?":
-            value, operator = value or None, self._take()
+            value, operator = value or None, self._next_char()
         if operator in "-+?":
-            return self._defaulted(name, operator, value)
+            return self._apply_default(name, operator, value)
         if operator in "#%":
-            return self._trimmed(operator, value or "")
+            return self._apply_trim(operator, value or "")
         if operator == "/":
-            return self._replaced(value or "")
+            return self._apply_replace(value or "")
         raise InvalidArgument(f"unsupported modifier ({operator}) in substitution of {name} in {self._text!r}")
 
-    def _word(self, stop: str = "}") -> str:
-        return "".join(piece for piece, _ in self.pieces(stop))
+    def _read_word(self, stop: str = "}") -> str:
+        return "".join(piece for piece, _ in self.read_tokens(stop))
 
-    def _defaulted(self, name: str, operator: str, value: str | None) -> str:
-        word = self._word()
+    def _apply_default(self, name: str, operator: str, value: str | None) -> str:
+        word = self._read_word()
         if operator == "-":
             return word if value is None else value
         if operator == "+":
@@ -162,52 +162,52 @@ class _Lexer:
             raise InvalidArgument(f"{name}: {word or 'not allowed to be unset'}")
         return value
 
-    def _trimmed(self, operator: str, value: str) -> str:
+    def _apply_trim(self, operator: str, value: str) -> str:
         """The shortest match goes, the longest with the operator doubled; "#" from the front, "%" from the back."""
         longest = self._peek() == operator
         if longest:
-            self._take()
-        pattern = _glob(self._word_raw("}"), self._escape, ".*" if longest else ".*?")
+            self._next_char()
+        pattern = _glob_to_regex(self._read_pattern("}"), self._escape, ".*" if longest else ".*?")
         if operator == "#":
-            return _without(pattern, value)
-        return _without(reversed(pattern), value[::-1])[::-1]
+            return _strip_prefix(pattern, value)
+        return _strip_prefix(reversed(pattern), value[::-1])[::-1]
 
-    def _replaced(self, value: str) -> str:
+    def _apply_replace(self, value: str) -> str:
         every = self._peek() == "/"
         if every:
-            self._take()
-        pattern, replacement = _glob(self._word_raw("/"), self._escape, ".*"), self._word()
+            self._next_char()
+        pattern, replacement = _glob_to_regex(self._read_pattern("/"), self._escape, ".*"), self._read_word()
         if not pattern:
             return value
         expression = "(?s)" + "".join(pattern)
         found = (
-            compiled(expression) if ".*" in pattern else re.compile(expression)
+            compile_regex(expression) if ".*" in pattern else re.compile(expression)
         )  # which is quicker, and cannot go back
-        return str(found.sub(lambda _: self._put(replacement), value, 0 if every else 1))
+        return str(found.sub(lambda _: self._count_substitution(replacement), value, 0 if every else 1))
 
-    def _word_raw(self, stop: str) -> str:
+    def _read_pattern(self, stop: str) -> str:
         """A pattern: variables are put in, escapes stay for the pattern itself."""
         found = ""
-        while self._at < len(self._text):
-            char = self._take()
+        while self._position < len(self._text):
+            char = self._next_char()
             if char == stop:
                 return found
             if char == "$":
-                found += self._dollar()
-            elif char == self._escape and self._at < len(self._text):
-                found += char + self._take()
+                found += self._read_variable()
+            elif char == self._escape and self._position < len(self._text):
+                found += char + self._next_char()
             else:
                 found += char
         raise InvalidArgument(f"unexpected end of {self._text!r}: a closing {stop!r} is missing")
 
 
-def _without(pattern: Iterable[str], value: str) -> str:
+def _strip_prefix(pattern: Iterable[str], value: str) -> str:
     """What follows the pattern, where the value begins with it."""
-    found = compiled("(?s)" + "".join(pattern)).match(value)
+    found = compile_regex("(?s)" + "".join(pattern)).match(value)
     return value[found.end() :] if found else value
 
 
-def _glob(pattern: str, escape: str, star: str) -> list[str]:
+def _glob_to_regex(pattern: str, escape: str, star: str) -> list[str]:
     """Regular expressions, one for each of its characters."""
     found, position = [], 0
     while position < len(pattern):

@@ -8,30 +8,30 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
 
-from common.dockerignore import Ignore
+from common.dockerignore import IgnoreMatcher
 from common.errors import InvalidArgument
-from worker.build.files.modes import Change, parse_mode
-from worker.build.files.selection import Wanted, wanted
-from worker.build.files.sources import Tree
-from worker.build.files.targets import Target, owner_of
-from worker.images.tar.applier import Applier, Options
-from worker.images.tar.compression import CHUNK, decompress, detect
-from worker.images.tar.tarformat import BLOCK, FOLDER, HARD_LINK, SYMLINK, Entry
-from worker.images.tar.tarread import Source as Stream
+from worker.build.files.modes import ModeChange, parse_mode
+from worker.build.files.selection import ResolvedSource, resolve_sources
+from worker.build.files.sources import SourceTree
+from worker.build.files.targets import CopyTarget, resolve_owner
+from worker.images.tar.applier import ExtractOptions, TarExtractor
+from worker.images.tar.compression import CHUNK_SIZE, decompress, detect_compression
+from worker.images.tar.tarformat import BLOCK_SIZE, DIRECTORY, HARD_LINK, SYMLINK, TarEntry
+from worker.images.tar.tarread import TarSource as Stream
 from worker.images.tar.tarread import read_entries
 from worker.runtime.syscalls import open_in_root
 
-_FOLDER = os.O_RDONLY | os.O_DIRECTORY
+_DIR_FLAGS = os.O_RDONLY | os.O_DIRECTORY
 
 
-def copy(job: dict[str, Any]) -> None:
+def copy_sources(job: dict[str, Any]) -> None:
     """Copy job["sources"] to job["target"] below job["root"]: {"owner" (text or ""), "mode", "exclude", "parents", "unpack"}.
 
     "owner" empty: files keep theirs where "owners" says so, elsewise root has them.
     """
     with ExitStack() as stack:
-        sources = wanted(job, stack)
-        root = os.open(job["root"], _FOLDER | os.O_CLOEXEC)
+        sources = resolve_sources(job, stack)
+        root = os.open(job["root"], _DIR_FLAGS | os.O_CLOEXEC)
         stack.callback(os.close, root)
         path = job["target"]
         several = len(sources) > 1 or len(job["sources"]) > 1
@@ -39,52 +39,52 @@ def copy(job: dict[str, Any]) -> None:
             raise InvalidArgument(
                 "When using COPY with more than one source file, the destination must be a directory and end with a /"
             )
-        folder = path.endswith("/") or not all(one.itself for one in sources)
-        work = _Copy(job, root, Target(root, path, folder=folder))
+        folder = path.endswith("/") or not all(one.includes_top for one in sources)
+        work = _Copier(job, root, CopyTarget(root, path, folder=folder))
         for one in sources:
-            work.take(one)
+            work.copy_source(one)
 
 
-class _Copy:
-    def __init__(self, job: dict[str, Any], root: int, target: Target) -> None:
+class _Copier:
+    def __init__(self, job: dict[str, Any], root: int, target: CopyTarget) -> None:
         self._job = job
         self._root = root
         self._target = target
-        self._owner = owner_of(Path(job["root"]), job["owner"])
-        self._mode: Change | None = parse_mode(job["mode"]) if job["mode"] else None
-        self._excluded = Ignore(job["exclude"]) if job.get("exclude") else None
+        self._owner = resolve_owner(Path(job["root"]), job["owner"])
+        self._mode: ModeChange | None = parse_mode(job["mode"]) if job["mode"] else None
+        self._excluded = IgnoreMatcher(job["exclude"]) if job.get("exclude") else None
 
-    def take(self, one: Wanted) -> None:
+    def copy_source(self, one: ResolvedSource) -> None:
         if self._job.get("unpack") is not False and not one.source.folder and self._unpack(one):
             return
-        name = self._name(one)
+        name = self._destination(one)
         with self._applier(self._root, keep_kind=True) as applier:
-            applier.write(self._target.missing(name.rpartition("/")[0], self._owner or (0, 0)))
-            if not one.itself:
-                made = self._target.missing(name, self._owner or (0, 0))
-                applier.write((self._changed(entry), data) for entry, data in made)
-            entries = Tree(one.root, one.source, name, self._excluded).entries(top=one.itself)
-            applier.write((self._changed(entry), data) for entry, data in entries)
+            applier.extract_entries(self._target.missing_directories(name.rpartition("/")[0], self._owner or (0, 0)))
+            if not one.includes_top:
+                made = self._target.missing_directories(name, self._owner or (0, 0))
+                applier.extract_entries((self._adjust_copied_entry(entry), data) for entry, data in made)
+            entries = SourceTree(one.root, one.source, name, self._excluded).entries(top=one.includes_top)
+            applier.extract_entries((self._adjust_copied_entry(entry), data) for entry, data in entries)
             applier.finish()
 
-    def _name(self, one: Wanted) -> str:
+    def _destination(self, one: ResolvedSource) -> str:
         """The path in the root file system that the source itself gets."""
-        if one.itself and (self._target.is_folder or one.kept):
+        if one.includes_top and (self._target.is_directory or one.kept):
             return f"{self._target.path}/{one.kept or one.named}".strip("/")
         return self._target.path
 
-    def _changed(self, entry: Entry) -> Entry:
+    def _adjust_copied_entry(self, entry: TarEntry) -> TarEntry:
         if self._owner or not self._job["owners"]:
             uid, gid = self._owner or (0, 0)
             entry = entry._replace(uid=uid, gid=gid)
         if self._mode and entry.type not in (SYMLINK, HARD_LINK):
-            entry = entry._replace(mode=self._mode(entry.mode, entry.type == FOLDER))
+            entry = entry._replace(mode=self._mode(entry.mode, entry.type == DIRECTORY))
         return entry
 
-    def _applier(self, root: int, *, keep_kind: bool) -> Applier:
-        return Applier(root, Options(whiteouts=False, keep_kind=keep_kind))
+    def _applier(self, root: int, *, keep_kind: bool) -> TarExtractor:
+        return TarExtractor(root, ExtractOptions(whiteouts=False, keep_kind=keep_kind))
 
-    def _unpack(self, one: Wanted) -> bool:
+    def _unpack(self, one: ResolvedSource) -> bool:
         """Extract an archive into the target; False where the file is none."""
         file = open_in_root(one.root, one.source.path, os.O_RDONLY | os.O_NONBLOCK)
         try:
@@ -93,12 +93,15 @@ class _Copy:
                     raise InvalidArgument(f"{one.named!r} is no archive: --unpack cannot extract it")
                 return False
             with self._applier(self._root, keep_kind=True) as applier:
-                applier.write(self._target.missing(self._target.path, self._owner or (0, 0)))
+                applier.extract_entries(self._target.missing_directories(self._target.path, self._owner or (0, 0)))
                 applier.finish()
-            folder = open_in_root(self._root, self._target.path or ".", _FOLDER)
+            folder = open_in_root(self._root, self._target.path or ".", _DIR_FLAGS)
             try:
                 with self._applier(folder, keep_kind=False) as applier:
-                    applier.write((self._extracted(entry), data) for entry, data in read_entries(Stream(_plain(file))))
+                    applier.extract_entries(
+                        (self._adjust_extracted_entry(entry), data)
+                        for entry, data in read_entries(Stream(_read_decompressed(file)))
+                    )
                     applier.finish()
             finally:
                 os.close(folder)
@@ -106,26 +109,26 @@ class _Copy:
             os.close(file)
         return True
 
-    def _extracted(self, entry: Entry) -> Entry:
+    def _adjust_extracted_entry(self, entry: TarEntry) -> TarEntry:
         if self._owner:
             entry = entry._replace(uid=self._owner[0], gid=self._owner[1])
         if self._mode and entry.type not in (SYMLINK, HARD_LINK):
-            entry = entry._replace(mode=self._mode(entry.mode, entry.type == FOLDER))
+            entry = entry._replace(mode=self._mode(entry.mode, entry.type == DIRECTORY))
         return entry
 
 
-def _plain(file: int) -> Iterator[bytes]:
+def _read_decompressed(file: int) -> Iterator[bytes]:
     os.lseek(file, 0, os.SEEK_SET)
-    start = os.read(file, CHUNK)
-    return decompress(start, iter(lambda: os.read(file, CHUNK), b""))
+    start = os.read(file, CHUNK_SIZE)
+    return decompress(start, iter(lambda: os.read(file, CHUNK_SIZE), b""))
 
 
 def is_archive(file: int) -> bool:
     """Whether the file is a tar, plain or compressed: its first header must be sound."""
     start = os.read(file, 16)
-    if not start or (not detect(start) and os.fstat(file).st_size < BLOCK):
+    if not start or (not detect_compression(start) and os.fstat(file).st_size < BLOCK_SIZE):
         return False
     with suppress(InvalidArgument, StopIteration):
-        next(read_entries(Stream(_plain(file))))
+        next(read_entries(Stream(_read_decompressed(file))))
         return True
     return False

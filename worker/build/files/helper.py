@@ -18,53 +18,55 @@ from pathlib import Path
 from posixpath import normpath
 from typing import Any, BinaryIO
 
-from common.dockerignore import Ignore
+from common.dockerignore import IgnoreMatcher
 from common.errors import ShoalError
 from worker.build.files import copying, mirror, selection, stubs, targets
-from worker.images.child import failure
+from worker.images.child import error_response
 from worker.images.differences import disk_usage
-from worker.images.layerwork import first_bytes, pack_layer
-from worker.images.tar.applier import Applier, Options
+from worker.images.layerwork import pack_layer, read_magic
+from worker.images.tar.applier import ExtractOptions, TarExtractor
 from worker.images.tar.compression import decompress
-from worker.images.tar.packer import Packer, pack
-from worker.images.tar.tarformat import HARD_LINK, Entry
-from worker.images.tar.tarread import Source, read_entries
+from worker.images.tar.packer import TarPacker, assemble_archive
+from worker.images.tar.tarformat import HARD_LINK, TarEntry
+from worker.images.tar.tarread import TarSource, read_entries
 from worker.runtime.syscalls import die_with_parent
 
 Job = dict[str, Any]
-_FOLDER = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
+_DIR_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
 def _unpack(job: Job, chunks: Iterator[bytes]) -> None:
-    root = os.open(job["folder"], _FOLDER)
+    root = os.open(job["folder"], _DIR_FLAGS)
     try:
-        with Applier(root, Options(whiteouts=False, max_bytes=job["max_bytes"])) as applier:
-            entries = read_entries(Source(decompress(first_bytes(chunks), chunks)))
-            applier.write((_contained(entry), data) for entry, data in entries)
+        with TarExtractor(root, ExtractOptions(whiteouts=False, max_bytes=job["max_bytes"])) as applier:
+            entries = read_entries(TarSource(decompress(read_magic(chunks), chunks)))
+            applier.extract_entries((_confine_entry(entry), data) for entry, data in entries)
             applier.finish()
     finally:
         os.close(root)
 
 
-def _contained(entry: Entry) -> Entry:
+def _confine_entry(entry: TarEntry) -> TarEntry:
     """Some clients name files relative to a folder inside their context: "../a" is the context's own "a"."""
-    link = _below(entry.link) if entry.type == HARD_LINK else entry.link
-    return entry._replace(name=_below(entry.name), link=link)
+    link = _confine_path(entry.link) if entry.type == HARD_LINK else entry.link
+    return entry._replace(name=_confine_path(entry.name), link=link)
 
 
-def _below(name: str) -> str:
+def _confine_path(name: str) -> str:
     return normpath("/" + name).lstrip("/") if ".." in name else name
 
 
-def _frames(stdin: BinaryIO) -> Iterator[bytes]:
+def _read_frames(stdin: BinaryIO) -> Iterator[bytes]:
     while size := int.from_bytes(stdin.read(4), "big"):
         yield stdin.read(size)
 
 
 def _pack(job: Job) -> Job:
-    folder = os.open(job["upper"], _FOLDER)
+    folder = os.open(job["upper"], _DIR_FLAGS)
     try:
-        diff_id, digest, size = pack_layer(pack(Packer(whiteouts=True).tree(folder, "")), Path(job["blob"]))
+        diff_id, digest, size = pack_layer(
+            assemble_archive(TarPacker(whiteouts=True).pack_tree(folder, "")), Path(job["blob"])
+        )
     finally:
         os.close(folder)
     return {"diff_id": diff_id, "digest": digest, "blob_size": size, "size": disk_usage(Path(job["upper"]))}
@@ -72,22 +74,24 @@ def _pack(job: Job) -> Job:
 
 def _merge(job: Job) -> None:
     """Bring what the folders `uppers` (overlays' uppers, lowest first) changed into `root`, which shows what they stand on."""
-    root = os.open(job["root"], _FOLDER)
+    root = os.open(job["root"], _DIR_FLAGS)
     try:
         for upper in job["uppers"]:
             folder = os.open(upper, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
             try:
-                with Applier(root, Options(removing=True)) as applier:
-                    applier.apply(Source(pack(Packer(whiteouts=True, sparse=True).tree(folder, ""))))
+                with TarExtractor(root, ExtractOptions(removing=True)) as applier:
+                    applier.extract(
+                        TarSource(assemble_archive(TarPacker(whiteouts=True, sparse=True).pack_tree(folder, "")))
+                    )
             finally:
                 os.close(folder)
     finally:
         os.close(root)
 
 
-def leave_out(job: dict[str, Any]) -> None:
+def apply_dockerignore(job: dict[str, Any]) -> None:
     """Apply a .dockerignore: remove from the folder job["root"] what job["patterns"] exclude."""
-    ignore = Ignore(job["patterns"])
+    ignore = IgnoreMatcher(job["patterns"])
     folder = os.open(job["root"], os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         _remove_excluded(folder, "", ignore)
@@ -95,7 +99,7 @@ def leave_out(job: dict[str, Any]) -> None:
         os.close(folder)
 
 
-def _remove_excluded(folder: int, path: str, ignore: Ignore) -> None:
+def _remove_excluded(folder: int, path: str, ignore: IgnoreMatcher) -> None:
     for base in os.listdir(folder):
         inside = f"{path}/{base}" if path else base
         is_folder = stat.S_ISDIR(os.stat(base, dir_fd=folder, follow_symlinks=False).st_mode)
@@ -104,7 +108,7 @@ def _remove_excluded(folder: int, path: str, ignore: Ignore) -> None:
             if excluded:
                 os.unlink(base, dir_fd=folder)
             continue
-        child = os.open(base, _FOLDER, dir_fd=folder)
+        child = os.open(base, _DIR_FLAGS, dir_fd=folder)
         try:
             _remove_excluded(child, inside, ignore)
             if excluded and not os.listdir(child):
@@ -114,27 +118,27 @@ def _remove_excluded(folder: int, path: str, ignore: Ignore) -> None:
 
 
 _JOBS: dict[str, Callable[[Job], Any]] = {
-    "digest": selection.digest,
-    "copy": copying.copy,
-    "folder": targets.make_folder,
-    "leave_out": leave_out,
-    "stubs": stubs.make,
-    "unstub": stubs.remove,
+    "digest": selection.digest_sources,
+    "copy": copying.copy_sources,
+    "folder": targets.create_workdir,
+    "leave_out": apply_dockerignore,
+    "stubs": stubs.create_mount_points,
+    "unstub": stubs.remove_mount_points,
     "pack": _pack,
     "merge": _merge,
     "usage": lambda job: disk_usage(Path(job["folder"])),
     "mirrored": mirror.size,
 }
-_FED: dict[str, Callable[[Job, Iterator[bytes]], Any]] = {"unpack": _unpack, "mirror": mirror.update}
+_STREAMING_JOBS: dict[str, Callable[[Job, Iterator[bytes]], Any]] = {"unpack": _unpack, "mirror": mirror.update}
 
 
-def _answer(job: Job, stdin: BinaryIO) -> Job:
-    fed = _FED.get(job["do"])
-    chunks = _frames(stdin) if fed else iter(())
+def _run_job(job: Job, stdin: BinaryIO) -> Job:
+    fed = _STREAMING_JOBS.get(job["do"])
+    chunks = _read_frames(stdin) if fed else iter(())
     try:
         return {"ok": fed(job, chunks) if fed else _JOBS[job["do"]](job)}
     except (ShoalError, OSError) as error:
-        return failure(error)
+        return error_response(error)
     finally:
         deque(chunks, maxlen=0)  # the rest of what is refused
 
@@ -146,7 +150,7 @@ def main() -> int:
     os.umask(0)
     stdin = sys.stdin.buffer
     while line := stdin.readline():
-        os.write(1, json.dumps(_answer(json.loads(line), stdin)).encode() + b"\n")
+        os.write(1, json.dumps(_run_job(json.loads(line), stdin)).encode() + b"\n")
     return 0
 
 

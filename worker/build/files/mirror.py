@@ -22,36 +22,36 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from common.errors import InvalidArgument, TooLarge
-from common.listing import MAX_LISTING, PIECE, is_settled
-from worker.build.files.items import Item, read_listing
-from worker.build.files.mirrored import Contents, rearrange, settle
+from common.listing import CHUNK_HEADER, MAX_LISTING, is_timestamp_reliable
+from worker.build.files.items import FileMetadata, read_listing
+from worker.build.files.mirrored import ContentWriter, finalize_tree, update_tree
 from worker.images.differences import disk_usage
-from worker.images.tar.tarread import Source
+from worker.images.tar.tarread import TarSource
 
 # Times before 2000 are not those of a change: Nix, and archives that are to be reproducible, give all files the same one.
-_MADE_UP = 946_684_800 * 10**9
-_MOVED, _SMALL = 1000, 256 << 10  # the most files that `_movable` names, and bytes of each
+_MIN_REAL_MTIME = 946_684_800 * 10**9
+_MAX_RECHECKED, _MAX_RECHECK_SIZE = 1000, 256 << 10  # the most files that `_movable` names, and bytes of each
 
-Numbered = dict[int, Item]
+FilesByNumber = dict[int, FileMetadata]
 
 
-class _State(NamedTuple):
+class _MirrorState(NamedTuple):
     """`identity` changes with the files. `doubted`: those whose descriptions might stay when they change; `on_top`: see `_movable`."""
 
     listing: bytes = b""
     identity: str = ""
     size: int = 0
-    doubted: Numbered = {}
-    on_top: Numbered = {}
+    doubted: FilesByNumber = {}
+    on_top: FilesByNumber = {}
 
 
-class _Plan(NamedTuple):
+class _UpdatePlan(NamedTuple):
     """`new`: files that are written, `again`: those that are compared. `before` and `after` are None where the listing is the last one."""
 
-    new: Numbered
-    again: Numbered
-    before: dict[str, Item] | None = None
-    after: dict[bytes, Item] | None = None
+    new: FilesByNumber
+    again: FilesByNumber
+    before: dict[str, FileMetadata] | None = None
+    after: dict[bytes, FileMetadata] | None = None
 
 
 def update(job: dict[str, Any], chunks: Iterator[bytes]) -> dict[str, Any]:
@@ -59,20 +59,20 @@ def update(job: dict[str, Any], chunks: Iterator[bytes]) -> dict[str, Any]:
 
     job["now"]: nanoseconds, of before the client was asked for any.
     """
-    folder, source, now = Path(job["folder"]), Source(chunks), job["now"]
-    listing, offered = _record(source), _numbers(_record(source))
+    folder, source, now = Path(job["folder"]), TarSource(chunks), job["now"]
+    listing, offered = _read_record(source), _unpack_numbers(_read_record(source))
     digest, state = hashlib.sha256(job["client"].encode() + listing).digest(), _load_state(folder)
     if digest == state.listing:
-        plan = _Plan({}, state.doubted | state.on_top)
+        plan = _UpdatePlan({}, state.doubted | state.on_top)
     else:
         known = _load_items(folder) if state.listing else {}
-        plan = _plan(known, read_listing(listing, job["client"], known), state)
+        plan = _plan_update(known, read_listing(listing, job["client"], known), state)
     wanted = plan.new.keys() | plan.again.keys()
     if not wanted <= offered:
         return {"wanted": sorted(wanted)}
     if wanted or plan.after is not None:
         try:
-            state = _apply(folder, plan, state, _pieces(source, offered), now)._replace(listing=digest)
+            state = _apply_plan(folder, plan, state, _read_chunks(source, offered), now)._replace(listing=digest)
             _save_state(folder, state)
         except BaseException:
             _clear(folder)  # of no use any more, and it may be what fills the disk
@@ -86,7 +86,9 @@ def size(job: dict[str, Any]) -> int:
     return _load_state(folder).size or disk_usage(folder)
 
 
-def _plan(known: Mapping[bytes, Item], after: dict[bytes, Item], state: _State) -> _Plan:
+def _plan_update(
+    known: Mapping[bytes, FileMetadata], after: dict[bytes, FileMetadata], state: _MirrorState
+) -> _UpdatePlan:
     before = {item.path: item for item in known.values()}
     doubted = {item.path for item in state.doubted.values()}
     changed, new, same = {""}, {}, {}
@@ -98,17 +100,21 @@ def _plan(known: Mapping[bytes, Item], after: dict[bytes, Item], state: _State) 
         elif item.has_content and not item.stamp:
             same[number] = item
     again = {number: item for number, item in same.items() if item.path in doubted}
-    return _Plan(new, again | _movable(same, changed), before, after)
+    return _UpdatePlan(new, again | _possibly_replaced(same, changed), before, after)
 
 
-def _movable(files: Numbered, folders: set[str]) -> Numbered:
+def _possibly_replaced(files: FilesByNumber, folders: set[str]) -> FilesByNumber:
     """Small files directly in these folders. BuildKit's clients tell of a file that took another's place, with its size and time, only
     by the time of the folder, and nothing of the topmost one. Files of one checkout or archive often have the same time."""
-    small = (one for one in files.items() if one[1].size <= _SMALL and one[1].path.rpartition("/")[0] in folders)
-    return dict(islice(small, _MOVED))
+    small = (
+        one for one in files.items() if one[1].size <= _MAX_RECHECK_SIZE and one[1].path.rpartition("/")[0] in folders
+    )
+    return dict(islice(small, _MAX_RECHECKED))
 
 
-def _apply(folder: Path, plan: _Plan, state: _State, pieces: Iterator[tuple[int, bytes]], now: int) -> _State:
+def _apply_plan(
+    folder: Path, plan: _UpdatePlan, state: _MirrorState, pieces: Iterator[tuple[int, bytes]], now: int
+) -> _MirrorState:
     (folder / "state").unlink(missing_ok=True)
     if not state.listing:
         _clear(folder)
@@ -116,30 +122,34 @@ def _apply(folder: Path, plan: _Plan, state: _State, pieces: Iterator[tuple[int,
     with ExitStack() as stack:
         root = os.open(folder / "files", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         stack.callback(os.close, root)
-        contents = stack.enter_context(Contents(root, plan.new, plan.again))
+        contents = stack.enter_context(ContentWriter(root, plan.new, plan.again))
         if plan.before is None or plan.after is None:
-            contents.take(pieces)
+            contents.write_chunks(pieces)
         else:
-            rearrange(root, plan.before, plan.after.values())
-            contents.take(pieces)
-            settle(root, plan.after.values())
-            state = _listed(folder, plan.after)
+            update_tree(root, plan.before, plan.after.values())
+            contents.write_chunks(pieces)
+            finalize_tree(root, plan.after.values())
+            state = _save_items(folder, plan.after)
     fetched = (plan.new | plan.again).items()
-    doubted = {number: item for number, item in fetched if number in contents.odd or _is_doubted(item, now)}
-    identity = state.identity if state.identity and not contents.differed else os.urandom(16).hex()
+    doubted = {
+        number: item
+        for number, item in fetched
+        if number in contents.size_mismatches or _has_unreliable_metadata(item, now)
+    }
+    identity = state.identity if state.identity and not contents.content_changed else os.urandom(16).hex()
     return state._replace(identity=identity, doubted=doubted)
 
 
-def _listed(folder: Path, items: dict[bytes, Item]) -> _State:
-    (folder / "items").write_bytes(marshal.dumps(_plain(items)))
+def _save_items(folder: Path, items: dict[bytes, FileMetadata]) -> _MirrorState:
+    (folder / "items").write_bytes(marshal.dumps(_to_tuples(items)))
     files = {number: item for number, item in enumerate(items.values()) if item.has_content}
     unstamped = {number: item for number, item in files.items() if not item.stamp}
-    return _State(size=sum(item.size for item in files.values()), on_top=_movable(unstamped, {""}))
+    return _MirrorState(size=sum(item.size for item in files.values()), on_top=_possibly_replaced(unstamped, {""}))
 
 
-def _is_doubted(item: Item, now: int) -> bool:
+def _has_unreliable_metadata(item: FileMetadata, now: int) -> bool:
     """`now`: of before its content was read."""
-    return not item.stamp and (item.mtime < _MADE_UP or not is_settled(item.mtime, now))
+    return not item.stamp and (item.mtime < _MIN_REAL_MTIME or not is_timestamp_reliable(item.mtime, now))
 
 
 def _clear(folder: Path) -> None:
@@ -151,7 +161,7 @@ def _clear(folder: Path) -> None:
         rmtree(folder / "files")
 
 
-def _exactly(source: Source, count: int) -> bytes:
+def _read_exactly(source: TarSource, count: int) -> bytes:
     if count > MAX_LISTING:
         raise TooLarge("the build context has too many files: leave some out by a .dockerignore")
     data = source.read(count)
@@ -160,46 +170,46 @@ def _exactly(source: Source, count: int) -> bytes:
     return data
 
 
-def _record(source: Source) -> bytes:
-    return _exactly(source, int.from_bytes(_exactly(source, 4), "big"))
+def _read_record(source: TarSource) -> bytes:
+    return _read_exactly(source, int.from_bytes(_read_exactly(source, 4), "big"))
 
 
-def _numbers(data: bytes) -> set[int]:
+def _unpack_numbers(data: bytes) -> set[int]:
     return set(struct.unpack_from(f">{len(data) // 4}I", data))
 
 
-def _pieces(source: Source, numbers: set[int]) -> Iterator[tuple[int, bytes]]:
+def _read_chunks(source: TarSource, numbers: set[int]) -> Iterator[tuple[int, bytes]]:
     """Until all these files have ended."""
     left = set(numbers)
     while left:
-        number, length = PIECE.unpack(_exactly(source, PIECE.size))
+        number, length = CHUNK_HEADER.unpack(_read_exactly(source, CHUNK_HEADER.size))
         if number not in left:
             raise InvalidArgument("the client sent the content of a file that it was not asked for")
         if not length:
             left.remove(number)
-        yield number, _exactly(source, length) if length else b""
+        yield number, _read_exactly(source, length) if length else b""
 
 
-def _plain(items: Mapping[Any, Item]) -> dict[Any, tuple[Any, ...]]:
+def _to_tuples(items: Mapping[Any, FileMetadata]) -> dict[Any, tuple[Any, ...]]:
     """As marshal takes them, which reads them much faster than their descriptions are read."""
     return {key: tuple(item) for key, item in items.items()}
 
 
-def _items(plain: dict[Any, tuple[Any, ...]]) -> dict[Any, Item]:
-    return dict(zip(plain, map(Item._make, plain.values()), strict=True))
+def _from_tuples(plain: dict[Any, tuple[Any, ...]]) -> dict[Any, FileMetadata]:
+    return dict(zip(plain, map(FileMetadata._make, plain.values()), strict=True))
 
 
-def _load_items(folder: Path) -> dict[bytes, Item]:
-    return _items(marshal.loads((folder / "items").read_bytes()))
+def _load_items(folder: Path) -> dict[bytes, FileMetadata]:
+    return _from_tuples(marshal.loads((folder / "items").read_bytes()))
 
 
-def _load_state(folder: Path) -> _State:
+def _load_state(folder: Path) -> _MirrorState:
     try:
         listing, identity, size, doubted, on_top = marshal.loads((folder / "state").read_bytes())
-        return _State(listing, identity, size, _items(doubted), _items(on_top))
+        return _MirrorState(listing, identity, size, _from_tuples(doubted), _from_tuples(on_top))
     except (FileNotFoundError, EOFError, ValueError, TypeError):  # none, or a part of one
-        return _State()
+        return _MirrorState()
 
 
-def _save_state(folder: Path, state: _State) -> None:
-    (folder / "state").write_bytes(marshal.dumps((*state[:3], _plain(state.doubted), _plain(state.on_top))))
+def _save_state(folder: Path, state: _MirrorState) -> None:
+    (folder / "state").write_bytes(marshal.dumps((*state[:3], _to_tuples(state.doubted), _to_tuples(state.on_top))))

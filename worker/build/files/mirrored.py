@@ -10,129 +10,129 @@ import stat
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 
-from worker.build.files.items import Item
+from worker.build.files.items import FileMetadata
 
-_FILE = os.O_RDWR | os.O_NOFOLLOW | os.O_CLOEXEC
-_NEW = _FILE | os.O_CREAT | os.O_EXCL
-_FOLDER = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
+_FILE_FLAGS = os.O_RDWR | os.O_NOFOLLOW | os.O_CLOEXEC
+_CREATE_FLAGS = _FILE_FLAGS | os.O_CREAT | os.O_EXCL
+_DIR_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
-def rearrange(root: int, before: Mapping[str, Item], after: Collection[Item]) -> None:
+def update_tree(root: int, before: Mapping[str, FileMetadata], after: Collection[FileMetadata]) -> None:
     """Remove what is no longer as it was, and make what needs no content. `before`: by path, each folder before what is in it."""
-    staying = {item.path for item in after if _stays(before.get(item.path), item)}
+    staying = {item.path for item in after if _can_keep(before.get(item.path), item)}
     for old in reversed([old for path, old in before.items() if path not in staying]):
         if not stat.S_ISSOCK(old.mode):
             (os.rmdir if stat.S_ISDIR(old.mode) else os.unlink)(old.path, dir_fd=root)
     for item in after:
         if item.path not in staying:
-            _make(root, item)
+            _create_entry(root, item)
         elif (old := before[item.path]).xattrs != item.xattrs:
             for name, _ in old.xattrs:
                 with suppress(OSError):  # the system's own stay
-                    os.removexattr(_path(root, item), name)
+                    os.removexattr(_proc_path(root, item), name)
 
 
-def settle(root: int, items: Collection[Item]) -> None:
+def finalize_tree(root: int, items: Collection[FileMetadata]) -> None:
     """Once all contents are there: hard links, then the folders' times, which each new name changes."""
     for item in items:
         if _is_hard_link(item):
             os.link(item.link, item.path, src_dir_fd=root, dst_dir_fd=root, follow_symlinks=False)
     for item in items:
         if stat.S_ISDIR(item.mode):
-            _close(os.open(item.path, _FOLDER, dir_fd=root), item)
+            _set_metadata_and_close(os.open(item.path, _DIR_FLAGS, dir_fd=root), item)
 
 
-class Contents:
+class ContentWriter:
     """Writes the files `new`, and compares the files `again`, which are there. Use as a context manager.
 
     `differed`: whether one of the latter was not the same. `odd`: numbers of those that had another size than the client said.
     """
 
-    def __init__(self, root: int, new: Mapping[int, Item], again: Mapping[int, Item]) -> None:
+    def __init__(self, root: int, new: Mapping[int, FileMetadata], again: Mapping[int, FileMetadata]) -> None:
         self._root = root
         self._new = new
-        self._again = again
-        self._open: dict[int, tuple[int, int]] = {}  # descriptor and position
-        self.differed = False
-        self.odd: set[int] = set()
+        self._existing = again
+        self._open_files: dict[int, tuple[int, int]] = {}  # descriptor and position
+        self.content_changed = False
+        self.size_mismatches: set[int] = set()
 
-    def __enter__(self) -> Contents:
+    def __enter__(self) -> ContentWriter:
         return self
 
     def __exit__(self, *_: object) -> None:
-        for file, _position in self._open.values():
+        for file, _position in self._open_files.values():
             os.close(file)
 
-    def take(self, pieces: Iterable[tuple[int, bytes]]) -> None:
+    def write_chunks(self, pieces: Iterable[tuple[int, bytes]]) -> None:
         """A piece without data is its file's end. Those of other files are dropped."""
         for number, data in pieces:
-            if (item := self._new.get(number) or self._again.get(number)) is None:
+            if (item := self._new.get(number) or self._existing.get(number)) is None:
                 continue
-            if number not in self._open:
-                flags = _NEW if number in self._new else _FILE
-                self._open[number] = os.open(item.path, flags, 0o600, dir_fd=self._root), 0
+            if number not in self._open_files:
+                flags = _CREATE_FLAGS if number in self._new else _FILE_FLAGS
+                self._open_files[number] = os.open(item.path, flags, 0o600, dir_fd=self._root), 0
             if data:
                 self._write(number, data)
             else:
-                self._end(number, item)
+                self._finish_file(number, item)
 
     def _write(self, number: int, data: bytes) -> None:
-        file, position = self._open[number]
-        self._open[number] = file, position + len(data)
-        if number in self._again:
+        file, position = self._open_files[number]
+        self._open_files[number] = file, position + len(data)
+        if number in self._existing:
             if os.pread(file, len(data), position) == data:
                 return
-            self.differed = True
+            self.content_changed = True
         while data:
             written = os.pwrite(file, data, position)
             data, position = data[written:], position + written
 
-    def _end(self, number: int, item: Item) -> None:
-        file, size = self._open[number]
+    def _finish_file(self, number: int, item: FileMetadata) -> None:
+        file, size = self._open_files[number]
         if size != item.size:
-            self.odd.add(number)
-        if number in self._again and os.fstat(file).st_size != size:
+            self.size_mismatches.add(number)
+        if number in self._existing and os.fstat(file).st_size != size:
             os.ftruncate(file, size)
-            self.differed = True
-        del self._open[number]
-        _close(file, item)
+            self.content_changed = True
+        del self._open_files[number]
+        _set_metadata_and_close(file, item)
 
 
-def _stays(old: Item | None, item: Item) -> bool:
+def _can_keep(old: FileMetadata | None, item: FileMetadata) -> bool:
     """A hard link is made anew: its file may be."""
     if old is not None and stat.S_ISDIR(old.mode):
         return stat.S_ISDIR(item.mode)
     return old == item and not _is_hard_link(item)
 
 
-def _is_hard_link(item: Item) -> bool:
+def _is_hard_link(item: FileMetadata) -> bool:
     return bool(item.link) and stat.S_ISREG(item.mode)
 
 
-def _make(root: int, item: Item) -> None:
+def _create_entry(root: int, item: FileMetadata) -> None:
     kind = stat.S_IFMT(item.mode)
     if kind == stat.S_IFDIR:
         os.mkdir(item.path, 0o700, dir_fd=root)
     elif kind == stat.S_IFLNK:
         os.symlink(item.link, item.path, dir_fd=root)
-        _attribute(_path(root, item), item)
+        _set_metadata(_proc_path(root, item), item)
     elif kind != stat.S_IFSOCK and not item.has_content and not _is_hard_link(item):
         os.mknod(item.path, kind | 0o600, item.device, dir_fd=root)
-        _attribute(_path(root, item), item)
+        _set_metadata(_proc_path(root, item), item)
 
 
-def _path(root: int, item: Item) -> str:
+def _proc_path(root: int, item: FileMetadata) -> str:
     return f"/proc/self/fd/{root}/{item.path}"
 
 
-def _close(file: int, item: Item) -> None:
+def _set_metadata_and_close(file: int, item: FileMetadata) -> None:
     try:
-        _attribute(file, item)
+        _set_metadata(file, item)
     finally:
         os.close(file)
 
 
-def _attribute(file: int | str, item: Item) -> None:
+def _set_metadata(file: int | str, item: FileMetadata) -> None:
     """Owner, extended attributes, mode and time, in the order in which none undoes another."""
     follow = isinstance(file, int)  # a descriptor allows nothing else
     os.chown(file, item.uid, item.gid, follow_symlinks=follow)

@@ -9,13 +9,13 @@ from common.errors import InvalidArgument
 
 _CLAUSE = re.compile(r"([ugoa]*)((?:[-+=][rwxXst]*)+)")
 _ACTION = re.compile(r"([-+=])([rwxXst]*)")
-_WHO = {"u": 0o4700, "g": 0o2070, "o": 0o1007}
-_BITS = {"r": 0o444, "w": 0o222, "x": 0o111, "s": 0o6000, "t": 0o1000}
+_CLASS_MASKS = {"u": 0o4700, "g": 0o2070, "o": 0o1007}
+_PERMISSION_BITS = {"r": 0o444, "w": 0o222, "x": 0o111, "s": 0o6000, "t": 0o1000}
 
-Change = Callable[[int, bool], int]
+ModeChange = Callable[[int, bool], int]
 
 
-def parse_mode(text: str) -> Change:
+def parse_mode(text: str) -> ModeChange:
     """A function of (mode, whether it is a folder's) that gives the new mode. Raises InvalidArgument."""
     if re.fullmatch(r"0*[0-7]{1,4}", text):
         number = int(text, 8)
@@ -29,19 +29,19 @@ def parse_mode(text: str) -> Change:
 
     def change(mode: int, folder: bool) -> int:
         for who, operator, letters in steps:
-            mode = _apply(mode, folder, who, operator, letters)
+            mode = _apply_clause(mode, folder, who, operator, letters)
         return mode
 
     return change
 
 
-def _apply(mode: int, folder: bool, who: str, operator: str, letters: str) -> int:
-    mask = 0o7777 if who in ("", "a") or "a" in who else sum(_WHO[one] for one in set(who))
+def _apply_clause(mode: int, folder: bool, who: str, operator: str, letters: str) -> int:
+    mask = 0o7777 if who in ("", "a") or "a" in who else sum(_CLASS_MASKS[one] for one in set(who))
     if "t" in letters:
         mask |= 0o1000
-    bits = sum(_BITS[one] for one in set(letters) - {"X"})
+    bits = sum(_PERMISSION_BITS[one] for one in set(letters) - {"X"})
     if "X" in letters and (folder or mode & 0o111):
-        bits |= _BITS["x"]
+        bits |= _PERMISSION_BITS["x"]
     bits &= mask
     if operator == "=":
         return mode & ~(mask & ~0o6000 if folder else mask) | bits

@@ -7,55 +7,55 @@ import os
 from contextlib import ExitStack
 from typing import Any, NamedTuple
 
-from common.dockerignore import Ignore
-from worker.build.files.sources import Source, Tree, find
-from worker.images.tar.tarformat import FOLDER, HARD_LINK, SYMLINK, Entry
-from worker.images.tar.tarread import Data
+from common.dockerignore import IgnoreMatcher
+from worker.build.files.sources import SourcePath, SourceTree, find_sources
+from worker.images.tar.tarformat import DIRECTORY, HARD_LINK, SYMLINK, TarEntry
+from worker.images.tar.tarread import DataReader
 
-_FOLDER = os.O_RDONLY | os.O_DIRECTORY
+_DIR_FLAGS = os.O_RDONLY | os.O_DIRECTORY
 
 
-class Wanted(NamedTuple):
+class ResolvedSource(NamedTuple):
     """One source: a path in the open folder `root`. `named`: how its last part is called, `kept`: its folders with --parents."""
 
     root: int
-    source: Source
+    source: SourcePath
     named: str
     kept: str
 
     @property
-    def itself(self) -> bool:
+    def includes_top(self) -> bool:
         """Of a folder only what is in it is copied, unless its name is kept."""
         return bool(self.kept) or not self.source.folder
 
 
-def wanted(job: dict[str, Any], stack: ExitStack) -> list[Wanted]:
+def resolve_sources(job: dict[str, Any], stack: ExitStack) -> list[ResolvedSource]:
     """The sources of a job: {"sources": [{"root", "pattern"}], "parents"}. Raises NotFound."""
     found = []
     for given in job["sources"]:
-        root = os.open(given["root"], _FOLDER | os.O_CLOEXEC)
+        root = os.open(given["root"], _DIR_FLAGS | os.O_CLOEXEC)
         stack.callback(os.close, root)
         parents = bool(job.get("parents"))
         above, pivot, _ = given["pattern"].partition("/./")
         left_out = len([part for part in above.split("/") if part not in ("", ".")]) if pivot else 0
-        for source in find(root, given["pattern"], deep=parents):
+        for source in find_sources(root, given["pattern"], deep=parents):
             kept = "/".join(source.path.split("/")[left_out:]) if parents else ""
-            found.append(Wanted(root, source, given.get("name") or os.path.basename(source.path), kept))
+            found.append(ResolvedSource(root, source, given.get("name") or os.path.basename(source.path), kept))
     return found
 
 
-def digest(job: dict[str, Any]) -> dict[str, Any]:
+def digest_sources(job: dict[str, Any]) -> dict[str, Any]:
     """{"digest", "kind"} of the sources: names, modes, links, attributes and content count; times do not, owners only with "owners"."""
     with ExitStack() as stack:
-        sources = wanted(job, stack)
+        sources = resolve_sources(job, stack)
         total = hashlib.sha256()
-        excluded = Ignore(job["exclude"]) if job.get("exclude") else None
+        excluded = IgnoreMatcher(job["exclude"]) if job.get("exclude") else None
         for one in sources:
             total.update(
                 f"{one.named if not one.source.folder else ''}\0{one.kept}\n".encode("utf-8", "surrogateescape")
             )
-            for entry, data in Tree(one.root, one.source, "", excluded).entries(top=one.itself):
-                _feed(total, entry, data, owners=job["owners"])
+            for entry, data in SourceTree(one.root, one.source, "", excluded).entries(top=one.includes_top):
+                _hash_entry(total, entry, data, owners=job["owners"])
         kinds = {"dir" if one.source.folder else "file" for one in sources}
         return {
             "digest": total.hexdigest(),
@@ -64,10 +64,10 @@ def digest(job: dict[str, Any]) -> dict[str, Any]:
         }
 
 
-def _feed(total: Any, entry: Entry, data: Data, *, owners: bool) -> None:
+def _hash_entry(total: Any, entry: TarEntry, data: DataReader, *, owners: bool) -> None:
     owner = (entry.uid, entry.gid) if owners else ()
     attributes = sorted((name, value) for name, value in entry.xattrs.items())
-    size = entry.size if entry.type != FOLDER else 0
+    size = entry.size if entry.type != DIRECTORY else 0
     mode = 0 if entry.type in (SYMLINK, HARD_LINK) else entry.mode
     head = (entry.name, entry.type, mode, owner, size, entry.link, entry.major, entry.minor, attributes)
     total.update(repr(head).encode("utf-8", "surrogateescape"))

@@ -13,36 +13,36 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import cache
 from typing import NamedTuple
 
-from common.dockerignore import Ignore, fitting
+from common.dockerignore import IgnoreMatcher, compile_patterns
 from common.errors import InvalidArgument, NotFound
-from worker.images.tar.packer import content, describe
-from worker.images.tar.tarformat import HARD_LINK, Entry
-from worker.images.tar.tarread import Data
+from worker.images.tar.packer import entry_from_stat, read_file_content
+from worker.images.tar.tarformat import HARD_LINK, TarEntry
+from worker.images.tar.tarread import DataReader
 from worker.runtime.syscalls import open_in_root
 
-_FOLDER = os.O_RDONLY | os.O_DIRECTORY
+_DIR_FLAGS = os.O_RDONLY | os.O_DIRECTORY
 
 
-class Source(NamedTuple):
+class SourcePath(NamedTuple):
     """One thing to take: its path in the folder, as it was named (a link at its end is followed), and whether it is a folder."""
 
     path: str
     folder: bool
 
 
-def find(root: int, pattern: str, *, deep: bool = False) -> list[Source]:
+def find_sources(root: int, pattern: str, *, deep: bool = False) -> list[SourcePath]:
     """What a source names; a pattern may name nothing. Raises NotFound where a plain path is not there.
 
     `deep`: "**" means any number of folders.
     """
-    path = "/".join(_clean(pattern))
+    path = "/".join(_normalize_parts(pattern))
     if not re.search(r"[*?\[\\]", path):
-        return [_source(root, path, pattern)]
+        return [_stat_source(root, path, pattern)]
     found = dict.fromkeys(_glob(root, "", path.split("/"), deep=deep))
-    return [_source(root, one, pattern) for one in found]
+    return [_stat_source(root, one, pattern) for one in found]
 
 
-def _clean(path: str) -> list[str]:
+def _normalize_parts(path: str) -> list[str]:
     """Parts of a path; ".." stops at the top."""
     parts: list[str] = []
     for part in path.split("/"):
@@ -53,7 +53,7 @@ def _clean(path: str) -> list[str]:
     return parts
 
 
-def _source(root: int, path: str, shown: str) -> Source:
+def _stat_source(root: int, path: str, shown: str) -> SourcePath:
     try:
         file = open_in_root(root, path or ".", os.O_PATH)
     except (FileNotFoundError, NotADirectoryError):
@@ -61,14 +61,14 @@ def _source(root: int, path: str, shown: str) -> Source:
             f"{shown!r}: not found: it is neither in the build context's folder nor in the stage it is taken from"
         ) from None
     try:
-        return Source(path, stat.S_ISDIR(os.fstat(file).st_mode))
+        return SourcePath(path, stat.S_ISDIR(os.fstat(file).st_mode))
     finally:
         os.close(file)
 
 
 def _glob(root: int, above: str, parts: Sequence[str], *, deep: bool) -> Iterator[str]:
     try:
-        folder = open_in_root(root, above or ".", _FOLDER)
+        folder = open_in_root(root, above or ".", _DIR_FLAGS)
     except (FileNotFoundError, NotADirectoryError):
         return
     any_depth = deep and parts[0] == "**" and len(parts) > 1
@@ -79,7 +79,7 @@ def _glob(root: int, above: str, parts: Sequence[str], *, deep: bool) -> Iterato
         os.close(folder)
     if any_depth:
         yield from _glob(root, above, parts[1:], deep=deep)
-    for name in filter(_fitting(parts[0]), names):
+    for name in filter(_compile_matcher(parts[0]), names):
         path = f"{above}/{name}" if above else name
         if len(parts) == 1:
             yield path
@@ -88,34 +88,34 @@ def _glob(root: int, above: str, parts: Sequence[str], *, deep: bool) -> Iterato
 
 
 @cache
-def _fitting(pattern: str) -> Callable[[str], Sequence[int]]:
-    return fitting([pattern])
+def _compile_matcher(pattern: str) -> Callable[[str], Sequence[int]]:
+    return compile_patterns([pattern])
 
 
-class Tree:
+class SourceTree:
     """Entries below `source` with names that begin with `name`. `excluded` names paths relative to the source's folder."""
 
-    def __init__(self, root: int, source: Source, name: str, excluded: Ignore | None = None) -> None:
+    def __init__(self, root: int, source: SourcePath, name: str, excluded: IgnoreMatcher | None = None) -> None:
         self._root = root
         self._source = source
         self._name = name.strip("/")
         self._excluded = excluded
-        self._links: dict[tuple[int, int], str] = {}
+        self._hard_links: dict[tuple[int, int], str] = {}
 
-    def entries(self, *, top: bool = True) -> Iterator[tuple[Entry, Data]]:
+    def entries(self, *, top: bool = True) -> Iterator[tuple[TarEntry, DataReader]]:
         """Parents first, by name. Without `top` a folder's own entry is left out."""
         if not self._source.folder:
-            yield from self._single()
+            yield from self._walk_file()
             return
-        folder = open_in_root(self._root, self._source.path or ".", _FOLDER)
+        folder = open_in_root(self._root, self._source.path or ".", _DIR_FLAGS)
         try:
             if top:
-                yield describe(os.fstat(folder), self._name, folder, ""), _nothing
-            yield from self._below(folder, "")
+                yield entry_from_stat(os.fstat(folder), self._name, folder, ""), _no_data
+            yield from self._walk_children(folder, "")
         finally:
             os.close(folder)
 
-    def _single(self) -> Iterator[tuple[Entry, Data]]:
+    def _walk_file(self) -> Iterator[tuple[TarEntry, DataReader]]:
         if self._excluded and self._excluded.excludes(self._source.path.rpartition("/")[2]):
             return
         file = open_in_root(self._root, self._source.path, os.O_RDONLY | os.O_NONBLOCK)
@@ -123,11 +123,11 @@ class Tree:
             status = os.fstat(file)
             if not stat.S_ISREG(status.st_mode):
                 raise InvalidArgument(f"{self._source.path!r} is neither a file nor a folder: it cannot be copied")
-            yield describe(status, self._name, file, ""), _reader(file, status.st_size)
+            yield entry_from_stat(status, self._name, file, ""), _reader(file, status.st_size)
         finally:
             os.close(file)
 
-    def _below(self, folder: int, path: str) -> Iterator[tuple[Entry, Data]]:
+    def _walk_children(self, folder: int, path: str) -> Iterator[tuple[TarEntry, DataReader]]:
         for base in sorted(os.listdir(folder)):
             inside = f"{path}/{base}" if path else base
             if self._excluded and self._excluded.excludes(inside):
@@ -135,40 +135,42 @@ class Tree:
             status = os.stat(base, dir_fd=folder, follow_symlinks=False)
             name = f"{self._name}/{inside}" if self._name else inside
             if stat.S_ISDIR(status.st_mode):
-                yield from self._folder(folder, base, name, inside)
+                yield from self._walk_directory(folder, base, name, inside)
             elif not stat.S_ISSOCK(status.st_mode):
-                yield from self._leaf(folder, base, name, status)
+                yield from self._walk_leaf(folder, base, name, status)
 
-    def _folder(self, parent: int, base: str, name: str, inside: str) -> Iterator[tuple[Entry, Data]]:
-        folder = os.open(base, _FOLDER | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=parent)
+    def _walk_directory(self, parent: int, base: str, name: str, inside: str) -> Iterator[tuple[TarEntry, DataReader]]:
+        folder = os.open(base, _DIR_FLAGS | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=parent)
         try:
-            yield describe(os.fstat(folder), name, folder, ""), _nothing
-            yield from self._below(folder, inside)
+            yield entry_from_stat(os.fstat(folder), name, folder, ""), _no_data
+            yield from self._walk_children(folder, inside)
         finally:
             os.close(folder)
 
-    def _leaf(self, parent: int, base: str, name: str, status: os.stat_result) -> Iterator[tuple[Entry, Data]]:
+    def _walk_leaf(
+        self, parent: int, base: str, name: str, status: os.stat_result
+    ) -> Iterator[tuple[TarEntry, DataReader]]:
         key = (status.st_dev, status.st_ino)
-        if status.st_nlink > 1 and key in self._links:
-            yield Entry(name, HARD_LINK, stat.S_IMODE(status.st_mode), link=self._links[key]), _nothing
+        if status.st_nlink > 1 and key in self._hard_links:
+            yield TarEntry(name, HARD_LINK, stat.S_IMODE(status.st_mode), link=self._hard_links[key]), _no_data
             return
         if status.st_nlink > 1:
-            self._links[key] = name
+            self._hard_links[key] = name
         if not stat.S_ISREG(status.st_mode):
             link = os.readlink(base, dir_fd=parent) if stat.S_ISLNK(status.st_mode) else ""
-            yield describe(status, name, -1, link), _nothing
+            yield entry_from_stat(status, name, -1, link), _no_data
             return
         file = os.open(base, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC | os.O_NONBLOCK, dir_fd=parent)
         try:
             status = os.fstat(file)
-            yield describe(status, name, file, ""), _reader(file, status.st_size)
+            yield entry_from_stat(status, name, file, ""), _reader(file, status.st_size)
         finally:
             os.close(file)
 
 
-def _nothing() -> Iterator[memoryview]:
+def _no_data() -> Iterator[memoryview]:
     return iter(())
 
 
-def _reader(file: int, size: int) -> Data:
-    return lambda: map(memoryview, content(file, size))
+def _reader(file: int, size: int) -> DataReader:
+    return lambda: map(memoryview, read_file_content(file, size))

@@ -12,30 +12,30 @@ from typing import Any
 
 from worker.runtime.syscalls import open_in_root
 
-_FOLDER = os.O_RDONLY | os.O_DIRECTORY
+_DIR_FLAGS = os.O_RDONLY | os.O_DIRECTORY
 
 
-def make(job: dict[str, Any]) -> list[str]:
+def create_mount_points(job: dict[str, Any]) -> list[str]:
     """Make job["targets"] ([path, whether a folder]) below job["root"]; the paths that were not there, in the order they were made."""
     made: list[str] = []
-    root = os.open(job["root"], _FOLDER | os.O_CLOEXEC)
+    root = os.open(job["root"], _DIR_FLAGS | os.O_CLOEXEC)
     try:
         for path, folder in job["targets"]:
-            _make(root, path.strip("/"), folder, made)
+            _create_path(root, path.strip("/"), folder, made)
     finally:
         os.close(root)
     return made
 
 
-def _make(root: int, path: str, folder: bool, made: list[str]) -> None:
+def _create_path(root: int, path: str, folder: bool, made: list[str]) -> None:
     try:
         os.close(open_in_root(root, path or ".", os.O_PATH))
         return
     except FileNotFoundError:
         pass
     above, _, base = path.rpartition("/")
-    _make(root, above, True, made)
-    parent = open_in_root(root, above or ".", _FOLDER)
+    _create_path(root, above, True, made)
+    parent = open_in_root(root, above or ".", _DIR_FLAGS)
     try:
         if folder:
             os.mkdir(base, 0o755, dir_fd=parent)
@@ -46,20 +46,20 @@ def _make(root: int, path: str, folder: bool, made: list[str]) -> None:
     made.append(path)
 
 
-def remove(job: dict[str, Any]) -> None:
+def remove_mount_points(job: dict[str, Any]) -> None:
     """Remove job["made"] below job["root"], the last first; what is not empty stays."""
-    root = os.open(job["root"], _FOLDER | os.O_CLOEXEC)
+    root = os.open(job["root"], _DIR_FLAGS | os.O_CLOEXEC)
     try:
         for path in reversed(job["made"]):
             with suppress(OSError):  # the command removed or filled it itself
-                _remove(root, path)
+                _remove_if_empty(root, path)
     finally:
         os.close(root)
 
 
-def _remove(root: int, path: str) -> None:
+def _remove_if_empty(root: int, path: str) -> None:
     above, _, base = path.rpartition("/")
-    parent = open_in_root(root, above or ".", _FOLDER)
+    parent = open_in_root(root, above or ".", _DIR_FLAGS)
     try:
         status = os.stat(base, dir_fd=parent, follow_symlinks=False)
         if stat.S_ISDIR(status.st_mode):

@@ -9,15 +9,15 @@ from common.model.container import HostConfig
 from worker.engine.bundle.limits import oci_resources
 from worker.engine.container.container import Container
 from worker.engine.spec.devices import oci_devices
-from worker.engine.spec.merge import environment
-from worker.engine.spec.security import Security, masked_paths, parse_security, read_only_paths
-from worker.engine.spec.ulimits import oci_limits
+from worker.engine.spec.merge import build_environment
+from worker.engine.spec.security import SecurityOptions, masked_paths, parse_security, read_only_paths
+from worker.engine.spec.ulimits import oci_rlimits
 from worker.runtime import capabilities
-from worker.runtime.init import CONTAINER_PATH
-from worker.runtime.users import lookup
+from worker.runtime.init import INIT_MOUNT_PATH
+from worker.runtime.users import resolve_user
 
 
-def oci_config(
+def build_oci_config(
     container: Container,
     hostname: str,
     rootfs: Path,
@@ -31,7 +31,7 @@ def oci_config(
     nodes, rules = oci_devices(host)
     spec: dict[str, Any] = {
         "ociVersion": "1.0.2",
-        "process": _process(container, hostname, rootfs, security),
+        "process": _build_process(container, hostname, rootfs, security),
         "root": {"path": str(rootfs), "readonly": host.readonly_rootfs},
         "mounts": mounts,
         "annotations": dict(host.annotations),
@@ -42,7 +42,7 @@ def oci_config(
             "devices": nodes,
             "maskedPaths": masked_paths(host, security),
             "readonlyPaths": read_only_paths(host, security),
-            "sysctl": _sysctls(host, namespaces, config.domainname),
+            "sysctl": _build_sysctls(host, namespaces, config.domainname),
             "rootfsPropagation": _root_propagation(container),
         },
     }
@@ -53,21 +53,21 @@ def oci_config(
     return spec
 
 
-def _process(container: Container, hostname: str, rootfs: Path, security: Security) -> dict[str, Any]:
+def _build_process(container: Container, hostname: str, rootfs: Path, security: SecurityOptions) -> dict[str, Any]:
     config, host = container.config, container.host
-    identity = lookup(rootfs, config.user, host.group_add or ())
-    granted = capabilities.resolve(host.cap_add, host.cap_drop, host.privileged)
+    identity = resolve_user(rootfs, config.user, host.group_add or ())
+    granted = capabilities.resolve_capabilities(host.cap_add, host.cap_drop, host.privileged)
     # Of a user other than root only what a program's file capabilities grant is left: with no-new-privileges these need the sets.
     sets = dict.fromkeys(("bounding", "permitted", "effective"), granted)
-    arguments = [CONTAINER_PATH, "--", *container.record.command] if host.init else container.record.command
+    arguments = [INIT_MOUNT_PATH, "--", *container.record.command] if host.init else container.record.command
     process: dict[str, Any] = {
         "terminal": config.tty,
         "user": {"uid": identity.uid, "gid": identity.gid, "additionalGids": identity.additional},
         "args": arguments,
-        "env": environment(config, hostname, identity.home),
+        "env": build_environment(config, hostname, identity.home),
         "cwd": config.working_dir or "/",
         "capabilities": sets,
-        "rlimits": oci_limits(host.ulimits),
+        "rlimits": oci_rlimits(host.ulimits),
         "noNewPrivileges": security.no_new_privileges,
         "oomScoreAdj": host.oom_score_adj,
     }
@@ -80,7 +80,7 @@ def _process(container: Container, hostname: str, rootfs: Path, security: Securi
     return process
 
 
-def _sysctls(host: HostConfig, namespaces: list[dict[str, Any]], domainname: str) -> dict[str, str]:
+def _build_sysctls(host: HostConfig, namespaces: list[dict[str, Any]], domainname: str) -> dict[str, str]:
     """The user's, Docker's two for unprivileged ports and pings in an own network namespace, and the NIS domain."""
     defaults: dict[str, str] = {}
     if host.network_mode != "host" and not host.network_mode.startswith("container:"):

@@ -13,7 +13,7 @@ from worker.engine.container.container import Container
 from worker.runtime import capabilities, users
 
 
-class ExecWish(EngineSpec, frozen=True, kw_only=True):
+class ExecRequest(EngineSpec, frozen=True, kw_only=True):
     """The body of POST /containers/{id}/exec."""
 
     attach_stdin: bool = False
@@ -31,13 +31,13 @@ class ExecWish(EngineSpec, frozen=True, kw_only=True):
     container: str = ""  # and this, which the path has named
 
 
-def process(container: Container, wish: ExecWish) -> dict[str, Any]:
+def build_exec_process(container: Container, wish: ExecRequest) -> dict[str, Any]:
     """OCI's process object for `wish` in the running container. Raises InvalidArgument for an unknown user."""
     own = json.loads((container.bundle / "config.json").read_bytes())["process"]
-    identity = identity_of(container, wish)
+    identity = resolve_exec_user(container, wish)
     result = {field: own[field] for field in own if field not in ("consoleSize", "args")}
-    result |= {"args": wish.cmd, "terminal": wish.tty, "cwd": _folder(wish.working_dir) or own["cwd"]}
-    result["env"] = _environment(container, own["env"], wish, identity)
+    result |= {"args": wish.cmd, "terminal": wish.tty, "cwd": _check_working_dir(wish.working_dir) or own["cwd"]}
+    result["env"] = _exec_environment(container, own["env"], wish, identity)
     if identity is not None:
         additional = {"additionalGids": identity.additional}
         result["user"] = own["user"] | {"uid": identity.uid, "gid": identity.gid} | additional
@@ -49,38 +49,38 @@ def process(container: Container, wish: ExecWish) -> dict[str, Any]:
     return result
 
 
-def identity_of(container: Container, wish: ExecWish) -> users.Identity | None:
+def resolve_exec_user(container: Container, wish: ExecRequest) -> users.ContainerUser | None:
     """None where the exec runs as the container's own user. Raises InvalidArgument for an unknown user or group."""
     if not wish.user:
         return None
-    return users.lookup(Path(f"/proc/{container.pid}/root"), wish.user, container.host.group_add or ())
+    return users.resolve_user(Path(f"/proc/{container.pid}/root"), wish.user, container.host.group_add or ())
 
 
-def _folder(path: str) -> str:
+def _check_working_dir(path: str) -> str:
     if path and not path.startswith("/"):
         raise InvalidArgument(f"the working directory {path!r} is invalid, it needs to be an absolute path")
     return path
 
 
-def _environment(
-    container: Container, own: Iterable[str], wish: ExecWish, identity: users.Identity | None
+def _exec_environment(
+    container: Container, own: Iterable[str], wish: ExecRequest, identity: users.ContainerUser | None
 ) -> list[str]:
     """The container's variables; HOME is the exec's user's unless the user set it, TERM comes with a terminal."""
     given = {entry.partition("=")[0] for entry in container.config.env}
-    variables = dict(_pairs(own))
+    variables = dict(_split_env(own))
     if identity is not None and "HOME" not in given:
         variables["HOME"] = identity.home
     if "TERM" not in given:
         variables.pop("TERM", None)
         if wish.tty:
             variables["TERM"] = "xterm"
-    variables |= {name: value for name, value in _pairs(wish.env) if value or name != "HOME"}
+    variables |= {name: value for name, value in _split_env(wish.env) if value or name != "HOME"}
     return [f"{name}={value}" for name, value in variables.items()]
 
 
-def _pairs(entries: Iterable[str]) -> list[tuple[str, str]]:
+def _split_env(entries: Iterable[str]) -> list[tuple[str, str]]:
     return [(name, value) for name, _, value in (entry.partition("=") for entry in entries)]
 
 
 def _all_capabilities() -> dict[str, list[str]]:
-    return dict.fromkeys(("bounding", "effective", "permitted"), capabilities.resolve(None, None, True))
+    return dict.fromkeys(("bounding", "effective", "permitted"), capabilities.resolve_capabilities(None, None, True))

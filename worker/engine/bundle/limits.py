@@ -8,21 +8,21 @@ from typing import Any
 
 from common.model.container import Resources, ThrottleDevice
 
-_PERIOD = 100_000  # microseconds
+_CPU_PERIOD = 100_000  # microseconds
 
 
 def oci_resources(resources: Resources, *, changing: bool = False) -> dict[str, Any]:
     """Only what is set; `changing`: for a container that runs. The device rules are devices.py's."""
     found = {
-        "memory": _memory(resources),
-        "cpu": _cpu(resources, changing=changing),
-        "pids": _pids(resources, changing=changing),
-        "blockIO": _block_io(resources),
+        "memory": _memory_limits(resources),
+        "cpu": _cpu_limits(resources, changing=changing),
+        "pids": _pids_limit(resources, changing=changing),
+        "blockIO": _block_io_limits(resources),
     }
     return {name: part for name, part in found.items() if part}
 
 
-def _memory(resources: Resources) -> dict[str, Any]:
+def _memory_limits(resources: Resources) -> dict[str, Any]:
     memory: dict[str, Any] = {}
     if resources.memory:
         memory["limit"] = resources.memory
@@ -37,11 +37,11 @@ def _memory(resources: Resources) -> dict[str, Any]:
     return memory
 
 
-def _cpu(resources: Resources, *, changing: bool) -> dict[str, Any]:
+def _cpu_limits(resources: Resources, *, changing: bool) -> dict[str, Any]:
     """No quota is left out for a new container; an update has to say it."""
     quota, period = resources.cpu_quota if changing else max(0, resources.cpu_quota), resources.cpu_period
     if resources.nano_cpus:
-        quota, period = resources.nano_cpus * _PERIOD // 1_000_000_000, _PERIOD
+        quota, period = resources.nano_cpus * _CPU_PERIOD // 1_000_000_000, _CPU_PERIOD
     found = {
         "shares": resources.cpu_shares,
         "quota": quota,
@@ -54,7 +54,7 @@ def _cpu(resources: Resources, *, changing: bool) -> dict[str, Any]:
     return {name: value for name, value in found.items() if value}
 
 
-def _pids(resources: Resources, *, changing: bool) -> dict[str, Any]:
+def _pids_limit(resources: Resources, *, changing: bool) -> dict[str, Any]:
     """Unlimited is left out for a new container, and -1 in an update."""
     limit = resources.pids_limit
     if limit is None or (limit <= 0 and not changing):
@@ -62,24 +62,24 @@ def _pids(resources: Resources, *, changing: bool) -> dict[str, Any]:
     return {"limit": limit if limit > 0 else -1}
 
 
-def _block_io(resources: Resources) -> dict[str, Any]:
+def _block_io_limits(resources: Resources) -> dict[str, Any]:
     found = {
         "weight": resources.blkio_weight,
         "weightDevice": [
-            {**_numbers(device.path), "weight": device.weight} for device in resources.blkio_weight_device
+            {**_device_numbers(device.path), "weight": device.weight} for device in resources.blkio_weight_device
         ],
-        "throttleReadBpsDevice": _throttled(resources.blkio_device_read_bps),
-        "throttleWriteBpsDevice": _throttled(resources.blkio_device_write_bps),
-        "throttleReadIOPSDevice": _throttled(resources.blkio_device_read_iops),
-        "throttleWriteIOPSDevice": _throttled(resources.blkio_device_write_iops),
+        "throttleReadBpsDevice": _throttle_entries(resources.blkio_device_read_bps),
+        "throttleWriteBpsDevice": _throttle_entries(resources.blkio_device_write_bps),
+        "throttleReadIOPSDevice": _throttle_entries(resources.blkio_device_read_iops),
+        "throttleWriteIOPSDevice": _throttle_entries(resources.blkio_device_write_iops),
     }
     return {name: value for name, value in found.items() if value}
 
 
-def _throttled(devices: Iterable[ThrottleDevice]) -> list[dict[str, int]]:
-    return [{**_numbers(device.path), "rate": device.rate} for device in devices]
+def _throttle_entries(devices: Iterable[ThrottleDevice]) -> list[dict[str, int]]:
+    return [{**_device_numbers(device.path), "rate": device.rate} for device in devices]
 
 
-def _numbers(path: str) -> dict[str, int]:
+def _device_numbers(path: str) -> dict[str, int]:
     number = os.stat(path).st_rdev
     return {"major": os.major(number), "minor": os.minor(number)}

@@ -18,22 +18,22 @@ from common.model.container import HostConfig
 from worker.engine.bundle import bundlemounts
 from worker.engine.container.container import Container
 from worker.engine.container.record import MountPoint
-from worker.engine.spec.mounts import missing
+from worker.engine.spec.mounts import missing_source_message
 from worker.engine.spec.security import parse_security
 from worker.images.base import ImageStore
 from worker.runtime import selinux
-from worker.runtime.init import CONTAINER_PATH, init_path
+from worker.runtime.init import INIT_MOUNT_PATH, find_init_binary
 from worker.runtime.syscalls import open_beneath
 from worker.volumes.base import Volumes
 
-_NEEDS = {
+_REQUIRED_MOUNTINFO_FIELDS = {
     "shared": ("shared:",),
     "slave": ("shared:", "master:"),
 }  # optional fields of mountinfo, one of which is needed
-_STRICT = ["nosuid", "noexec", "nodev"]
+_RESTRICTED_OPTIONS = ["nosuid", "noexec", "nodev"]
 
 
-class Plan:
+class MountPlan:
     """The mounts of one start. Keep it open until the runtime has created the container: it holds sub-paths mounted.
 
     `root`: the machine's user and group that the container's root is.
@@ -42,33 +42,36 @@ class Plan:
     def __init__(
         self, container: Container, volumes: Volumes, images: ImageStore, root: tuple[int, int] = (0, 0)
     ) -> None:
-        self._root = root
+        self._root_owner = root
         self._container = container
         self._images = images
         self._volumes = volumes
 
-    def __enter__(self) -> Plan:
+    def __enter__(self) -> MountPlan:
         return self
 
     def __exit__(self, *_: object) -> None:
         bundlemounts.unmount_subpaths(self._container.bundle)
 
-    async def mounts(self, shm: Path | None, files: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    async def prepare_mounts(self, shm: Path | None, files: list[dict[str, Any]]) -> list[dict[str, Any]]:
         """System mounts, then `files` and the container's own, parents first; the container's own win.
 
         `shm` is a folder of the host in place of a new /dev/shm.
         """
-        own = [await self._mount(point) for point in (*self._container.record.mounts, *self._container.record.files)]
-        await self._label([mount["source"] for mount in own[len(self._container.record.mounts) :]], shared=False)
-        await self._label([mount["source"] for mount in files], shared=True)  # others may be in the same network
+        own = [
+            await self._prepare_mount(point)
+            for point in (*self._container.record.mounts, *self._container.record.files)
+        ]
+        await self._relabel([mount["source"] for mount in own[len(self._container.record.mounts) :]], shared=False)
+        await self._relabel([mount["source"] for mount in files], shared=True)  # others may be in the same network
         taken = {mount["destination"] for mount in own}
         system = [mount for mount in system_mounts(self._container.host, shm) if mount["destination"] not in taken]
         own += [mount for mount in files if mount["destination"] not in taken]
         if self._container.host.init:
-            own.append(_bind(str(init_path()), CONTAINER_PATH, ["ro"]))
+            own.append(_bind_mount(str(find_init_binary()), INIT_MOUNT_PATH, ["ro"]))
         return system + sorted(own, key=lambda mount: str(mount["destination"]).count("/"))
 
-    async def _mount(self, point: MountPoint) -> dict[str, Any]:
+    async def _prepare_mount(self, point: MountPoint) -> dict[str, Any]:
         if point.type == "tmpfs":
             return {
                 "destination": point.destination,
@@ -77,25 +80,25 @@ class Plan:
                 "options": list(point.options),
             }
         if point.type == "bind":
-            source = _bind_source(point, self._root)
+            source = _prepare_bind_source(point, self._root_owner)
         elif point.type == "image":
             root = next(root for root, other in self._container.record.image_roots.items() if other is point)
             folder = await self._images.mount(root)
-            source = self._inside(folder, point) if point.subpath else str(folder)
+            source = self._mount_subpath(folder, point) if point.subpath else str(folder)
         else:
             folder = await self._volumes.acquire(point.name, self._container.id)
-            source = self._inside(folder, point) if point.subpath else str(folder)
+            source = self._mount_subpath(folder, point) if point.subpath else str(folder)
         if wanted := {"z", "Z"} & set(point.mode.split(",")):
-            await self._label([source], shared="z" in wanted)
-        return _bind(source, point.destination, _bind_options(point), recursive=point.recursive)
+            await self._relabel([source], shared="z" in wanted)
+        return _bind_mount(source, point.destination, _bind_options(point), recursive=point.recursive)
 
-    async def _label(self, sources: Sequence[str], *, shared: bool) -> None:
+    async def _relabel(self, sources: Sequence[str], *, shared: bool) -> None:
         """SELinux's label of this container's files, or of all containers', where it is in use."""
         if label := self._container.record.mount_label:
             for source in sources:
                 await asyncio.to_thread(selinux.relabel, source, label, shared=shared)
 
-    def _inside(self, folder: Path, point: MountPoint) -> str:
+    def _mount_subpath(self, folder: Path, point: MountPoint) -> str:
         subpath, number = point.subpath, self._container.record.mounts.index(point)
         root = os.open(folder, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
@@ -112,16 +115,16 @@ class Plan:
         try:
             if not stat.S_ISDIR(os.fstat(fd).st_mode) and not stat.S_ISREG(os.fstat(fd).st_mode):
                 raise InvalidArgument(f"path {subpath!r} in the {point.type} is neither a folder nor a file")
-            return str(bundlemounts.mount_opened(self._container.bundle, number, fd))
+            return str(bundlemounts.bind_mount_fd(self._container.bundle, number, fd))
         finally:
             os.close(fd)
 
 
-def _bind_source(point: MountPoint, owner: tuple[int, int]) -> str:
+def _prepare_bind_source(point: MountPoint, owner: tuple[int, int]) -> str:
     path = Path(point.source)
     if not path.exists():
         if not point.create_source:
-            raise InvalidArgument(f'invalid mount config for type "bind": {missing(point.source)}')
+            raise InvalidArgument(f'invalid mount config for type "bind": {missing_source_message(point.source)}')
         path.mkdir(mode=0o755, parents=True, exist_ok=True)
         os.chown(path, *owner)
     check_propagation(point)
@@ -143,7 +146,7 @@ def _bind_options(point: MountPoint) -> list[str]:
     return [propagation, "ro", *(["rro"] if recursive and folder else [])]
 
 
-def _bind(source: str, destination: str, options: list[str], *, recursive: bool = True) -> dict[str, Any]:
+def _bind_mount(source: str, destination: str, options: list[str], *, recursive: bool = True) -> dict[str, Any]:
     kind = "rbind" if recursive else "bind"
     return {"destination": destination, "type": "bind", "source": source, "options": [kind, *options]}
 
@@ -153,33 +156,33 @@ def system_mounts(host: HostConfig, shm: Path | None) -> list[dict[str, Any]]:
     access = "rw" if host.privileged else "ro"
     groups = "rw" if parse_security(host).writable_cgroups else access
     mounts = [
-        _fs("/proc", "proc", _STRICT),
-        _fs("/dev", "tmpfs", ["nosuid", "strictatime", "mode=755", "size=65536k"]),
-        _fs("/dev/pts", "devpts", ["nosuid", "noexec", "newinstance", "ptmxmode=0666", "mode=0620", "gid=5"]),
-        _fs("/sys", "sysfs", [*_STRICT, access]),
-        _fs("/sys/fs/cgroup", "cgroup", [*_STRICT, "relatime", groups]),
+        _fs_mount("/proc", "proc", _RESTRICTED_OPTIONS),
+        _fs_mount("/dev", "tmpfs", ["nosuid", "strictatime", "mode=755", "size=65536k"]),
+        _fs_mount("/dev/pts", "devpts", ["nosuid", "noexec", "newinstance", "ptmxmode=0666", "mode=0620", "gid=5"]),
+        _fs_mount("/sys", "sysfs", [*_RESTRICTED_OPTIONS, access]),
+        _fs_mount("/sys/fs/cgroup", "cgroup", [*_RESTRICTED_OPTIONS, "relatime", groups]),
     ]
     return mounts + _ipc_mounts(host, shm)
 
 
 def _ipc_mounts(host: HostConfig, shm: Path | None) -> list[dict[str, Any]]:
     """The message queues shown are those of the IPC namespace, whosever it is."""
-    queue = _fs("/dev/mqueue", "mqueue", _STRICT)
+    queue = _fs_mount("/dev/mqueue", "mqueue", _RESTRICTED_OPTIONS)
     if host.ipc_mode == "none":
         return [queue]
     if host.ipc_mode == "host":
-        return [queue, _bind("/dev/shm", "/dev/shm", ["rprivate"])]
+        return [queue, _bind_mount("/dev/shm", "/dev/shm", ["rprivate"])]
     if shm is not None:
-        return [queue, _bind(str(shm), "/dev/shm", ["rprivate"])]
-    return [queue, _fs("/dev/shm", "tmpfs", [*_STRICT, "mode=1777", f"size={host.shm_size}"])]
+        return [queue, _bind_mount(str(shm), "/dev/shm", ["rprivate"])]
+    return [queue, _fs_mount("/dev/shm", "tmpfs", [*_RESTRICTED_OPTIONS, "mode=1777", f"size={host.shm_size}"])]
 
 
-def _fs(destination: str, kind: str, options: list[str]) -> dict[str, Any]:
+def _fs_mount(destination: str, kind: str, options: list[str]) -> dict[str, Any]:
     source = "shm" if destination == "/dev/shm" else kind
     return {"destination": destination, "type": kind, "source": source, "options": list(options)}
 
 
-def with_propagation(point: MountPoint, root: Path) -> MountPoint:
+def with_default_propagation(point: MountPoint, root: Path) -> MountPoint:
     """A bind whose user chose no propagation gets one. As in Docker, one that holds the daemon's `root` folder or lies in it (-v /:/host)
     follows the host's later mounts and unmounts, where they can propagate."""
     if point.type != "bind" or point.propagation:
@@ -195,16 +198,16 @@ def with_propagation(point: MountPoint, root: Path) -> MountPoint:
 
 def check_propagation(point: MountPoint) -> None:
     """Raises InvalidArgument, in Docker's words, where nothing could ever propagate."""
-    needed = _NEEDS.get(point.propagation.removeprefix("r"))
+    needed = _REQUIRED_MOUNTINFO_FIELDS.get(point.propagation.removeprefix("r"))
     if needed is None:
         return
-    mount, fields = mount_of(os.path.realpath(point.source), Path("/proc/self/mountinfo").read_text())
+    mount, fields = find_containing_mount(os.path.realpath(point.source), Path("/proc/self/mountinfo").read_text())
     if not any(field.startswith(needed) for field in fields):
         kind = "shared mount" if len(needed) == 1 else "shared or slave mount"
         raise InvalidArgument(f"path {point.source} is mounted on {mount} but it is not a {kind}")
 
 
-def mount_of(path: str, mountinfo: str) -> tuple[str, list[str]]:
+def find_containing_mount(path: str, mountinfo: str) -> tuple[str, list[str]]:
     """The mount point that `path` lies on, and its optional fields. Of several at one place the last lies on top."""
     found: tuple[str, list[str]] = ("/", [])
     for line in mountinfo.splitlines():

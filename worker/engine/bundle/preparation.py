@@ -11,78 +11,78 @@ import msgspec
 
 from common.durable import write_file
 from worker.engine.bundle import bundlemounts, otherusers
-from worker.engine.bundle.bundle import oci_config
-from worker.engine.bundle.mountplan import Plan
+from worker.engine.bundle.bundle import build_oci_config
+from worker.engine.bundle.mountplan import MountPlan
 from worker.engine.container.container import Container
-from worker.engine.container.parts import Parts
+from worker.engine.container.parts import ContainerDeps
 from worker.engine.spec import devicerequests, links
 from worker.engine.spec.logconfig import log_limits
-from worker.engine.spec.merge import merged
-from worker.engine.spec.namespaces import check_users, ipc_donor, oci_namespaces
-from worker.engine.spec.networking import file_mounts, namespace_path, open_sandbox
+from worker.engine.spec.merge import merge_env
+from worker.engine.spec.namespaces import check_userns_compatible, ipc_donor, oci_namespaces
+from worker.engine.spec.networking import netns_path, open_sandbox, sandbox_file_mounts
 from worker.engine.spec.security import parse_security
 from worker.network.base import Sandbox
-from worker.node.together import both
-from worker.node.users import namespace_of, on_machine
+from worker.node.together import gather_pair
+from worker.node.users import map_to_host_ids, user_namespace_path
 from worker.runtime import apparmor, capabilities, seccomp
-from worker.runtime.base import Launch
+from worker.runtime.base import LaunchSpec
 from worker.runtime.oci import has_runtime
-from worker.runtime.process import own_pipes
+from worker.runtime.process import chown_pipes
 
 
-async def create_run(parts: Parts, container: Container) -> int:
+async def create_run(parts: ContainerDeps, container: Container) -> int:
     """Prepare everything and create the container at the runtime; the pid of its process, which waits to be started.
 
     What was prepared when it fails is the caller's to clean up.
     """
-    linked = links.variables(container, parts)
-    users = parts.users if parts.users.are_others(container.host) else None
-    hosts = links.hosts(container, parts)
-    opening = open_sandbox(container, parts.index, parts.networks, hosts, namespace_of(users))
-    rootfs, sandbox = await both(parts.images.mount(container.id), opening)
+    linked = links.link_environment(container, parts)
+    users = parts.users if parts.users.is_remapped(container.host) else None
+    hosts = links.link_hosts(container, parts)
+    opening = open_sandbox(container, parts.index, parts.networks, hosts, user_namespace_path(users))
+    rootfs, sandbox = await gather_pair(parts.images.mount(container.id), opening)
     container.bundle.mkdir(mode=0o710, exist_ok=True)
     root = users.ids if users and users.ids else (0, 0)
-    with Plan(container, parts.volumes, parts.images, root) as plan:
-        mounts = await plan.mounts(_shared_memory(parts, container), file_mounts(sandbox))
-        namespaces = oci_namespaces(container.host, parts.index, namespace_path(sandbox))
+    with MountPlan(container, parts.volumes, parts.images, root) as plan:
+        mounts = await plan.prepare_mounts(_prepare_shared_memory(parts, container), sandbox_file_mounts(sandbox))
+        namespaces = oci_namespaces(container.host, parts.index, netns_path(sandbox))
         cgroup = f"{parts.settings.cgroup_root}/{container.id}"
-        spec = oci_config(container, _hostname(parts, container, sandbox), rootfs, mounts, namespaces, cgroup)
-        devicerequests.apply(spec, container.host.device_requests, parts.settings.cdi_spec_dirs)
-        spec["process"]["env"] = merged(linked, spec["process"]["env"])
+        spec = build_oci_config(container, _hostname(parts, container, sandbox), rootfs, mounts, namespaces, cgroup)
+        devicerequests.inject_devices(spec, container.host.device_requests, parts.settings.cdi_spec_dirs)
+        spec["process"]["env"] = merge_env(linked, spec["process"]["env"])
         if profile := spec["process"].get("apparmorProfile"):
-            await apparmor.require(profile)
+            await apparmor.ensure_profile_loaded(profile)
         # One that was there when the container was created may be gone: then it is the daemon's own.
         runtime = container.host.runtime if has_runtime(parts.settings, container.host.runtime) else ""
         await _add_seccomp(parts, container, spec, runtime)
-        check_users(container.host, parts.settings)  # it may be older than the setting
-        with otherusers.applied(spec, container.bundle, parts.settings, users, container.record.mounts):
+        check_userns_compatible(container.host, parts.settings)  # it may be older than the setting
+        with otherusers.apply_user_namespace(spec, container.bundle, parts.settings, users, container.record.mounts):
             write_file(container.bundle / "config.json", msgspec.json.encode(spec), durable=False)
-            pid = await parts.runtime.create(_launch(container, runtime, spec))
+            pid = await parts.runtime.create(_build_launch_spec(container, runtime, spec))
         if users is not None:
-            own_pipes(pid, on_machine(pid, spec["process"]["user"]))
+            chown_pipes(pid, map_to_host_ids(pid, spec["process"]["user"]))
         return pid
 
 
-def _hostname(parts: Parts, container: Container, sandbox: Sandbox) -> str:
+def _hostname(parts: ContainerDeps, container: Container, sandbox: Sandbox) -> str:
     """The container's own, that of the container whose network it shares, or the host's."""
     owner = parts.index.find(sandbox.container_id) or container
     return owner.config.hostname or platform.node()
 
 
-def _shared_memory(parts: Parts, container: Container) -> Path | None:
+def _prepare_shared_memory(parts: ContainerDeps, container: Container) -> Path | None:
     """The host's folder that is the container's /dev/shm, where it shares one."""
     if donor := ipc_donor(parts.index, container.host):
-        return bundlemounts.shared_memory(donor.bundle)
+        return bundlemounts.shared_memory_path(donor.bundle)
     if container.host.ipc_mode == "shareable":
         return bundlemounts.mount_shared_memory(container.bundle, container.host.shm_size, container.record.mount_label)
     return None
 
 
-async def _add_seccomp(parts: Parts, container: Container, spec: dict[str, Any], runtime: str) -> None:
+async def _add_seccomp(parts: ContainerDeps, container: Container, spec: dict[str, Any], runtime: str) -> None:
     host = container.host
     wanted = parse_security(host).seccomp
-    granted = tuple(capabilities.resolve(host.cap_add, host.cap_drop, host.privileged))
-    profile = _default_profile(granted) if wanted is None else seccomp.profile(granted, wanted)
+    granted = tuple(capabilities.resolve_capabilities(host.cap_add, host.cap_drop, host.privileged))
+    profile = _default_seccomp_profile(granted) if wanted is None else seccomp.resolve_profile(granted, wanted)
     if profile is not None:
         resolved = await parts.runtime.seccomp.resolve(profile, runtime)
         spec["linux"]["seccomp"] = resolved.linux
@@ -90,16 +90,16 @@ async def _add_seccomp(parts: Parts, container: Container, spec: dict[str, Any],
 
 
 @lru_cache(maxsize=64)
-def _default_profile(granted: tuple[str, ...]) -> dict[str, Any] | None:
-    return seccomp.profile(granted, None)
+def _default_seccomp_profile(granted: tuple[str, ...]) -> dict[str, Any] | None:
+    return seccomp.resolve_profile(granted, None)
 
 
-def _launch(container: Container, runtime: str, spec: dict[str, Any]) -> Launch:
+def _build_launch_spec(container: Container, runtime: str, spec: dict[str, Any]) -> LaunchSpec:
     config, log, user = container.config, container.host.log_config, spec["process"]["user"]
     root = not (user["uid"] or user["gid"])
     bound = {mount["destination"] for mount in spec["mounts"] if mount["type"] == "bind"}
     limits = log_limits(log)
-    return Launch(
+    return LaunchSpec(
         id=container.id,
         runtime=runtime,
         bundle=container.bundle,

@@ -17,22 +17,22 @@ from common.errors import ShoalError
 log = structlog.get_logger()
 
 
-class Background:
+class BackgroundTasks:
     def __init__(self) -> None:
-        self._queue: list[tuple[str, Coroutine[Any, Any, None]]] = []
+        self._pending: list[tuple[str, Coroutine[Any, Any, None]]] = []
         self._group: asyncio.TaskGroup | None = None
 
     def spawn(self, name: str, work: Coroutine[Any, Any, None]) -> None:
         if self._group is None:
-            self._queue.append((name, work))
+            self._pending.append((name, work))
         else:
-            self._group.create_task(_guard(name, work), name=name)
+            self._group.create_task(_run_logging_errors(name, work), name=name)
 
     async def run(self) -> None:
         """Run until cancelled."""
         async with asyncio.TaskGroup() as group:
             self._group = group
-            queue, self._queue = self._queue, []
+            queue, self._pending = self._pending, []
             for name, work in queue:
                 self.spawn(name, work)
             try:
@@ -42,12 +42,12 @@ class Background:
 
     def close(self) -> None:
         """Forget what never got to run."""
-        queue, self._queue = self._queue, []
+        queue, self._pending = self._pending, []
         for _, work in queue:
             work.close()
 
 
-async def _guard(name: str, work: Coroutine[Any, Any, None]) -> None:
+async def _run_logging_errors(name: str, work: Coroutine[Any, Any, None]) -> None:
     try:
         await work
     except (ShoalError, OSError) as error:

@@ -13,13 +13,13 @@ import structlog
 
 from common.backoff import Backoff
 from common.model.container import ContainerConfig, HostConfig
-from worker.engine.container.disk import Disk
-from worker.engine.container.record import Health, Record, State
-from worker.engine.container.signals import Attached, Signal
+from worker.engine.container.disk import ContainerStore
+from worker.engine.container.record import ContainerRecord, ContainerState, Health
+from worker.engine.container.signals import AttachWaiters, RecurringEvent
 
 log = structlog.get_logger()
 
-RESTART = 0.1, 60.0  # seconds of pause before a restart: at first, at most
+RESTART_BACKOFF = 0.1, 60.0  # seconds of pause before a restart: at first, at most
 SERVICE_LABEL = "com.docker.swarm.service.id"
 SERVICE_NAME_LABEL = "com.docker.swarm.service.name"
 TASK_LABEL = "com.docker.swarm.task.id"  # by which Docker's clients, and a new daemon, find a task's container
@@ -37,27 +37,27 @@ class Container:
     as its task, that task's log, and `--rm`. They all ask `goes_on`, or follow `runs`. `last_run`: no restart goes on with it any more.
     """
 
-    def __init__(self, record: Record, state: State, disk: Disk) -> None:
+    def __init__(self, record: ContainerRecord, state: ContainerState, disk: ContainerStore) -> None:
         self.record = record
         self.state = state
-        self._disk = disk
-        self.bundle: Path = disk.bundle(record.id)
-        self.log_path: Path = disk.log(record.id)
+        self._store = disk
+        self.bundle: Path = disk.bundle_dir(record.id)
+        self.log_path: Path = disk.log_path(record.id)
         self.lock = asyncio.Lock()
-        self.attached = Attached()
-        self.ended: Signal[State] = Signal()
-        self.removed: Signal[State] = Signal()
-        self.no_restart = asyncio.Event()
+        self.attach_waiters = AttachWaiters()
+        self.ended: RecurringEvent[ContainerState] = RecurringEvent()
+        self.removed: RecurringEvent[ContainerState] = RecurringEvent()
+        self.restart_suppressed = asyncio.Event()
         self.active = False
         self.removing = False
         self.removed_with_volumes = False
-        self.backoff = Backoff(*RESTART)
-        self.last_run = False
-        self.held_until = 0.0
-        self._restarts = 0  # by users, under way
-        self._moved: Signal[None] = Signal()  # another run, or none any more
-        self.log_sending = asyncio.Lock()  # held while lines of a run go to a log server
-        self.log_given_up = asyncio.Event()
+        self.backoff = Backoff(*RESTART_BACKOFF)
+        self.is_final_run = False
+        self.frozen_until = 0.0
+        self._user_restarts = 0  # by users, under way
+        self._state_changed: RecurringEvent[None] = RecurringEvent()  # another run, or none any more
+        self.log_forward_lock = asyncio.Lock()  # held while lines of a run go to a log server
+        self.log_forward_abandoned = asyncio.Event()
         self.cached_summary: dict[str, Any] | None = None
 
     @property
@@ -91,34 +91,34 @@ class Container:
         return self.state.status == "paused"
 
     @property
-    def goes_on(self) -> bool:
+    def is_alive(self) -> bool:
         """It runs, or a user's restart that is under way will start it again."""
-        return self.running or self._restarts > 0
+        return self.running or self._user_restarts > 0
 
     @property
-    def over(self) -> bool:
+    def is_finished(self) -> bool:
         """A task has ended with its container, and never starts again."""
-        return self.last_run or (TASK_LABEL in self.labels and self.state.status == "exited" and not self.goes_on)
+        return self.is_final_run or (TASK_LABEL in self.labels and self.state.status == "exited" and not self.is_alive)
 
     @contextmanager
-    def restarted(self) -> Iterator[None]:
+    def user_restart(self) -> Iterator[None]:
         """For as long as a user's restart takes."""
-        self._restarts += 1
+        self._user_restarts += 1
         try:
             yield
         finally:
-            self._restarts -= 1
-            self._moved.fire(None)
+            self._user_restarts -= 1
+            self._state_changed.fire(None)
 
-    async def runs(self) -> AsyncGenerator[None, None]:
+    async def iter_runs(self) -> AsyncGenerator[None, None]:
         """The present run or the last one, then each that a restart lets follow; ends with the container's end."""
         while True:
             began = self.state.started_at
             yield
             while self.state.started_at == began:
-                if not (self.active or self.goes_on):
+                if not (self.active or self.is_alive):
                     return
-                await self._moved.future()
+                await self._state_changed.next_occurrence()
 
     @property
     def restarting(self) -> bool:
@@ -131,7 +131,7 @@ class Container:
         return self.state.pid
 
     @property
-    def attributes(self) -> dict[str, str]:
+    def event_attributes(self) -> dict[str, str]:
         """What every event about the container carries."""
         return {**self.labels, "image": self.record.image, "name": self.name}
 
@@ -139,16 +139,16 @@ class Container:
         self.state = self.state_with(**changes)
         self.cached_summary = None
         self._save_state(self.state)
-        self._moved.fire(None)
+        self._state_changed.fire(None)
 
-    def save_early(self, **changes: Any) -> None:
+    def save_pending_state(self, **changes: Any) -> None:
         """What the state is about to become, for a daemon that comes after a sudden end of this one."""
         self._save_state(self.state_with(**changes))
 
-    def state_with(self, **changes: Any) -> State:
+    def state_with(self, **changes: Any) -> ContainerState:
         return msgspec.structs.replace(self.state, **changes)
 
-    def note_health(self, health: Health) -> None:
+    def record_health(self, health: Health) -> None:
         """Only a change of the status is worth a write."""
         changed = self.state.health is None or self.state.health.status != health.status
         self.state = self.state_with(health=health)
@@ -156,15 +156,15 @@ class Container:
             self.cached_summary = None
             self._save_state(self.state)
 
-    def _save_state(self, state: State) -> None:
+    def _save_state(self, state: ContainerState) -> None:
         """A full disk must not hold up what has happened: a new daemon finds most of it by looking."""
         try:
-            self._disk.save_state(self.id, state)
+            self._store.save_state(self.id, state)
         except OSError as error:
             log.warning("the state of a container could not be written to disk", container=self.id, error=str(error))
 
     def set_record(self, **changes: Any) -> None:
         record = msgspec.structs.replace(self.record, **changes)
-        self._disk.save(record)
+        self._store.save_record(record)
         self.record = record
         self.cached_summary = None

@@ -23,118 +23,122 @@ from typing import NamedTuple
 import msgspec
 import structlog
 
-from common.durable import sync_folder, write_file
+from common.durable import sync_directory, write_file
 from common.settings import Settings
-from worker.engine.container.record import Record, State
+from worker.engine.container.record import ContainerRecord, ContainerState
 
-_RECORD = "container.json"
-_DRAFT = "draft.json"
-_REMOVING, _REMOVING_ALL = "removing.json", "removing-all.json"
-_STATE = "state.json"
+_RECORD_FILE = "container.json"
+_DRAFT_FILE = "draft.json"
+_REMOVING_FILE, _REMOVING_ALL_FILE = "removing.json", "removing-all.json"
+_STATE_FILE = "state.json"
 
 log = structlog.get_logger()
 
 
-class Remains(NamedTuple):
+class IncompleteContainer(NamedTuple):
     """What is left of a container that half exists; no record where only folders are. `volumes`: anonymous ones go, too."""
 
     id: str
-    record: Record | None = None
+    record: ContainerRecord | None = None
     volumes: bool = False
 
 
-class Disk:
+class ContainerStore:
     """The folders of all containers: `root/containers/<id>` is durable, `state/containers/<id>` (the bundle) is not."""
 
     def __init__(self, settings: Settings) -> None:
-        self._durable = settings.root / "containers"
-        self._bundles = settings.state / "containers"
+        self._containers_dir = settings.root / "containers"
+        self._bundles_dir = settings.state / "containers"
 
-    def make_folders(self) -> None:
-        for folder in (self._durable, self._bundles):
+    def create_dirs(self) -> None:
+        for folder in (self._containers_dir, self._bundles_dir):
             folder.mkdir(mode=0o710, parents=True, exist_ok=True)
 
-    def folder(self, id: str) -> Path:
-        return self._durable / id
+    def container_dir(self, id: str) -> Path:
+        return self._containers_dir / id
 
-    def bundle(self, id: str) -> Path:
-        return self._bundles / id
+    def bundle_dir(self, id: str) -> Path:
+        return self._bundles_dir / id
 
-    def log(self, id: str) -> Path:
-        return self._durable / id / f"{id}-json.log"
+    def log_path(self, id: str) -> Path:
+        return self._containers_dir / id / f"{id}-json.log"
 
-    def draft(self, record: Record) -> None:
+    def save_draft(self, record: ContainerRecord) -> None:
         """Note what is about to be created, before anything of it is."""
-        folder = self.folder(record.id)
+        folder = self.container_dir(record.id)
         folder.mkdir(mode=0o710)
-        write_file(folder / _DRAFT, msgspec.json.encode(record), durable=False)
+        write_file(folder / _DRAFT_FILE, msgspec.json.encode(record), durable=False)
 
     async def commit(self, id: str) -> None:
         """From now on the container exists, whatever happens."""
-        await asyncio.to_thread(self._commit, self.folder(id))
+        await asyncio.to_thread(self._commit, self.container_dir(id))
 
     def _commit(self, folder: Path) -> None:
-        fd = os.open(folder / _DRAFT, os.O_RDONLY | os.O_CLOEXEC)
+        fd = os.open(folder / _DRAFT_FILE, os.O_RDONLY | os.O_CLOEXEC)
         try:
             os.fsync(fd)
         finally:
             os.close(fd)
-        (folder / _DRAFT).rename(folder / _RECORD)
-        sync_folder(folder)
-        sync_folder(folder.parent)
+        (folder / _DRAFT_FILE).rename(folder / _RECORD_FILE)
+        sync_directory(folder)
+        sync_directory(folder.parent)
 
-    def save(self, record: Record) -> None:
-        write_file(self.folder(record.id) / _RECORD, msgspec.json.encode(record))
+    def save_record(self, record: ContainerRecord) -> None:
+        write_file(self.container_dir(record.id) / _RECORD_FILE, msgspec.json.encode(record))
 
-    def save_state(self, id: str, state: State) -> None:
-        write_file(self.folder(id) / _STATE, msgspec.json.encode(state), durable=False)
+    def save_state(self, id: str, state: ContainerState) -> None:
+        write_file(self.container_dir(id) / _STATE_FILE, msgspec.json.encode(state), durable=False)
 
     def mark_removing(self, id: str, *, volumes: bool) -> None:
         """From now on the container is gone, and what is left of it is to be taken away. Idempotent."""
         with suppress(FileNotFoundError):
-            (self.folder(id) / _RECORD).rename(self.folder(id) / (_REMOVING_ALL if volumes else _REMOVING))
+            (self.container_dir(id) / _RECORD_FILE).rename(
+                self.container_dir(id) / (_REMOVING_ALL_FILE if volumes else _REMOVING_FILE)
+            )
 
     def remove(self, id: str) -> None:
-        shutil.rmtree(self.bundle(id), ignore_errors=True)
-        shutil.rmtree(self.folder(id), ignore_errors=True)
+        shutil.rmtree(self.bundle_dir(id), ignore_errors=True)
+        shutil.rmtree(self.container_dir(id), ignore_errors=True)
 
-    def existing(self) -> Iterator[tuple[Record, State]]:
+    def load_containers(self) -> Iterator[tuple[ContainerRecord, ContainerState]]:
         """All containers that were created and not removed. One whose record cannot be read is left alone, loudly."""
-        for folder in self._folders():
-            if (folder / _RECORD).exists():
+        for folder in self._container_dirs():
+            if (folder / _RECORD_FILE).exists():
                 try:
-                    record = msgspec.json.decode((folder / _RECORD).read_bytes(), type=Record)
+                    record = msgspec.json.decode((folder / _RECORD_FILE).read_bytes(), type=ContainerRecord)
                 except msgspec.MsgspecError as error:
-                    log.error("the record of a container cannot be read", file=str(folder / _RECORD), error=str(error))
+                    log.error(
+                        "the record of a container cannot be read", file=str(folder / _RECORD_FILE), error=str(error)
+                    )
                 else:
-                    yield record, _load_state(folder / _STATE)
+                    yield record, _load_state(folder / _STATE_FILE)
 
-    def remains(self) -> Iterator[Remains]:
+    def find_incomplete(self) -> Iterator[IncompleteContainer]:
         """What is half created, half removed or only a bundle."""
-        durable = {folder.name for folder in self._folders()}
-        for folder in self._folders():
-            if not (folder / _RECORD).exists():
-                yield _load_remains(folder)
-        for bundle in sorted(self._bundles.iterdir()):
+        durable = {folder.name for folder in self._container_dirs()}
+        for folder in self._container_dirs():
+            if not (folder / _RECORD_FILE).exists():
+                yield _load_incomplete(folder)
+        for bundle in sorted(self._bundles_dir.iterdir()):
             if bundle.name not in durable:
-                yield Remains(bundle.name)
+                yield IncompleteContainer(bundle.name)
 
-    def _folders(self) -> list[Path]:
-        return sorted(path for path in self._durable.iterdir() if path.is_dir())
+    def _container_dirs(self) -> list[Path]:
+        return sorted(path for path in self._containers_dir.iterdir() if path.is_dir())
 
 
-def _load_remains(folder: Path) -> Remains:
-    for name in (_REMOVING, _REMOVING_ALL, _DRAFT):
+def _load_incomplete(folder: Path) -> IncompleteContainer:
+    for name in (_REMOVING_FILE, _REMOVING_ALL_FILE, _DRAFT_FILE):
         try:
-            record = msgspec.json.decode((folder / name).read_bytes(), type=Record)
+            record = msgspec.json.decode((folder / name).read_bytes(), type=ContainerRecord)
         except (FileNotFoundError, msgspec.MsgspecError):
             continue
-        return Remains(folder.name, record, volumes=name != _REMOVING)
-    return Remains(folder.name)
+        return IncompleteContainer(folder.name, record, volumes=name != _REMOVING_FILE)
+    return IncompleteContainer(folder.name)
 
 
-def _load_state(path: Path) -> State:
+def _load_state(path: Path) -> ContainerState:
     try:
-        return msgspec.json.decode(path.read_bytes(), type=State)
+        return msgspec.json.decode(path.read_bytes(), type=ContainerState)
     except (FileNotFoundError, msgspec.MsgspecError):
-        return State()
+        return ContainerState()

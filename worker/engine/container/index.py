@@ -11,13 +11,13 @@ from common.names import random_name
 from worker.engine.container.container import Container
 
 
-class Index:
+class ContainerIndex:
     """A name belongs to one container, or is reserved for one that is being made."""
 
     def __init__(self) -> None:
         self._by_id: dict[str, Container] = {}
-        self._owners: dict[str, str] = {}  # name → id
-        self._linking: dict[str, Container] = {}  # those that have links on the default bridge
+        self._ids_by_name: dict[str, str] = {}  # name → id
+        self._with_links: dict[str, Container] = {}  # those that have links on the default bridge
 
     def __iter__(self) -> Iterator[Container]:
         return iter(tuple(self._by_id.values()))
@@ -27,7 +27,7 @@ class Index:
 
     def get(self, ref: str) -> Container:
         """By name (with or without a leading slash), id or a unique beginning of an id. Raises NotFound, InvalidArgument."""
-        found = self._by_id.get(ref) or self._by_id.get(self._owners.get(ref.removeprefix("/"), ""))
+        found = self._by_id.get(ref) or self._by_id.get(self._ids_by_name.get(ref.removeprefix("/"), ""))
         if found is not None:
             return found
         matches = [c for id, c in self._by_id.items() if id.startswith(ref)] if ref else []
@@ -37,7 +37,7 @@ class Index:
             raise NotFound(f"No such container: {ref}", ("container", ref))
         return matches[0]
 
-    def other(self, ref: str) -> Container:
+    def get_referenced(self, ref: str) -> Container:
         """One that a new container refers to. Raises InvalidArgument alone: for "not found" clients would pull the image again."""
         try:
             return self.get(ref)
@@ -49,46 +49,46 @@ class Index:
 
     def add(self, container: Container) -> None:
         self._by_id[container.id] = container
-        self._owners[container.name] = container.id
+        self._ids_by_name[container.name] = container.id
         if container.host.links:
-            self._linking[container.id] = container
+            self._with_links[container.id] = container
 
-    def linked_to(self, id: str) -> list[Container]:
+    def link_parents(self, id: str) -> list[Container]:
         """Those that have a link to the container with this id."""
-        return [c for c in self._linking.values() if any(text.startswith(f"{id}:") for text in c.host.links or ())]
+        return [c for c in self._with_links.values() if any(text.startswith(f"{id}:") for text in c.host.links or ())]
 
     def remove(self, container: Container) -> None:
         self._by_id.pop(container.id, None)
-        self._owners.pop(container.name, None)
-        self._linking.pop(container.id, None)
+        self._ids_by_name.pop(container.name, None)
+        self._with_links.pop(container.id, None)
 
-    def free_name(self) -> str:
+    def generate_name(self) -> str:
         """A random name that nobody has."""
         for attempt in range(100):
             name = random_name(attempt)
-            if name not in self._owners:
+            if name not in self._ids_by_name:
                 return name
         raise Conflict("no free container name found: give one by --name")
 
     @contextmanager
-    def reserve(self, name: str, id: str) -> Iterator[str]:
+    def reserve_name(self, name: str, id: str) -> Iterator[str]:
         """Keep the name for `id` while the container is being made or renamed; it is free again where that fails."""
         name = name.removeprefix("/")
         if len(name) < 2:
             raise InvalidArgument(f"Invalid container name ({name}): at least two characters are needed")
         ids.check_name("container", name)
-        if (owner := self._owners.get(name)) is not None:
+        if (owner := self._ids_by_name.get(name)) is not None:
             raise Conflict(
                 f'Conflict. The container name "/{name}" is already in use by container "{owner}". '
                 "You have to remove (or rename) that container to be able to reuse that name.",
                 ("container", name),
             )
-        self._owners[name] = id
+        self._ids_by_name[name] = id
         try:
             yield name
         except BaseException:
-            self._owners.pop(name, None)
+            self._ids_by_name.pop(name, None)
             raise
 
     def release_name(self, name: str) -> None:
-        self._owners.pop(name, None)
+        self._ids_by_name.pop(name, None)

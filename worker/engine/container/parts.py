@@ -7,14 +7,14 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from common.settings import Settings
-from worker.engine.container.background import Background
+from worker.engine.container.background import BackgroundTasks
 from worker.engine.container.container import Container
-from worker.engine.container.disk import Disk
-from worker.engine.container.index import Index
+from worker.engine.container.disk import ContainerStore
+from worker.engine.container.index import ContainerIndex
 from worker.images.base import ImageStore
 from worker.network.base import Networks
 from worker.node.events import EventBus
-from worker.node.users import Users
+from worker.node.users import UserNamespace
 from worker.volumes.base import Volumes
 
 if TYPE_CHECKING:
@@ -22,18 +22,18 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True)
-class Parts:
+class ContainerDeps:
     settings: Settings
     events: EventBus
     runtime: ConmonRuntime
     images: ImageStore
     volumes: Volumes
     networks: Networks
-    index: Index
-    disk: Disk
-    background: Background
-    users: Users
+    index: ContainerIndex
+    disk: ContainerStore
+    background: BackgroundTasks
+    users: UserNamespace
 
-    def publish(self, container: Container, action: str, attributes: Mapping[str, str] | None = None) -> None:
+    def publish_event(self, container: Container, action: str, attributes: Mapping[str, str] | None = None) -> None:
         """An event about a container, with the attributes that all of them carry."""
-        self.events.publish("container", action, container.id, {**container.attributes, **(attributes or {})})
+        self.events.publish("container", action, container.id, {**container.event_attributes, **(attributes or {})})

@@ -40,7 +40,7 @@ class MountPoint(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     from_mounts: bool = False
 
 
-class Record(msgspec.Struct, frozen=True, kw_only=True):
+class ContainerRecord(msgspec.Struct, frozen=True, kw_only=True):
     """A container as it was created. `image` is the user's word for it, `endpoints` are wishes by network name.
 
     `files`: a task's secrets and configs, mounted as `mounts` are, but shown nowhere. The labels are SELinux's, "" where it is not in use.
@@ -67,7 +67,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def command(self) -> list[str]:
         """Entrypoint and command: what runs."""
-        return [*_words(self.config.entrypoint), *_words(self.config.cmd)]
+        return [*_as_list(self.config.entrypoint), *_as_list(self.config.cmd)]
 
 
 class HealthResult(msgspec.Struct, frozen=True):
@@ -89,7 +89,7 @@ class Health(msgspec.Struct, frozen=True, kw_only=True):
     said: str = ""
 
 
-class State(msgspec.Struct, frozen=True, kw_only=True):
+class ContainerState(msgspec.Struct, frozen=True, kw_only=True):
     """`status`: created, running, paused, restarting, removing, exited or dead.
 
     `starting` is set on disk while a start is under way, so that a new daemon can undo it.
@@ -108,12 +108,12 @@ class State(msgspec.Struct, frozen=True, kw_only=True):
     health: Health | None = None
 
     @property
-    def shown_health(self) -> Health | None:
+    def reported_health(self) -> Health | None:
         """As users see it: what nobody checks now, since it does not run or is paused, is unhealthy."""
         if self.health is None or self.status == "running":
             return self.health
         return msgspec.structs.replace(self.health, status="unhealthy")
 
 
-def _words(value: list[str] | str | None) -> list[str]:
+def _as_list(value: list[str] | str | None) -> list[str]:
     return [value] if isinstance(value, str) else list(value or ())

@@ -5,23 +5,25 @@ from __future__ import annotations
 from common.errors import Forbidden, InvalidArgument
 from common.model.container import EndpointSettings
 from worker.engine.container.container import Container
-from worker.engine.container.parts import Parts
-from worker.engine.spec.namespaces import joined
-from worker.engine.spec.networking import canonical
+from worker.engine.container.parts import ContainerDeps
+from worker.engine.spec.namespaces import joined_container_ref
+from worker.engine.spec.networking import canonical_network_name
 from worker.network.base import Attachment
 from worker.network.model.options import check_endpoint
 
-_SHARED = "container sharing network namespace with another container or host cannot be connected to any other network"
+_SHARED_NETWORK_ERROR = (
+    "container sharing network namespace with another container or host cannot be connected to any other network"
+)
 
 
-async def connect(parts: Parts, container: Container, network: str, settings: EndpointSettings) -> None:
+async def connect(parts: ContainerDeps, container: Container, network: str, settings: EndpointSettings) -> None:
     """Raises NotFound for the network, Forbidden where the container's network mode excludes it, or where it runs and is there already.
 
     Of one that does not run, the wishes are replaced.
     """
-    name = canonical(network, parts.networks)
+    name = canonical_network_name(network, parts.networks)
     async with container.lock:
-        _check(container, name, settings)
+        _check_can_connect(container, name, settings)
         if container.active:
             if name in container.record.endpoints:
                 raise Forbidden(f"endpoint with name {container.name} already exists in network {name}")
@@ -29,10 +31,10 @@ async def connect(parts: Parts, container: Container, network: str, settings: En
         container.set_record(endpoints={**container.record.endpoints, name: settings})
 
 
-def _check(container: Container, network: str, settings: EndpointSettings) -> None:
+def _check_can_connect(container: Container, network: str, settings: EndpointSettings) -> None:
     endpoints = container.record.endpoints
-    if joined(container.host.network_mode) or "host" in endpoints:
-        raise InvalidArgument(_SHARED, ("container", container.id))
+    if joined_container_ref(container.host.network_mode) or "host" in endpoints:
+        raise InvalidArgument(_SHARED_NETWORK_ERROR, ("container", container.id))
     if network in ("host", "none") or "none" in endpoints:
         raise Forbidden(
             "container cannot be connected to multiple networks with one of the networks in private (none) mode or the host's"
@@ -40,9 +42,9 @@ def _check(container: Container, network: str, settings: EndpointSettings) -> No
     check_endpoint(settings)
 
 
-async def disconnect(parts: Parts, container: Container, network: str, *, force: bool = False) -> None:
+async def disconnect(parts: ContainerDeps, container: Container, network: str, *, force: bool = False) -> None:
     """Raises Forbidden where the container is not on the network."""
-    name = canonical(network, parts.networks)
+    name = canonical_network_name(network, parts.networks)
     async with container.lock:
         if name not in container.record.endpoints:
             raise Forbidden(f"container {container.id} is not connected to network {name}", ("container", container.id))

@@ -14,88 +14,94 @@ import msgspec
 from common import ids
 from common.errors import Conflict, InvalidArgument, NotFound
 from common.model.container import ContainerConfig, HostConfig, NetworkingConfig
-from common.model.shared import EXTERNAL, Mount
-from worker.engine.bundle.mountplan import with_propagation
+from common.model.shared import EXTERNAL_LABEL, Mount
+from worker.engine.bundle.mountplan import with_default_propagation
 from worker.engine.container.container import TASK_LABEL, Container
-from worker.engine.container.parts import Parts
-from worker.engine.container.record import MountPoint, Record, State
-from worker.engine.lifecycle.removal import release_all
+from worker.engine.container.parts import ContainerDeps
+from worker.engine.container.record import ContainerRecord, ContainerState, MountPoint
+from worker.engine.lifecycle.removal import destroy_container
 from worker.engine.spec import links
-from worker.engine.spec.merge import merge
-from worker.engine.spec.mounts import Heritage, flat, inherited, parse_files, parse_mounts
-from worker.engine.spec.namespaces import joined
-from worker.engine.spec.networking import canonical
-from worker.engine.spec.security import labels
-from worker.engine.spec.validate import complete_config, complete_host, endpoints
+from worker.engine.spec.merge import merge_image_config
+from worker.engine.spec.mounts import (
+    InheritedStorage,
+    inherit_volume,
+    parse_file_mounts,
+    parse_mounts,
+    without_recursive_read_only,
+)
+from worker.engine.spec.namespaces import joined_container_ref
+from worker.engine.spec.networking import canonical_network_name
+from worker.engine.spec.security import choose_selinux_labels
+from worker.engine.spec.validate import complete_config, complete_host_config, requested_endpoints
 from worker.images.base import Image
-from worker.node.together import both
-from worker.runtime.syscalls import make_beneath, open_in_root
-from worker.volumes.base import ANONYMOUS
+from worker.node.together import gather_pair
+from worker.runtime.syscalls import makedirs_beneath, open_in_root
+from worker.volumes.base import ANONYMOUS_LABEL
 
 
 async def create(
-    parts: Parts,
+    parts: ContainerDeps,
     name: str,
     config: ContainerConfig,
     host: HostConfig,
     networking: NetworkingConfig,
     files: Sequence[Mount] = (),
     *,
-    heritage: Heritage | None = None,
+    heritage: InheritedStorage | None = None,
     id: str = "",
     flat_read_only: bool = False,
 ) -> tuple[Container, list[str]]:
     """The new container and warnings. Raises InvalidArgument, Unsupported, NotFound (image), Conflict (name)."""
     id = id or ids.hex_id()
     if heritage and heritage.root and not config.hostname:  # programs name their data by it
-        config = msgspec.structs.replace(config, hostname=parts.index.other(heritage.root).config.hostname)
-    image = _image(parts, config.image)
-    with parts.index.reserve(name or parts.index.free_name(), id) as reserved:
-        record, warnings = _judge(parts, reserved, id, image, config, host, networking)
-        process, mount = labels(record.host, parts)
-        mounts = tuple(map(flat, record.mounts)) if flat_read_only else record.mounts
-        mounts = tuple(with_propagation(point, parts.settings.root) for point in mounts)
+        config = msgspec.structs.replace(config, hostname=parts.index.get_referenced(heritage.root).config.hostname)
+    image = _resolve_image(parts, config.image)
+    with parts.index.reserve_name(name or parts.index.generate_name(), id) as reserved:
+        record, warnings = _build_record(parts, reserved, id, image, config, host, networking)
+        process, mount = choose_selinux_labels(record.host, parts)
+        mounts = tuple(map(without_recursive_read_only, record.mounts)) if flat_read_only else record.mounts
+        mounts = tuple(with_default_propagation(point, parts.settings.root) for point in mounts)
         record = msgspec.structs.replace(
             record,
-            mounts=tuple(inherited(point, heritage) for point in mounts) if heritage else mounts,
-            files=parse_files(files, record.mounts),
+            mounts=tuple(inherit_volume(point, heritage) for point in mounts) if heritage else mounts,
+            files=parse_file_mounts(files, record.mounts),
             process_label=process,
             mount_label=mount,
         )
-        container = Container(record, State(), parts.disk)
+        container = Container(record, ContainerState(), parts.disk)
         try:
-            await _make(parts, container, image)
+            await _create_resources(parts, container, image)
             if heritage and heritage.root:  # last: what fails before leaves the files where they are
-                await parts.images.inherit(id, heritage.root)
+                await parts.images.inherit_writable_layer(id, heritage.root)
         except BaseException:
-            await asyncio.shield(release_all(parts, record, volumes=True))
+            await asyncio.shield(destroy_container(parts, record, volumes=True))
             raise
         parts.index.add(container)
-    parts.publish(container, "create")
+    parts.publish_event(container, "create")
     return container, warnings
 
 
-def _image(parts: Parts, reference: str) -> Image | None:
+def _resolve_image(parts: ContainerDeps, reference: str) -> Image | None:
     """None for a container that starts from nothing, where no image is named."""
     return parts.images.resolve(reference) if reference else None
 
 
-def _judge(
-    parts: Parts,
+def _build_record(
+    parts: ContainerDeps,
     name: str,
     id: str,
     image: Image | None,
     asked: ContainerConfig,
     host: HostConfig,
     networking: NetworkingConfig,
-) -> tuple[Record, list[str]]:
-    for ref in filter(None, map(joined, (host.pid_mode, host.ipc_mode))):
-        parts.index.other(ref)
-    config = merge(asked, image.config if image else ContainerConfig())
-    completed, warnings = complete_host(config, host, parts.settings)
+) -> tuple[ContainerRecord, list[str]]:
+    for ref in filter(None, map(joined_container_ref, (host.pid_mode, host.ipc_mode))):
+        parts.index.get_referenced(ref)
+    config = merge_image_config(asked, image.config if image else ContainerConfig())
+    completed, warnings = complete_host_config(config, host, parts.settings)
     config = complete_config(config, completed, id)
-    completed, wanted = links.settle(completed, endpoints(networking, config, completed), parts.index)
-    record = Record(
+    completed, wanted = links.resolve_links(completed, requested_endpoints(networking, config, completed), parts.index)
+    record = ContainerRecord(
         id=id,
         name=name,
         created=datetime.now(UTC),
@@ -103,16 +109,16 @@ def _judge(
         image_id=image.id if image else "",
         config=config,
         host=completed,
-        endpoints={canonical(network, parts.networks): settings for network, settings in wanted.items()},
+        endpoints={canonical_network_name(network, parts.networks): settings for network, settings in wanted.items()},
         mounts=tuple(
-            _found(parts, point)
-            for point in parse_mounts(config, completed, lambda ref: parts.index.other(ref).record.mounts)
+            _pin_image_mount(parts, point)
+            for point in parse_mounts(config, completed, lambda ref: parts.index.get_referenced(ref).record.mounts)
         ),
     )
     return record, warnings
 
 
-def _found(parts: Parts, point: MountPoint) -> MountPoint:
+def _pin_image_mount(parts: ContainerDeps, point: MountPoint) -> MountPoint:
     """A mounted image by its id, so that its name may move on."""
     if point.type != "image":
         return point
@@ -122,65 +128,66 @@ def _found(parts: Parts, point: MountPoint) -> MountPoint:
         raise InvalidArgument(f"{error.message}: pull an image before you mount it") from None
 
 
-async def _make(parts: Parts, container: Container, image: Image | None) -> None:
-    parts.disk.draft(container.record)
-    await both(
-        parts.images.prepare(container.id, image, label=container.record.mount_label), _make_volumes(parts, container)
+async def _create_resources(parts: ContainerDeps, container: Container, image: Image | None) -> None:
+    parts.disk.save_draft(container.record)
+    await gather_pair(
+        parts.images.prepare(container.id, image, label=container.record.mount_label),
+        _acquire_volumes(parts, container),
     )
     for root, point in container.record.image_roots.items():
         found = parts.images.resolve(point.source)
         await parts.images.prepare(root, found, bare=True, label=container.record.mount_label)
     if any(point.type == "volume" and point.copy for point in container.record.mounts):
-        await _fill_volumes(parts, container)
+        await _populate_volumes(parts, container)
     await parts.disk.commit(container.id)
 
 
-async def _make_volumes(parts: Parts, container: Container) -> None:
+async def _acquire_volumes(parts: ContainerDeps, container: Container) -> None:
     for point in container.record.mounts:
         if point.type == "volume":
-            await _make_volume(parts, point)
+            await _ensure_volume(parts, point)
             folder = await parts.volumes.acquire(point.name, container.id)
             if point.subpath and point.rw and TASK_LABEL in container.labels:
-                await _make_part(folder, point)
+                await _create_subpath(folder, point)
 
 
-async def _make_part(folder: Path, point: MountPoint) -> None:
+async def _create_subpath(folder: Path, point: MountPoint) -> None:
     """A service's task may come to a node, or have a number, for which nobody has made the folder yet."""
     try:
-        await asyncio.to_thread(make_beneath, folder, point.subpath)
+        await asyncio.to_thread(makedirs_beneath, folder, point.subpath)
     except OSError as error:
         reason = f"cannot make path {point.subpath!r} in volume {point.name}: {error.strerror}"
         raise InvalidArgument(reason, ("volume", point.name)) from None
 
 
-async def _make_volume(parts: Parts, point: MountPoint) -> None:
+async def _ensure_volume(parts: ContainerDeps, point: MountPoint) -> None:
     """An existing volume is taken as it is, unless the mount names driver options that must agree with its own."""
     if not point.anonymous and not point.driver_options:
         with suppress(NotFound):
             parts.volumes.get(point.name)
             return
-    if EXTERNAL in point.labels:
+    if EXTERNAL_LABEL in point.labels:
         raise InvalidArgument(
             f'external volume "{point.name}" not found on this node: create it here, or let the service run where it is',
             ("volume", point.name),
         )
-    labels = {**point.labels, ANONYMOUS: ""} if point.anonymous else point.labels
+    labels = {**point.labels, ANONYMOUS_LABEL: ""} if point.anonymous else point.labels
     await parts.volumes.create(point.name, options=point.driver_options, labels=labels)
 
 
-async def _fill_volumes(parts: Parts, container: Container) -> None:
+async def _populate_volumes(parts: ContainerDeps, container: Container) -> None:
     """Empty volumes begin with what the image has at their place."""
     root = await parts.images.mount(container.id)
     try:
         for point in container.record.mounts:
             wanted = point.type == "volume" and point.copy
-            if wanted and (source := _folder_inside(root, point.destination)) is not None:
-                await parts.volumes.fill(point.name, source, point.subpath)
+            if wanted and (source := _resolve_image_dir(root, point.destination)) is not None:
+                await parts.volumes.populate(point.name, source, point.subpath)
     finally:
         await parts.images.unmount(container.id)
 
 
-def _folder_inside(root: Path, destination: str) -> Path | None:
+def _resolve_image_dir(root: Path, destination: str) -> Path | None:
     """The image's folder at `destination`, links resolved inside the image; None where there is none."""
     top = os.open(root, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
@@ -195,14 +202,14 @@ def _folder_inside(root: Path, destination: str) -> Path | None:
         os.close(fd)
 
 
-def rename(parts: Parts, container: Container, name: str) -> None:
+def rename(parts: ContainerDeps, container: Container, name: str) -> None:
     """Give a container another name. Raises InvalidArgument, Conflict."""
     name = name.removeprefix("/")
     if name == container.name:
         raise Conflict("Renaming a container with the same name as its current name", ("container", name))
     old = container.name
-    with parts.index.reserve(name, container.id):
+    with parts.index.reserve_name(name, container.id):
         container.set_record(name=name)
     parts.index.release_name(old)
     parts.networks.rename(container.id, name)
-    parts.publish(container, "rename", {"oldName": f"/{old}"})
+    parts.publish_event(container, "rename", {"oldName": f"/{old}"})

@@ -16,26 +16,26 @@ import msgspec
 from common import limits
 from common.errors import Conflict, InvalidArgument, NotFound, ShoalError
 from common.ids import hex_id
-from worker.engine.bundle.execspec import ExecWish, identity_of, process
+from worker.engine.bundle.execspec import ExecRequest, build_exec_process, resolve_exec_user
 from worker.engine.container.container import Container
-from worker.engine.spec.ulimits import tighten
+from worker.engine.spec.ulimits import apply_low_nofile_limit
 from worker.node.events import EventBus
-from worker.node.users import on_machine
-from worker.runtime.base import ExecSpec, Streams
+from worker.node.users import map_to_host_ids
+from worker.runtime.base import ExecSpec, StdioStreams
 from worker.runtime.conmon import ConmonRuntime
 from worker.runtime.execs import ExecProcess
 from worker.runtime.faults import StartFailed
 
-KEPT = 300.0  # seconds that an ended exec can still be inspected
+EXEC_RETENTION = 300.0  # seconds that an ended exec can still be inspected
 
 
 @dataclass(eq=False)
-class Exec:
+class ExecInstance:
     """One exec. `exit_code` is None until it has ended; `handle` until it has started."""
 
     id: str
     container: Container
-    wish: ExecWish
+    wish: ExecRequest
     starting: bool = False
     handle: ExecProcess | None = None
     exit_code: int | None = None
@@ -47,7 +47,7 @@ class Exec:
     def running(self) -> bool:
         return self.handle is not None and self.exit_code is None
 
-    def forgettable(self, limit: float) -> bool:
+    def is_expired(self, limit: float) -> bool:
         """It ended before `limit` (monotonic seconds), or can never start any more."""
         if self.exit_code is not None:
             return self.ended_at < limit
@@ -77,40 +77,40 @@ class Exec:
         }
 
 
-class Execs:
+class ExecManager:
     """All execs of a node."""
 
     def __init__(self, runtime: ConmonRuntime, events: EventBus) -> None:
         self._runtime = runtime
         self._events = events
-        self._all: dict[str, Exec] = {}
+        self._by_id: dict[str, ExecInstance] = {}
 
-    def create(self, container: Container, wish: ExecWish) -> Exec:
+    def create(self, container: Container, wish: ExecRequest) -> ExecInstance:
         """Raises InvalidArgument without a command or for an unknown user, Conflict where the container cannot run one."""
         if not wish.cmd:
             raise InvalidArgument("No exec command specified")
         limits.check_environment(wish.env or ())
-        _check_active(container)
-        identity_of(container, wish)
-        self._forget_old()
-        made = Exec(hex_id(), container, wish)
-        self._all[made.id] = made
+        _check_can_exec(container)
+        resolve_exec_user(container, wish)
+        self._prune_expired()
+        made = ExecInstance(hex_id(), container, wish)
+        self._by_id[made.id] = made
         self._publish(made, f"exec_create: {' '.join(wish.cmd)}")
         return made
 
-    def get(self, id: str) -> Exec:
+    def get(self, id: str) -> ExecInstance:
         try:
-            return self._all[id]
+            return self._by_id[id]
         except KeyError:
             raise NotFound(f"No such exec instance: {id}", ("exec", id)) from None
 
-    def startable(self, id: str) -> Exec:
+    def get_startable(self, id: str) -> ExecInstance:
         """Raises NotFound, Conflict where its container does not run."""
         found = self.get(id)
-        _check_active(found.container)
+        _check_can_exec(found.container)
         return found
 
-    def claim(self, claimed: Exec) -> None:
+    def claim(self, claimed: ExecInstance) -> None:
         """It is to be started now. Raises Conflict where it was started before."""
         if claimed.exit_code is not None:
             raise Conflict(f"Error: Exec command {claimed.id} has already run", ("exec", claimed.id))
@@ -118,27 +118,27 @@ class Execs:
             raise Conflict(f"Error: Exec command {claimed.id} is already running", ("exec", claimed.id))
         claimed.starting = True
 
-    async def start(self, claimed: Exec, console_size: list[int] | None = None) -> Streams:
+    async def start(self, claimed: ExecInstance, console_size: list[int] | None = None) -> StdioStreams:
         """Start it; return its streams, which the caller closes. A failed start is its end, with Docker's exit code."""
         wish = (
             claimed.wish if console_size is None else msgspec.structs.replace(claimed.wish, console_size=console_size)
         )
         try:
-            wanted = process(claimed.container, wish)
-            owner = on_machine(claimed.container.pid, wanted["user"])
+            wanted = build_exec_process(claimed.container, wish)
+            owner = map_to_host_ids(claimed.container.pid, wanted["user"])
             spec = ExecSpec(id=claimed.id, process=wanted, tty=wish.tty, stdin=wish.attach_stdin, owner=owner)
             handle = await self._runtime.exec(claimed.container.id, spec)
         except ShoalError as error:
-            self._ended(claimed, error.exit_code if isinstance(error, StartFailed) else 126)
+            self._record_exit(claimed, error.exit_code if isinstance(error, StartFailed) else 126)
             raise
-        tighten(handle.pid, claimed.container.host.ulimits)
+        apply_low_nofile_limit(handle.pid, claimed.container.host.ulimits)
         if wish.tty and wish.console_size:
             with suppress(Conflict):  # it was that short
                 handle.resize(*wish.console_size)  # not every runtime heeds the size in an exec's description
         claimed.handle = handle
         claimed.begun.set()
         self._publish(claimed, f"exec_start: {' '.join(wish.cmd)}")
-        handle.on_exit(lambda code: self._died(claimed, code))
+        handle.on_exit(lambda code: self._on_exit(claimed, code))
         return handle.streams
 
     async def resize(self, id: str, height: int, width: int) -> None:
@@ -150,36 +150,36 @@ class Execs:
             raise Conflict(f"exec {id} is not running", ("exec", id))
         found.handle.resize(height, width)
 
-    def hang_up(self, left: Exec) -> None:
+    def hang_up(self, left: ExecInstance) -> None:
         """Nobody can come back to it."""
         if left.handle is not None and left.running:
             left.handle.hang_up()
 
-    def detached(self, left: Exec) -> None:
+    def publish_detach(self, left: ExecInstance) -> None:
         """A client typed the detach keys."""
         self._publish(left, "exec_detach")
 
-    def _died(self, dead: Exec, code: int) -> None:
-        self._ended(dead, code)
+    def _on_exit(self, dead: ExecInstance, code: int) -> None:
+        self._record_exit(dead, code)
         self._publish(dead, "exec_die", exitCode=str(code))
 
-    def _ended(self, over: Exec, code: int) -> None:
+    def _record_exit(self, over: ExecInstance, code: int) -> None:
         over.exit_code = code
         over.ended_at = time.monotonic()
         over.begun.set()
         over.over.set()
 
-    def _forget_old(self) -> None:
-        limit = time.monotonic() - KEPT
-        self._all = {id: kept for id, kept in self._all.items() if not kept.forgettable(limit)}
+    def _prune_expired(self) -> None:
+        limit = time.monotonic() - EXEC_RETENTION
+        self._by_id = {id: kept for id, kept in self._by_id.items() if not kept.is_expired(limit)}
 
-    def _publish(self, about: Exec, action: str, **attributes: str) -> None:
+    def _publish(self, about: ExecInstance, action: str, **attributes: str) -> None:
         container = about.container
-        attributes = container.attributes | {"execID": about.id} | attributes
+        attributes = container.event_attributes | {"execID": about.id} | attributes
         self._events.publish("container", action, container.id, attributes)
 
 
-def _check_active(container: Container) -> None:
+def _check_can_exec(container: Container) -> None:
     if container.restarting:
         raise Conflict(f"Container {container.id} is restarting, wait until the container is running")
     if container.paused:

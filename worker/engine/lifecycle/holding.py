@@ -14,66 +14,66 @@ from contextlib import asynccontextmanager
 from common.errors import Unavailable
 from worker.engine.container.container import Container
 from worker.runtime.cgroups import Cgroup
-from worker.runtime.layout import Layout
+from worker.runtime.layout import BundleLayout
 
-LONGEST = 10
-_LOOK = 0.002
-_MARK = "held"
-_GUARD = """timeout "$1" cat; shift; while [ $# -gt 0 ]; do echo "$2" >"$1"; shift 2; done"""
+MAX_FREEZE_SECONDS = 10
+_FREEZE_POLL_INTERVAL = 0.002
+_MARKER_FILE = "held"
+_WATCHDOG_SCRIPT = """timeout "$1" cat; shift; while [ $# -gt 0 ]; do echo "$2" >"$1"; shift 2; done"""
 
 
 @asynccontextmanager
-async def held(containers: Sequence[Container]) -> AsyncIterator[None]:
+async def freeze_containers(containers: Sequence[Container]) -> AsyncIterator[None]:
     """Their processes stand still while the block runs. The locks of all are held by the caller.
 
     Raises Unavailable at the block's end where one of them ran meanwhile, and TimeoutError out of the block when its time is over.
     """
-    groups = [_group(container) for container in containers]
-    async with _guarded(groups), asyncio.timeout(LONGEST):
+    groups = [_cgroup_of(container) for container in containers]
+    async with _thaw_watchdog(groups), asyncio.timeout(MAX_FREEZE_SECONDS):
         try:
             for container, group in zip(containers, groups, strict=True):
                 await _freeze(container, group)
             yield
-            if not all(group.still() for group in groups):
+            if not all(group.is_fully_frozen() for group in groups):
                 raise Unavailable("a container did not stand still all the time, as it was stopped or slow: try again")
         finally:
             for container in containers:
-                let_go(container)
-                container.held_until = asyncio.get_running_loop().time()
+                thaw_container(container)
+                container.frozen_until = asyncio.get_running_loop().time()
 
 
 async def _freeze(container: Container, group: Cgroup) -> None:
-    (container.bundle / _MARK).touch()
-    container.held_until = float("inf")
-    while not group.still():
+    (container.bundle / _MARKER_FILE).touch()
+    container.frozen_until = float("inf")
+    while not group.is_fully_frozen():
         try:
             group.freeze()  # again and again: with version 1, what was forked meanwhile is only frozen then
         except OSError:
             raise Unavailable(f"container {container.name} ended just now: try again") from None
-        await asyncio.sleep(_LOOK)
+        await asyncio.sleep(_FREEZE_POLL_INTERVAL)
 
 
-def let_go(container: Container) -> None:
+def thaw_container(container: Container) -> None:
     """Let it run on if it was held. Idempotent."""
-    mark = container.bundle / _MARK
+    mark = container.bundle / _MARKER_FILE
     if mark.exists():
-        _group(container).thaw()
+        _cgroup_of(container).thaw()
         mark.unlink(missing_ok=True)
 
 
-def _group(container: Container) -> Cgroup:
-    return Cgroup(Layout(container.id, container.bundle).cgroup())
+def _cgroup_of(container: Container) -> Cgroup:
+    return Cgroup(BundleLayout(container.id, container.bundle).cgroup_path())
 
 
 @asynccontextmanager
-async def _guarded(groups: Sequence[Cgroup]) -> AsyncIterator[None]:
+async def _thaw_watchdog(groups: Sequence[Cgroup]) -> AsyncIterator[None]:
     """Have a process thaw the groups after `LONGEST` seconds, or as soon as this one is dead: then its input ends."""
     if not groups:
         yield
         return
-    words = [str(word) for group in groups for word in group.thawing]
+    words = [str(word) for group in groups for word in group.thaw_command]
     guard = await asyncio.create_subprocess_exec(
-        "sh", "-c", _GUARD, "sh", str(LONGEST), *words,
+        "sh", "-c", _WATCHDOG_SCRIPT, "sh", str(MAX_FREEZE_SECONDS), *words,
         stdin=PIPE, stdout=DEVNULL, stderr=DEVNULL, start_new_session=True,
     )  # fmt: skip
     try:

@@ -17,48 +17,48 @@ import structlog
 from common.backoff import Backoff
 from common.durable import write_file
 from common.errors import Unavailable
-from common.within import within
+from common.within import wait_event
 from worker.engine.container.container import Container
-from worker.engine.container.parts import Parts
-from worker.engine.spec.logconfig import details, tag
-from worker.logdrivers.base import LogDriver, Origin
-from worker.logdrivers.registry import DRIVERS
+from worker.engine.container.parts import ContainerDeps
+from worker.engine.spec.logconfig import log_attributes, log_tag
+from worker.logdrivers.base import LogDriver, LogSource
+from worker.logdrivers.registry import LOG_DRIVERS
 from worker.runtime.base import LogLine
 
 log = structlog.get_logger()
-_RETRY = 0.5, 30.0  # seconds between tries to reach a server: at first, at most
-_LAST = 5.0  # seconds that a removal waits for lines to arrive
+_RECONNECT_BACKOFF = 0.5, 30.0  # seconds between tries to reach a server: at first, at most
+_FLUSH_TIMEOUT = 5.0  # seconds that a removal waits for lines to arrive
 
 
-class Position(msgspec.Struct, frozen=True):
+class LogCursor(msgspec.Struct, frozen=True):
     """The last line that was sent: its time, and how many with the same time were."""
 
     nanos: int = 0
     count: int = 0
 
-    def unsent(self, lines: Sequence[LogLine]) -> Sequence[LogLine]:
+    def skip_sent(self, lines: Sequence[LogLine]) -> Sequence[LogLine]:
         """`lines` begin with the first one of this time, or later."""
         same = 0
         while same < min(self.count, len(lines)) and lines[same].nanos == self.nanos:
             same += 1
         return lines[same:]
 
-    def after(self, lines: Sequence[LogLine]) -> Position:
+    def advance(self, lines: Sequence[LogLine]) -> LogCursor:
         last = lines[-1].nanos
-        return Position(last, sum(line.nanos == last for line in lines) + (self.count if last == self.nanos else 0))
+        return LogCursor(last, sum(line.nanos == last for line in lines) + (self.count if last == self.nanos else 0))
 
 
-def sends(container: Container) -> bool:
-    return container.host.log_config.type in DRIVERS
+def should_forward_logs(container: Container) -> bool:
+    return container.host.log_config.type in LOG_DRIVERS
 
 
-async def check(container: Container) -> None:
+async def check_log_server(container: Container) -> None:
     """A server that cannot be reached is told at the start, unless the container is not to wait for it. Raises Unavailable."""
     options = container.host.log_config.config
     waits = options.get("mode") != "non-blocking" and options.get("fluentd-async", "").lower() not in ("1", "t", "true")
-    if not sends(container) or not waits:
+    if not should_forward_logs(container) or not waits:
         return
-    driver = _driver(container)
+    driver = _create_driver(container)
     try:
         await driver.open()
     except OSError as error:
@@ -68,9 +68,9 @@ async def check(container: Container) -> None:
         driver.close()
 
 
-def _driver(container: Container) -> LogDriver:
+def _create_driver(container: Container) -> LogDriver:
     record, config = container.record, container.host.log_config
-    origin = Origin(
+    origin = LogSource(
         id=record.id,
         name=record.name,
         image_id=record.image_id,
@@ -78,75 +78,75 @@ def _driver(container: Container) -> LogDriver:
         command=" ".join(record.command),
         created=record.created,
         hostname=platform.node(),
-        tag=tag(container, "{{.ID}}"),
-        details=details(container),
+        tag=log_tag(container, "{{.ID}}"),
+        details=log_attributes(container),
     )
-    return DRIVERS[config.type][0](origin, config.config)
+    return LOG_DRIVERS[config.type][0](origin, config.config)
 
 
-async def send(parts: Parts, container: Container) -> None:
+async def forward_logs(parts: ContainerDeps, container: Container) -> None:
     """Until the present run is over and all its lines are sent, or the container is removed."""
-    file = parts.disk.folder(container.id) / "sent.json"
-    async with container.log_sending:  # an earlier run's lines go first
-        position = _load(file)
-        driver = _Patient(_driver(container), container)
+    file = parts.disk.container_dir(container.id) / "sent.json"
+    async with container.log_forward_lock:  # an earlier run's lines go first
+        position = _load_cursor(file)
+        driver = _RetryingDriver(_create_driver(container), container)
         fresh = True
         try:
             lines = parts.runtime.log(container.id, container.log_path)
-            async for batch in lines.batches(follow=True, since=position.nanos or None):
-                unsent = position.unsent(batch) if fresh else batch
+            async for batch in lines.read_batches(follow=True, since=position.nanos or None):
+                unsent = position.skip_sent(batch) if fresh else batch
                 fresh = fresh and not batch
                 if unsent:
                     if not await driver.send(unsent):
                         return
-                    position = position.after(unsent)
+                    position = position.advance(unsent)
                     write_file(file, msgspec.json.encode(position), durable=False)
         finally:
             driver.close()
 
 
-async def finish(container: Container) -> None:
+async def flush_logs(container: Container) -> None:
     """Before a container's log goes: let what is on its way arrive, for some seconds."""
     try:
-        async with asyncio.timeout(_LAST), container.log_sending:
+        async with asyncio.timeout(_FLUSH_TIMEOUT), container.log_forward_lock:
             pass
     except TimeoutError:
         log.warning("not all lines of a removed container reached its log server", container=container.id)
-    container.log_given_up.set()
+    container.log_forward_abandoned.set()
 
 
-class _Patient:
+class _RetryingDriver:
     """A driver whose server may be away for a while."""
 
     def __init__(self, driver: LogDriver, container: Container) -> None:
         self._driver = driver
         self._container = container
-        self._open = False
+        self._is_open = False
 
     async def send(self, lines: Sequence[LogLine]) -> bool:
         """False where the container was removed before the lines arrived."""
-        backoff = Backoff(*_RETRY)
+        backoff = Backoff(*_RECONNECT_BACKOFF)
         while True:
             try:
-                if not self._open:
+                if not self._is_open:
                     await self._driver.open()
-                    self._open = True
+                    self._is_open = True
                 await self._driver.send(lines)
-                return not self._container.log_given_up.is_set()
+                return not self._container.log_forward_abandoned.is_set()
             except OSError as error:
                 self.close()
-                if backoff.pause == _RETRY[0]:
+                if backoff.delay == _RECONNECT_BACKOFF[0]:
                     log.warning("a log server cannot be reached", container=self._container.id, error=str(error))
-                if await within(backoff.grow(), self._container.log_given_up):
+                if await wait_event(backoff.next_delay(), self._container.log_forward_abandoned):
                     return False
 
     def close(self) -> None:
-        self._open = False
+        self._is_open = False
         self._driver.close()
 
 
-def _load(file: Path) -> Position:
+def _load_cursor(file: Path) -> LogCursor:
     try:
-        return msgspec.json.decode(file.read_bytes(), type=Position)
+        return msgspec.json.decode(file.read_bytes(), type=LogCursor)
     except (FileNotFoundError, msgspec.MsgspecError):
-        return Position()
+        return LogCursor()

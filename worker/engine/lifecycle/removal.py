@@ -7,19 +7,19 @@ from contextlib import suppress
 
 from common.errors import Conflict, NotFound
 from common.filters import Filters
-from common.moments import date
+from common.moments import parse_datetime
 from worker.engine.bundle import bundlemounts
 from worker.engine.container.container import Container
-from worker.engine.container.parts import Parts
-from worker.engine.container.record import Record
+from worker.engine.container.parts import ContainerDeps
+from worker.engine.container.record import ContainerRecord
 from worker.engine.lifecycle import logsending
 from worker.engine.lifecycle.stopping import kill
-from worker.node.together import both
+from worker.node.together import gather_pair
 
-FILTERS = ("until", "label", "label!")
+PRUNE_FILTERS = ("until", "label", "label!")
 
 
-async def remove(parts: Parts, container: Container, *, force: bool = False, volumes: bool = False) -> None:
+async def remove(parts: ContainerDeps, container: Container, *, force: bool = False, volumes: bool = False) -> None:
     """Raises Conflict for a running container without `force`, and for one that is being removed."""
     if container.removing:
         raise Conflict(f"removal of container {container.name} is already in progress", ("container", container.id))
@@ -33,8 +33,8 @@ async def remove(parts: Parts, container: Container, *, force: bool = False, vol
         )
     container.removing = True
     try:
-        container.no_restart.set()
-        while not await _remove(parts, container, volumes=volumes):
+        container.restart_suppressed.set()
+        while not await _remove_if_stopped(parts, container, volumes=volumes):
             if not force:
                 raise Conflict(f"container {container.name} was started while it was being removed: try again")
             await kill(parts, container)
@@ -42,13 +42,13 @@ async def remove(parts: Parts, container: Container, *, force: bool = False, vol
         container.removing = False
 
 
-async def remove_ended(parts: Parts, container: Container) -> None:
+async def auto_remove_container(parts: ContainerDeps, container: Container) -> None:
     """What `--rm` asks for, with the anonymous volumes."""
     if not container.removing:
         await remove(parts, container, volumes=True)
 
 
-async def _remove(parts: Parts, container: Container, *, volumes: bool) -> bool:
+async def _remove_if_stopped(parts: ContainerDeps, container: Container, *, volumes: bool) -> bool:
     """False where it runs, perhaps only since now: a start that was under way is waited for."""
     async with container.lock:
         if container.active:
@@ -56,28 +56,28 @@ async def _remove(parts: Parts, container: Container, *, volumes: bool) -> bool:
         container.state = container.state_with(status="removing")
         container.removed_with_volumes = volumes
         try:
-            if logsending.sends(container):
-                await logsending.finish(container)
+            if logsending.should_forward_logs(container):
+                await logsending.flush_logs(container)
             parts.disk.mark_removing(container.id, volumes=volumes)
-            await release_all(parts, container.record, volumes=volumes)
+            await destroy_container(parts, container.record, volumes=volumes)
         except BaseException:
             container.state = container.state_with(status="dead")
             raise
         parts.index.remove(container)
-    parts.publish(container, "destroy")
-    container.attached.fail(NotFound(f"No such container: {container.id}", ("container", container.id)))
+    parts.publish_event(container, "destroy")
+    container.attach_waiters.fail(NotFound(f"No such container: {container.id}", ("container", container.id)))
     for waiters in (container.ended, container.removed):
         waiters.fire(container.state)
     return True
 
 
-async def prune(parts: Parts, containers: Sequence[Container], filters: Filters) -> tuple[list[str], int]:
+async def prune(parts: ContainerDeps, containers: Sequence[Container], filters: Filters) -> tuple[list[str], int]:
     """Remove stopped containers, as far as filters allow: the ids of those that went, and the bytes of their writable layers."""
-    limits = [date(text) for text in filters.values("until")]
+    limits = [parse_datetime(text) for text in filters.values("until")]
     gone, freed = [], 0
     for container in containers:
         old = all(container.record.created < limit for limit in limits)
-        if old and _stopped(container) and filters.labels(container.labels):
+        if old and _is_stopped(container) and filters.matches_labels(container.labels):
             try:
                 size = (await parts.images.usage(container.id))[0]
                 await remove(parts, container)
@@ -88,27 +88,27 @@ async def prune(parts: Parts, containers: Sequence[Container], filters: Filters)
     return gone, freed
 
 
-def _stopped(container: Container) -> bool:
+def _is_stopped(container: Container) -> bool:
     return container.state.status in ("created", "exited", "dead") and not container.active and not container.removing
 
 
-async def release_run(parts: Parts, id: str, record: Record | None) -> None:
+async def clean_up_run(parts: ContainerDeps, id: str, record: ContainerRecord | None) -> None:
     """After the end of a run, or of a start that failed: processes, network, mounts. The container still has its volumes.
 
     Every step is idempotent, here and in `release_all`, so that recovery can repeat it.
     """
-    await both(parts.networks.close(id), parts.runtime.delete(id, force=True))
-    bundlemounts.unmount_all(parts.disk.bundle(id))
+    await gather_pair(parts.networks.close(id), parts.runtime.delete(id, force=True))
+    bundlemounts.unmount_all(parts.disk.bundle_dir(id))
     for root in (id, *(record.image_roots if record else ())):
         await parts.images.unmount(root)
     for point in record.mounts if record else ():
         if point.type == "volume":
-            await parts.volumes.rest(point.name, id)
+            await parts.volumes.deactivate(point.name, id)
 
 
-async def release_all(parts: Parts, record: Record, *, volumes: bool) -> None:
+async def destroy_container(parts: ContainerDeps, record: ContainerRecord, *, volumes: bool) -> None:
     """The whole container; with `volumes` its anonymous volumes too, where nobody else uses them."""
-    await release_run(parts, record.id, record)
+    await clean_up_run(parts, record.id, record)
     for root in (record.id, *record.image_roots):
         await parts.images.release(root)
     for point in record.mounts:

@@ -12,16 +12,21 @@ from common.errors import Conflict, InvalidArgument, Unsupported
 from common.model.container import Resources, RestartPolicy, ThrottleDevice, WeightDevice
 from worker.engine.bundle.limits import oci_resources
 from worker.engine.container.container import Container
-from worker.engine.container.parts import Parts
-from worker.engine.spec.resources import complete
-from worker.engine.spec.validate import check_policy
+from worker.engine.container.parts import ContainerDeps
+from worker.engine.spec.resources import complete_resources
+from worker.engine.spec.validate import check_restart_policy
 
-UNLIMITED = 2**64 - 1  # the kernel's own word for no limit
-_WEIGHT = 100  # the kernel's, where none is set
-_THROTTLES = ("blkio_device_read_bps", "blkio_device_write_bps", "blkio_device_read_iops", "blkio_device_write_iops")
-PER_DEVICE = ("blkio_weight_device", *_THROTTLES)
-_CHANGEABLE = {
-    *PER_DEVICE, "blkio_weight", "cpu_shares", "cpu_period", "cpu_quota", "cpu_realtime_period", "cpu_realtime_runtime", "cpuset_cpus",
+UNLIMITED_RATE = 2**64 - 1  # the kernel's own word for no limit
+_DEFAULT_BLKIO_WEIGHT = 100  # the kernel's, where none is set
+_THROTTLE_FIELDS = (
+    "blkio_device_read_bps",
+    "blkio_device_write_bps",
+    "blkio_device_read_iops",
+    "blkio_device_write_iops",
+)
+PER_DEVICE_FIELDS = ("blkio_weight_device", *_THROTTLE_FIELDS)
+_UPDATABLE_FIELDS = {
+    *PER_DEVICE_FIELDS, "blkio_weight", "cpu_shares", "cpu_period", "cpu_quota", "cpu_realtime_period", "cpu_realtime_runtime", "cpuset_cpus",
     "cpuset_mems", "memory", "memory_reservation", "memory_swap", "nano_cpus", "pids_limit", "ulimits",
 }  # fmt: skip
 
@@ -38,28 +43,32 @@ class UpdateRequest(Resources, frozen=True, kw_only=True):
     restart_policy: RestartPolicy | None = None
 
 
-async def update(parts: Parts, container: Container, request: UpdateRequest) -> list[str]:
+async def update(parts: ContainerDeps, container: Container, request: UpdateRequest) -> list[str]:
     """Warnings. Raises InvalidArgument, Unsupported, Conflict."""
     if container.removing:
         raise Conflict(
             f"container {container.name} is being removed and cannot be updated", ("container", container.id)
         )
-    changes = _changes(container.host, request)
+    changes = _changed_limits(container.host, request)
     async with container.lock:
-        host = msgspec.structs.replace(container.host, **_consistent(container.host, changes))
-        completed, warnings = complete(host)
+        host = msgspec.structs.replace(container.host, **_check_conflicts(container.host, changes))
+        completed, warnings = complete_resources(host)
         if request.restart_policy is not None and request.restart_policy.name:
-            completed = msgspec.structs.replace(completed, restart_policy=_policy(container, request.restart_policy))
+            completed = msgspec.structs.replace(
+                completed, restart_policy=_validate_policy(container, request.restart_policy)
+            )
         if container.running and changes:
-            await parts.runtime.update(container.id, oci_resources(_freed(container.host, completed), changing=True))
+            await parts.runtime.update(
+                container.id, oci_resources(_with_device_resets(container.host, completed), changing=True)
+            )
             if "ulimits" in changes:
                 warnings.append("Ulimits count from the container's next start")
         container.set_record(host=completed)
-    parts.publish(container, "update")
+    parts.publish_event(container, "update")
     return warnings
 
 
-def _changes(host: Resources, request: UpdateRequest) -> dict[str, Any]:
+def _changed_limits(host: Resources, request: UpdateRequest) -> dict[str, Any]:
     """Clients may send all that they know of a container back."""
     changes: dict[str, Any] = {}
     for limit in msgspec.structs.fields(Resources):
@@ -67,36 +76,38 @@ def _changes(host: Resources, request: UpdateRequest) -> dict[str, Any]:
         if limit.name == "pids_limit" and value is not None:
             changes["pids_limit"] = max(0, value)
             continue
-        if limit.name in PER_DEVICE and value == []:
+        if limit.name in PER_DEVICE_FIELDS and value == []:
             changes[limit.name] = []
             continue
         if limit.name == "memory_swappiness" and value == -1:
             continue
         if value in (None, 0, "", []) or value == getattr(host, limit.name):
             continue
-        if limit.name not in _CHANGEABLE:
+        if limit.name not in _UPDATABLE_FIELDS:
             raise Unsupported(f"{limit.encode_name} cannot be updated: create a new container")
         changes[limit.name] = value
     return changes
 
 
-def _freed(old: Resources, new: Resources) -> Resources:
+def _with_device_resets(old: Resources, new: Resources) -> Resources:
     """The new limits, and for devices that no longer have one the word for none: a control group keeps what nobody changes."""
     changes: dict[str, Any] = {}
-    for name in PER_DEVICE:
+    for name in PER_DEVICE_FIELDS:
         limited = {device.path for device in getattr(new, name)}
         gone = [
             device.path for device in getattr(old, name) if device.path not in limited and os.path.exists(device.path)
         ]
         free = [
-            ThrottleDevice(path=path, rate=UNLIMITED) if name in _THROTTLES else WeightDevice(path=path, weight=_WEIGHT)
+            ThrottleDevice(path=path, rate=UNLIMITED_RATE)
+            if name in _THROTTLE_FIELDS
+            else WeightDevice(path=path, weight=_DEFAULT_BLKIO_WEIGHT)
             for path in gone
         ]
         changes[name] = [*getattr(new, name), *free]
     return msgspec.structs.replace(new, **changes)
 
 
-def _consistent(host: Resources, changes: dict[str, Any]) -> dict[str, Any]:
+def _check_conflicts(host: Resources, changes: dict[str, Any]) -> dict[str, Any]:
     """Refuse what contradicts limits that are set already."""
     if ("cpu_period" in changes or "cpu_quota" in changes) and host.nano_cpus:
         raise InvalidArgument("Conflicting options: CPU Quota cannot be updated as NanoCPUs has already been set")
@@ -110,8 +121,8 @@ def _consistent(host: Resources, changes: dict[str, Any]) -> dict[str, Any]:
     return changes
 
 
-def _policy(container: Container, policy: RestartPolicy) -> RestartPolicy:
+def _validate_policy(container: Container, policy: RestartPolicy) -> RestartPolicy:
     if container.host.auto_remove and policy.name != "no":
         raise Conflict("Restart policy cannot be updated because AutoRemove is enabled for the container")
-    check_policy(policy, auto_remove=False)
+    check_restart_policy(policy, auto_remove=False)
     return policy

@@ -14,22 +14,22 @@ import structlog
 
 from common.errors import InvalidArgument, Unsupported
 from common.model.container import DeviceRequest
-from worker.engine.spec.devices import node, rule
-from worker.node.cdi import CdiMount, DeviceNode, Edits, discovered
+from worker.engine.spec.devices import device_cgroup_rule, oci_device_node
+from worker.node.cdi import CdiMount, ContainerEdits, DeviceNode, discover_cdi_devices
 
 log = structlog.get_logger()
-_GPUS = {"nvidia": "nvidia.com/gpu", "amd": "amd.com/gpu"}
+_GPU_KINDS = {"nvidia": "nvidia.com/gpu", "amd": "amd.com/gpu"}
 
 
-def check(requests: Iterable[DeviceRequest]) -> None:
+def check_device_requests(requests: Iterable[DeviceRequest]) -> None:
     """Refuse what no file could answer. Raises InvalidArgument, Unsupported."""
     for request in requests:
         if request.driver == "cdi":
             for name in request.device_ids or ():
                 if not _is_qualified(name):
                     raise InvalidArgument(f"invalid CDI device {name!r}: it looks like vendor.com/class=name")
-        elif request.driver not in ("", *_GPUS) or not any("gpu" in group for group in request.capabilities or ()):
-            raise Unsupported(f"{_unanswered(request)}: known are cdi, and GPUs of {' and '.join(_GPUS)}")
+        elif request.driver not in ("", *_GPU_KINDS) or not any("gpu" in group for group in request.capabilities or ()):
+            raise Unsupported(f"{_no_driver_message(request)}: known are cdi, and GPUs of {' and '.join(_GPU_KINDS)}")
 
 
 def _is_qualified(name: str) -> bool:
@@ -37,42 +37,46 @@ def _is_qualified(name: str) -> bool:
     return bool(equals and device) and kind.count("/") == 1 and all(kind.split("/"))
 
 
-def _unanswered(request: DeviceRequest) -> str:
+def _no_driver_message(request: DeviceRequest) -> str:
     capabilities = "[" + " ".join(f"[{' '.join(group)}]" for group in request.capabilities or ()) + "]"
     return f'could not select device driver "{request.driver}" with capabilities: {capabilities}'
 
 
-def apply(spec: dict[str, Any], requests: Sequence[DeviceRequest], folders: Sequence[str]) -> None:
+def inject_devices(spec: dict[str, Any], requests: Sequence[DeviceRequest], folders: Sequence[str]) -> None:
     """Put what the requested devices need into an OCI config. Raises InvalidArgument for devices that are not there."""
     if not requests:
         return
-    found = discovered(folders)
+    found = discover_cdi_devices(folders)
     for note in found.notes:
         log.warning("a CDI file does not count as it is", reason=note)
-    done: list[Edits] = []
-    for name in dict.fromkeys(name for request in requests for name in _names(request, found.devices, folders)):
+    done: list[ContainerEdits] = []
+    for name in dict.fromkeys(
+        name for request in requests for name in _requested_device_names(request, found.devices, folders)
+    ):
         if name not in found.devices:
             reason = "; ".join([f"no valid file in {', '.join(folders)} has it", *found.notes])
             raise InvalidArgument(f"CDI device injection failed: unresolvable CDI devices {name}: {reason}")
         for edits in found.devices[name]:
             if not any(edits is other for other in done):
                 done.append(edits)
-                _edit(spec, edits)
+                _apply_edits(spec, edits)
 
 
-def _names(request: DeviceRequest, known: Mapping[str, object], folders: Sequence[str]) -> Iterator[str]:
+def _requested_device_names(
+    request: DeviceRequest, known: Mapping[str, object], folders: Sequence[str]
+) -> Iterator[str]:
     if request.driver == "cdi":
         yield from request.device_ids or ()
         return
-    kinds = [_GPUS[request.driver]] if request.driver else list(_GPUS.values())
+    kinds = [_GPU_KINDS[request.driver]] if request.driver else list(_GPU_KINDS.values())
     kind = next((kind for kind in kinds if any(name.startswith(f"{kind}=") for name in known)), None)
     if kind is None:
-        raise InvalidArgument(f"{_unanswered(request)}: no CDI file in {', '.join(folders)} describes a GPU")
+        raise InvalidArgument(f"{_no_driver_message(request)}: no CDI file in {', '.join(folders)} describes a GPU")
     ids = request.device_ids or (["all"] if request.count == -1 else map(str, range(request.count)))
     yield from (name if _is_qualified(name) else f"{kind}={name}" for name in ids)
 
 
-def _edit(spec: dict[str, Any], edits: Edits) -> None:
+def _apply_edits(spec: dict[str, Any], edits: ContainerEdits) -> None:
     """As container-device-interface, the reference, does it (pkg/cdi/container-edits.go)."""
     process, linux = spec["process"], spec["linux"]
     named = {text.partition("=")[0] for text in edits.env}
@@ -80,14 +84,14 @@ def _edit(spec: dict[str, Any], edits: Edits) -> None:
     groups = [*process["user"].get("additionalGids", ()), *filter(None, edits.additional_gids)]
     process["user"]["additionalGids"] = list(dict.fromkeys(groups))
     for device in edits.device_nodes:
-        made = _node(device, process["user"])
+        made = _build_device_node(device, process["user"])
         linux["devices"] = [*(other for other in linux["devices"] if other["path"] != made["path"]), made]
         if made["type"] in ("b", "c") and device.permissions != "none":
             linux["resources"]["devices"].append(
-                rule(made["type"], made["major"], made["minor"], device.permissions or "rwm")
+                device_cgroup_rule(made["type"], made["major"], made["minor"], device.permissions or "rwm")
             )
     if edits.mounts:
-        _mount(spec, edits.mounts)
+        _add_mounts(spec, edits.mounts)
     for hook in edits.hooks:
         shape = {"path": hook.path, "args": hook.args, "env": hook.env, "timeout": hook.timeout}
         kept = {name: value for name, value in shape.items() if value}
@@ -96,12 +100,12 @@ def _edit(spec: dict[str, Any], edits: Edits) -> None:
         linux["intelRdt"] = edits.intel_rdt
 
 
-def _node(device: DeviceNode, user: Mapping[str, Any]) -> dict[str, Any]:
+def _build_device_node(device: DeviceNode, user: Mapping[str, Any]) -> dict[str, Any]:
     """It belongs to the container's user unless the file names another one. Raises InvalidArgument where the host should have it."""
     made: dict[str, Any] = {"type": device.type, "major": device.major, "minor": device.minor}
     if not (device.type == "p" or (device.type and device.major)):
         path = os.path.realpath(device.host_path or device.path)
-        made = {"type": "p"} if Path(path).is_fifo() else node(path, device.path)
+        made = {"type": "p"} if Path(path).is_fifo() else oci_device_node(path, device.path)
     return made | {
         "path": str(Path(device.path)),
         "fileMode": 0o666 if device.file_mode is None else device.file_mode,
@@ -110,7 +114,7 @@ def _node(device: DeviceNode, user: Mapping[str, Any]) -> dict[str, Any]:
     }
 
 
-def _mount(spec: dict[str, Any], mounts: Sequence[CdiMount]) -> None:
+def _add_mounts(spec: dict[str, Any], mounts: Sequence[CdiMount]) -> None:
     """In place of what is mounted there; parents first, so that none hides another one."""
     made = {
         os.path.normpath(mount.container_path): {

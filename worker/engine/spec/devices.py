@@ -12,11 +12,11 @@ from typing import Any
 from common.errors import InvalidArgument
 from common.model.container import DeviceMapping, HostConfig
 
-_ALWAYS = (  # null, zero, full, random, urandom, tty, console, ptmx, pts/*
+_DEFAULT_DEVICES = (  # null, zero, full, random, urandom, tty, console, ptmx, pts/*
     ("c", 1, 3), ("c", 1, 5), ("c", 1, 7), ("c", 1, 8), ("c", 1, 9), ("c", 5, 0), ("c", 5, 1), ("c", 5, 2), ("c", 136, None),
 )  # fmt: skip
-_RULE = re.compile(r"([acb]) (\d+|\*):(\d+|\*) ([rwm]{1,3})")
-_SKIPPED = (
+_RULE_PATTERN = re.compile(r"([acb]) (\d+|\*):(\d+|\*) ([rwm]{1,3})")
+_SKIPPED_DEV_DIRS = (
     "pts",
     "shm",
     "fd",
@@ -30,7 +30,7 @@ _SKIPPED = (
 def check_devices(host: HostConfig) -> None:
     """Raises InvalidArgument for rules and permissions that make no sense."""
     for rule in host.device_cgroup_rules:
-        if not _RULE.fullmatch(rule):
+        if not _RULE_PATTERN.fullmatch(rule):
             raise InvalidArgument(f"invalid device cgroup rule format: '{rule}'")
     for device in host.devices:
         if not device.path_on_host.startswith("/"):
@@ -45,36 +45,36 @@ def check_devices(host: HostConfig) -> None:
 def oci_devices(host: HostConfig) -> tuple[list[dict[str, Any]], list[dict[str, Any]]]:
     """(linux.devices, linux.resources.devices). Raises InvalidArgument where a device is not there."""
     if host.privileged:
-        nodes = [node(path, path) for path in _all_devices()]
+        nodes = [oci_device_node(path, path) for path in _host_devices()]
         return nodes, [{"allow": True, "access": "rwm"}]
     nodes, rules = [], _default_rules()
     for mapping in host.devices:
-        for path, inside in _expand(mapping):
-            found = node(path, inside)
+        for path, inside in _expand_mapping(mapping):
+            found = oci_device_node(path, inside)
             nodes.append(found)
-            rules.append(rule(found["type"], found["major"], found["minor"], mapping.cgroup_permissions))
+            rules.append(device_cgroup_rule(found["type"], found["major"], found["minor"], mapping.cgroup_permissions))
     return nodes, rules + [_parse_rule(text) for text in host.device_cgroup_rules]
 
 
 def _default_rules() -> list[dict[str, Any]]:
     rules: list[dict[str, Any]] = [{"allow": False, "access": "rwm"}]
     rules += [{"allow": True, "type": kind, "access": "m"} for kind in ("c", "b")]
-    return rules + [rule(kind, major, minor, "rwm") for kind, major, minor in _ALWAYS]
+    return rules + [device_cgroup_rule(kind, major, minor, "rwm") for kind, major, minor in _DEFAULT_DEVICES]
 
 
-def rule(kind: str, major: int | None, minor: int | None, access: str) -> dict[str, Any]:
+def device_cgroup_rule(kind: str, major: int | None, minor: int | None, access: str) -> dict[str, Any]:
     found = {"allow": True, "type": kind, "major": major, "minor": minor, "access": access}
     return {name: value for name, value in found.items() if value is not None}
 
 
 def _parse_rule(text: str) -> dict[str, Any]:
-    found = _RULE.fullmatch(text)
+    found = _RULE_PATTERN.fullmatch(text)
     assert found is not None  # check_devices() came before
     kind, major, minor, access = found.groups()
-    return rule(kind, None if major == "*" else int(major), None if minor == "*" else int(minor), access)
+    return device_cgroup_rule(kind, None if major == "*" else int(major), None if minor == "*" else int(minor), access)
 
 
-def _expand(mapping: DeviceMapping) -> Iterator[tuple[str, str]]:
+def _expand_mapping(mapping: DeviceMapping) -> Iterator[tuple[str, str]]:
     """(host path, path inside) of a device, or of all devices in a folder."""
     inside = mapping.path_in_container or mapping.path_on_host
     path = os.path.realpath(mapping.path_on_host)
@@ -88,10 +88,10 @@ def _expand(mapping: DeviceMapping) -> Iterator[tuple[str, str]]:
                 yield full, inside + full.removeprefix(path)
 
 
-def _all_devices() -> Iterator[str]:
+def _host_devices() -> Iterator[str]:
     for folder, folders, names in os.walk("/dev"):
         if folder == "/dev":
-            folders[:] = [name for name in folders if name not in _SKIPPED]
+            folders[:] = [name for name in folders if name not in _SKIPPED_DEV_DIRS]
         for name in names:
             path = os.path.join(folder, name)
             if path != "/dev/console" and not os.path.islink(path) and _is_device(path):
@@ -106,7 +106,7 @@ def _is_device(path: str) -> bool:
     return stat.S_ISCHR(mode) or stat.S_ISBLK(mode)
 
 
-def node(path: str, inside: str) -> dict[str, Any]:
+def oci_device_node(path: str, inside: str) -> dict[str, Any]:
     """A device of the host as OCI describes it. Raises InvalidArgument where it is none."""
     try:
         status = os.stat(path)

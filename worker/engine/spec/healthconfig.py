@@ -5,22 +5,22 @@ from __future__ import annotations
 from common.errors import InvalidArgument
 from common.model.shared import HealthConfig
 
-_KINDS = ("CMD", "CMD-SHELL")
-_MINIMUM = 1_000_000  # nanoseconds
-_DURATIONS = ("interval", "timeout", "start_period", "start_interval")
-_DEFAULTS = {"interval": 30.0, "timeout": 30.0, "start_period": 0.0, "start_interval": 5.0}  # seconds
+_TEST_TYPES = ("CMD", "CMD-SHELL")
+_MIN_DURATION = 1_000_000  # nanoseconds
+_DURATION_FIELDS = ("interval", "timeout", "start_period", "start_interval")
+_DEFAULT_DURATIONS = {"interval": 30.0, "timeout": 30.0, "start_period": 0.0, "start_interval": 5.0}  # seconds
 
 
-def check_health(health: HealthConfig | None) -> None:
+def validate_healthcheck(health: HealthConfig | None) -> None:
     """Raises InvalidArgument."""
     if health is None:
         return
     kind = health.test[:1]
     if kind in (["CMD"], ["CMD-SHELL"]) and len(health.test) < 2:
         raise InvalidArgument(f"health check {kind[0]} has no command")
-    for field in _DURATIONS:
+    for field in _DURATION_FIELDS:
         value = getattr(health, field)
-        if value and value < _MINIMUM:
+        if value and value < _MIN_DURATION:
             raise InvalidArgument(f"{field.title().replace('_', '')} in Healthcheck cannot be less than 1ms")
     if health.retries < 0:
         raise InvalidArgument("Retries in Healthcheck cannot be negative")
@@ -28,20 +28,20 @@ def check_health(health: HealthConfig | None) -> None:
 
 def health_warnings(health: HealthConfig | None) -> list[str]:
     """A check of a kind that does not exist is none, as in Docker."""
-    if health is None or not health.test or health.test[0] in ("NONE", *_KINDS):
+    if health is None or not health.test or health.test[0] in ("NONE", *_TEST_TYPES):
         return []
     return [f"Unknown healthcheck type {health.test[0]!r} (expected 'CMD'): the container's health is not checked"]
 
 
-def enabled(health: HealthConfig | None) -> bool:
-    return health is not None and bool(health.test) and health.test[0] in _KINDS
+def is_healthcheck_enabled(health: HealthConfig | None) -> bool:
+    return health is not None and bool(health.test) and health.test[0] in _TEST_TYPES
 
 
-def seconds(health: HealthConfig, field: str) -> float:
+def healthcheck_seconds(health: HealthConfig, field: str) -> float:
     """One of the durations, with its default."""
     value: int = getattr(health, field)
-    return value / 1e9 if value else _DEFAULTS[field]
+    return value / 1e9 if value else _DEFAULT_DURATIONS[field]
 
 
-def retries(health: HealthConfig) -> int:
+def healthcheck_retries(health: HealthConfig) -> int:
     return health.retries or 3

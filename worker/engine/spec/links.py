@@ -14,9 +14,9 @@ import msgspec
 from common.errors import Conflict, InvalidArgument, NotFound
 from common.model.container import EndpointSettings, HostConfig
 from worker.engine.container.container import Container
-from worker.engine.container.index import Index
-from worker.engine.container.parts import Parts
-from worker.engine.spec.namespaces import joined
+from worker.engine.container.index import ContainerIndex
+from worker.engine.container.parts import ContainerDeps
+from worker.engine.spec.namespaces import joined_container_ref
 from worker.engine.spec.ports import parse_port
 from worker.network.base import ExtraHost
 from worker.network.model.options import parse_link
@@ -24,8 +24,8 @@ from worker.network.model.options import parse_link
 _BRIDGE = "bridge"
 
 
-def settle(
-    host: HostConfig, endpoints: dict[str, EndpointSettings], index: Index
+def resolve_links(
+    host: HostConfig, endpoints: dict[str, EndpointSettings], index: ContainerIndex
 ) -> tuple[HostConfig, dict[str, EndpointSettings]]:
     """Where the links of a complete host config belong: there by ids, or to its network's endpoint.
 
@@ -36,25 +36,25 @@ def settle(
     for text in host.links:
         parse_link(text)
     mode = host.network_mode
-    if mode == "host" or joined(mode):
+    if mode == "host" or joined_container_ref(mode):
         kind = "host type networking" if mode == "host" else "container type network"
         raise InvalidArgument(f"conflicting options: {kind} can't be used with links")
     if mode == _BRIDGE:
-        return msgspec.structs.replace(host, links=[_by_id(text, index) for text in host.links]), endpoints
+        return msgspec.structs.replace(host, links=[_resolve_link_to_id(text, index) for text in host.links]), endpoints
     first = endpoints[mode]
     endpoints = endpoints | {mode: msgspec.structs.replace(first, links=first.links or host.links)}
     return msgspec.structs.replace(host, links=None), endpoints
 
 
-def _by_id(text: str, index: Index) -> str:
+def _resolve_link_to_id(text: str, index: ContainerIndex) -> str:
     name, alias = parse_link(text)
     try:
-        return f"{index.other(name).id}:{alias}"
+        return f"{index.get_referenced(name).id}:{alias}"
     except InvalidArgument as error:
         raise InvalidArgument(f"could not get container for {name}: {error.message}", ("container", name)) from None
 
 
-def linked(container: Container, index: Index) -> Iterator[tuple[str, Container]]:
+def linked_containers(container: Container, index: ContainerIndex) -> Iterator[tuple[str, Container]]:
     """(alias, container) of those that are still there."""
     for text in container.host.links or ():
         id, _, alias = text.partition(":")
@@ -62,55 +62,58 @@ def linked(container: Container, index: Index) -> Iterator[tuple[str, Container]
             yield alias, other
 
 
-def shown(container: Container, index: Index) -> list[str] | None:
+def format_links(container: Container, index: ContainerIndex) -> list[str] | None:
     """As inspect has them: "/db:/web/database"."""
-    return [f"/{other.name}:/{container.name}/{alias}" for alias, other in linked(container, index)] or None
+    return [f"/{other.name}:/{container.name}/{alias}" for alias, other in linked_containers(container, index)] or None
 
 
-def names(container: Container, index: Index) -> list[str]:
+def link_names(container: Container, index: ContainerIndex) -> list[str]:
     """What others' links call it: "/web/database"."""
-    parents = index.linked_to(container.id)
+    parents = index.link_parents(container.id)
     return [
-        f"/{parent.name}/{alias}" for parent in parents for alias, other in linked(parent, index) if other is container
+        f"/{parent.name}/{alias}"
+        for parent in parents
+        for alias, other in linked_containers(parent, index)
+        if other is container
     ]
 
 
-def hosts(container: Container, parts: Parts) -> tuple[ExtraHost, ...]:
+def link_hosts(container: Container, parts: ContainerDeps) -> tuple[ExtraHost, ...]:
     """What /etc/hosts says of the linked containers that run."""
     found: list[ExtraHost] = []
-    for alias, other in linked(container, parts.index):
-        endpoint = _endpoint(parts, other)
+    for alias, other in linked_containers(container, parts.index):
+        endpoint = _bridge_endpoint(parts, other)
         names = tuple(dict.fromkeys((alias, other.config.hostname, other.name)))
         addresses = (endpoint.ip_address, endpoint.global_ipv6_address) if endpoint else ()
         found += [ExtraHost(address=address, names=names) for address in addresses if address]
     return tuple(found)
 
 
-def _endpoint(parts: Parts, container: Container) -> EndpointSettings | None:
+def _bridge_endpoint(parts: ContainerDeps, container: Container) -> EndpointSettings | None:
     sandbox = parts.networks.sandbox(container.id)
     return sandbox.endpoints.get(_BRIDGE) if sandbox else None
 
 
-def variables(container: Container, parts: Parts) -> list[str]:
+def link_environment(container: Container, parts: ContainerDeps) -> list[str]:
     """NAME=VALUE of all links. Raises Conflict where a linked container does not run, or is not on the default bridge."""
     found: list[str] = []
-    for alias, other in linked(container, parts.index):
+    for alias, other in linked_containers(container, parts.index):
         if not other.running:
             raise Conflict(f"Cannot link to a non running container: /{other.name} AS /{container.name}/{alias}")
-        endpoint = _endpoint(parts, other)
+        endpoint = _bridge_endpoint(parts, other)
         if endpoint is None:
             raise Conflict(f"Cannot link to /{other.name}, as it does not belong to the default network")
-        found += _variables(f"/{container.name}/{alias}", endpoint.ip_address, other)
+        found += _link_variables(f"/{container.name}/{alias}", endpoint.ip_address, other)
     return found
 
 
-def _variables(name: str, address: str, other: Container) -> Iterator[str]:
+def _link_variables(name: str, address: str, other: Container) -> Iterator[str]:
     prefix = name.rpartition("/")[2].upper().replace("-", "_")
     exposed = sorted(map(parse_port, other.config.exposed_ports), key=lambda port: (port[0], port[1] != "tcp"))
     if exposed:
         number, protocol = exposed[0]
         yield f"{prefix}_PORT={protocol}://{address}:{number}"
-    for first, last in _runs(exposed):
+    for first, last in _port_ranges(exposed):
         begin = f"{prefix}_PORT_{first[0]}_{first[1].upper()}"
         yield f"{begin}_START={first[1]}://{address}:{first[0]}"
         yield f"{begin}_PORT_START={first[0]}"
@@ -129,7 +132,7 @@ def _variables(name: str, address: str, other: Container) -> Iterator[str]:
             yield f"{prefix}_ENV_{variable}={value}"
 
 
-def _runs(ports: Sequence[tuple[int, str]]) -> Iterator[tuple[tuple[int, str], tuple[int, str]]]:
+def _port_ranges(ports: Sequence[tuple[int, str]]) -> Iterator[tuple[tuple[int, str], tuple[int, str]]]:
     """First and last of three and more ports in a row."""
     breaks = [n + 1 for n, (one, next) in enumerate(pairwise(ports)) if next[0] != one[0] + 1]
     for begin, end in pairwise([0, *breaks, len(ports)]):
@@ -137,23 +140,23 @@ def _runs(ports: Sequence[tuple[int, str]]) -> Iterator[tuple[tuple[int, str], t
             yield ports[begin], ports[end - 1]
 
 
-def follow(parts: Parts, changed: Container) -> None:
+def refresh_parent_hosts(parts: ContainerDeps, changed: Container) -> None:
     """Tell those who are linked to a container of its new addresses."""
-    for parent in parts.index.linked_to(changed.id):
+    for parent in parts.index.link_parents(changed.id):
         if parent.active:
-            parts.networks.set_links(parent.id, hosts(parent, parts))
+            parts.networks.set_links(parent.id, link_hosts(parent, parts))
 
 
-def find(index: Index, ref: str) -> Container:
+def find_link_target(index: ContainerIndex, ref: str) -> Container:
     """The container that a link's name, "web/database", leads to. Raises NotFound."""
     name, _, alias = ref.strip("/").partition("/")
-    for known, other in linked(index.get(name), index):
+    for known, other in linked_containers(index.get(name), index):
         if known == alias:
             return other
     raise NotFound(f"No such container: {ref}", ("container", ref))
 
 
-def remove(parts: Parts, ref: str) -> None:
+def remove_link(parts: ContainerDeps, ref: str) -> None:
     """`docker rm --link web/database`. Raises InvalidArgument, NotFound."""
     name, slash, alias = ref.strip("/").partition("/")
     if not slash:
@@ -164,4 +167,4 @@ def remove(parts: Parts, ref: str) -> None:
         raise NotFound(f"No such link: {ref}", ("container", parent.id))
     parent.set_record(host=msgspec.structs.replace(parent.host, links=kept or None))
     if parent.active:
-        parts.networks.set_links(parent.id, hosts(parent, parts))
+        parts.networks.set_links(parent.id, link_hosts(parent, parts))

@@ -13,29 +13,32 @@ from typing import NamedTuple
 import msgspec
 
 from common.errors import InvalidArgument
-from common.expressions import Expressions, check_expression
+from common.expressions import RegexSet, check_regex
 from common.model.container import LogConfig
 from common.settings import Settings
 from worker.engine.container.container import Container
-from worker.logdrivers.base import Origin, flag
-from worker.logdrivers.registry import DRIVERS
+from worker.logdrivers.base import LogSource, bool_option
+from worker.logdrivers.registry import LOG_DRIVERS
 
-_COMMON = ("mode", "max-buffer-size")
-_DETAILS = ("labels", "labels-regex", "env", "env-regex", "tag")
-_FILES = ("max-size", "max-file", "compress")
-_CACHE = ("cache-disabled", "cache-max-size", "cache-max-file", "cache-compress")
-_OPTIONS: dict[str, tuple[str, ...]] = {
-    "json-file": (*_FILES, *_DETAILS, *_COMMON),
-    "local": (*_FILES, *_DETAILS, *_COMMON),
+_COMMON_OPTIONS = ("mode", "max-buffer-size")
+_ATTRIBUTE_OPTIONS = ("labels", "labels-regex", "env", "env-regex", "tag")
+_ROTATION_OPTIONS = ("max-size", "max-file", "compress")
+_CACHE_OPTIONS = ("cache-disabled", "cache-max-size", "cache-max-file", "cache-compress")
+_OPTIONS_BY_DRIVER: dict[str, tuple[str, ...]] = {
+    "json-file": (*_ROTATION_OPTIONS, *_ATTRIBUTE_OPTIONS, *_COMMON_OPTIONS),
+    "local": (*_ROTATION_OPTIONS, *_ATTRIBUTE_OPTIONS, *_COMMON_OPTIONS),
     "none": (),
-    **{name: (*options, *_DETAILS, *_CACHE, *_COMMON) for name, (_, options) in DRIVERS.items()},
+    **{
+        name: (*options, *_ATTRIBUTE_OPTIONS, *_CACHE_OPTIONS, *_COMMON_OPTIONS)
+        for name, (_, options) in LOG_DRIVERS.items()
+    },
 }
-_SIZE = re.compile(r"(\d+)(?:([kmgt])i?b?|b)?", re.IGNORECASE)
-_UNITS = {"": 0, "k": 10, "m": 20, "g": 30, "t": 40}
-_TAG_WORK = 1_000_000  # what a tag's template may cost: some milliseconds
+_SIZE_PATTERN = re.compile(r"(\d+)(?:([kmgt])i?b?|b)?", re.IGNORECASE)
+_UNIT_SHIFTS = {"": 0, "k": 10, "m": 20, "g": 30, "t": 40}
+_MAX_TAG_COST = 1_000_000  # what a tag's template may cost: some milliseconds
 TAG_FIELDS = ("ID", "FullID", "Name", "ImageID", "ImageFullID", "ImageName", "DaemonName", "Command")
-_CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]+")  # a line break would begin a message of its own
-_LOCAL_SIZE, _LOCAL_FILES = 20 << 20, 5  # what Docker's local driver keeps unless told otherwise
+_CONTROL_CHARS = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]+")  # a line break would begin a message of its own
+_LOCAL_MAX_SIZE, _LOCAL_MAX_FILES = 20 << 20, 5  # what Docker's local driver keeps unless told otherwise
 
 
 class LogLimits(NamedTuple):
@@ -51,41 +54,41 @@ def complete_log_config(wanted: LogConfig, settings: Settings) -> LogConfig:
     config = msgspec.structs.replace(wanted, type=wanted.type or settings.log_driver)
     if config.type == settings.log_driver != "none":
         config = msgspec.structs.replace(config, config={**settings.log_opts, **wanted.config})
-    if config.type not in _OPTIONS:
+    if config.type not in _OPTIONS_BY_DRIVER:
         raise InvalidArgument(f"logger: no log driver named '{config.type}' is registered")
     for name, value in config.config.items():
-        if name not in _OPTIONS[config.type]:
+        if name not in _OPTIONS_BY_DRIVER[config.type]:
             raise InvalidArgument(f"unknown log opt '{name}' for {config.type} log driver")
-        _check(name, value)
-    if config.type in DRIVERS:
-        DRIVERS[config.type][0](Origin(id="", name=""), config.config)  # it judges its own
+        _check_option(name, value)
+    if config.type in LOG_DRIVERS:
+        LOG_DRIVERS[config.type][0](LogSource(id="", name=""), config.config)  # it judges its own
     limits = log_limits(config)
     if limits.compress and (limits.files < 2 or limits.size < 0):
         raise InvalidArgument("compress cannot be true when max-file is less than 2 or max-size is not set")
     return config
 
 
-def _check(name: str, value: str) -> None:
-    if _CONTROL.search(value):
+def _check_option(name: str, value: str) -> None:
+    if _CONTROL_CHARS.search(value):
         raise InvalidArgument(
             f"invalid log opt {name}={value!r}: it may not have line breaks and other control characters"
         )
     name = name.removeprefix("cache-")
     if name == "max-size" and value != "-1":
-        _size(value)
+        _parse_size(value)
     elif name == "max-file" and not (value.isdecimal() and int(value) >= 1):
         raise InvalidArgument(f"max-file must be a positive number, not {value!r}")
     elif name in ("compress", "disabled"):
-        flag({name: value}, name)
+        bool_option({name: value}, name)
     elif name == "mode" and value not in ("blocking", "non-blocking"):
         raise InvalidArgument(f"logger: logging mode not supported: {value}: use blocking or non-blocking")
     elif name == "max-buffer-size":
-        _size(value)
+        _parse_size(value)
     elif name == "tag" and "{{" in value:
         _check_tag(value)
     elif name.endswith("-regex"):
         try:
-            check_expression(value)
+            check_regex(value)
         except InvalidArgument as error:
             raise InvalidArgument(f"invalid log opt {name}={value}: {error}") from None
 
@@ -95,60 +98,60 @@ def log_limits(config: LogConfig) -> LogLimits:
     options = {name.removeprefix("cache-"): value for name, value in config.config.items()}
     local = config.type != "json-file"
     size = options.get("max-size", "")
-    default = _LOCAL_SIZE if local else -1
+    default = _LOCAL_MAX_SIZE if local else -1
     return LogLimits(
-        size=-1 if size == "-1" else _size(size) if size else default,
-        files=int(options.get("max-file", _LOCAL_FILES if local else 1)),
-        compress=flag(options, "compress"),
+        size=-1 if size == "-1" else _parse_size(size) if size else default,
+        files=int(options.get("max-file", _LOCAL_MAX_FILES if local else 1)),
+        compress=bool_option(options, "compress"),
     )
 
 
-def readable(config: LogConfig) -> bool:
+def is_log_readable(config: LogConfig) -> bool:
     """Whether `docker logs` shows what is logged."""
-    return config.type != "none" and not flag(config.config, "cache-disabled")
+    return config.type != "none" and not bool_option(config.config, "cache-disabled")
 
 
 def expand_tag(text: str, fields: Mapping[str, str]) -> str:
     """ "{{.Name}}/{{.ID}}" with `fields`, by name. Raises InvalidArgument."""
     if "{{" not in text:
         return text
-    from common.template import DOCKER, Rules, Template  # most containers need none
+    from common.template import DOCKER_FUNCTIONS, Rules, Template  # most containers need none
 
-    return _CONTROL.sub(" ", Template(text, Rules(DOCKER, _TAG_WORK, strict=True)).render(fields))
+    return _CONTROL_CHARS.sub(" ", Template(text, Rules(DOCKER_FUNCTIONS, _MAX_TAG_COST, strict=True)).render(fields))
 
 
 def _check_tag(text: str) -> None:
-    from common.template import Misfit
+    from common.template import TemplateArgumentError
 
-    with suppress(Misfit):  # by the fields' values, which shows when the container starts
+    with suppress(TemplateArgumentError):  # by the fields' values, which shows when the container starts
         expand_tag(text, dict.fromkeys(TAG_FIELDS, ""))
 
 
-def _size(text: str) -> int:
-    found = _SIZE.fullmatch(text.strip())
+def _parse_size(text: str) -> int:
+    found = _SIZE_PATTERN.fullmatch(text.strip())
     if found is None or int(found[1]) == 0:
         raise InvalidArgument(f"invalid log size {text!r}: it looks like 10m")
-    return int(found[1]) << _UNITS[(found[2] or "").lower()]
+    return int(found[1]) << _UNIT_SHIFTS[(found[2] or "").lower()]
 
 
-def details(container: Container) -> dict[str, str]:
+def log_attributes(container: Container) -> dict[str, str]:
     """The labels and variables that a container's log is to show: by the options labels, labels-regex, env, env-regex."""
     config = container.config
     environment = dict(entry.split("=", 1) for entry in config.env if "=" in entry)
-    return _chosen(container, "labels", config.labels) | _chosen(container, "env", environment)
+    return _select_attributes(container, "labels", config.labels) | _select_attributes(container, "env", environment)
 
 
-def _chosen(container: Container, option: str, values: dict[str, str]) -> dict[str, str]:
+def _select_attributes(container: Container, option: str, values: dict[str, str]) -> dict[str, str]:
     options = container.host.log_config.config
     names = options.get(option, "").split(",")
     try:
-        expressions = Expressions(filter(None, [options.get(f"{option}-regex")]))
-        return {k: v for k, v in values.items() if k in names or expressions.fit(k)}
+        expressions = RegexSet(filter(None, [options.get(f"{option}-regex")]))
+        return {k: v for k, v in values.items() if k in names or expressions.matches(k)}
     except InvalidArgument:  # they take too long
         return {k: v for k, v in values.items() if k in names}
 
 
-def tag(container: Container, default: str = "") -> str:
+def log_tag(container: Container, default: str = "") -> str:
     """The option tag with its fields filled in."""
     record = container.record
     fields = {

@@ -12,19 +12,19 @@ from common.model.shared import HealthConfig
 DEFAULT_PATH = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 
-def merge(user: ContainerConfig, image: ContainerConfig) -> ContainerConfig:
+def merge_image_config(user: ContainerConfig, image: ContainerConfig) -> ContainerConfig:
     """The user's words win. The image's command counts only where the user gave neither command nor entrypoint."""
     changes: dict[str, Any] = {
         "user": user.user or image.user,
         "exposed_ports": {**image.exposed_ports, **user.exposed_ports},
-        "env": _env(user.env, image.env),
+        "env": _merge_image_env(user.env, image.env),
         "labels": {**image.labels, **user.labels},
         "working_dir": user.working_dir or image.working_dir,
         "volumes": {**(image.volumes or {}), **(user.volumes or {})} or None,
         "stop_signal": user.stop_signal or image.stop_signal,
         "stop_timeout": image.stop_timeout if user.stop_timeout is None else user.stop_timeout,
         "shell": user.shell or image.shell,
-        "healthcheck": _health(user.healthcheck, image.healthcheck),
+        "healthcheck": _merge_healthcheck(user.healthcheck, image.healthcheck),
     }
     if not user.entrypoint:
         if not user.cmd:
@@ -38,13 +38,13 @@ def merge(user: ContainerConfig, image: ContainerConfig) -> ContainerConfig:
     return msgspec.structs.replace(merged, entrypoint=merged.entrypoint or None)
 
 
-def _env(user: list[str], image: list[str]) -> list[str]:
+def _merge_image_env(user: list[str], image: list[str]) -> list[str]:
     """The user's variables, then those of the image that the user did not name."""
     named = {text.partition("=")[0] for text in user}
     return [*user, *(text for text in image if text.partition("=")[0] not in named)]
 
 
-def _health(user: HealthConfig | None, image: HealthConfig | None) -> HealthConfig | None:
+def _merge_healthcheck(user: HealthConfig | None, image: HealthConfig | None) -> HealthConfig | None:
     if user is None or image is None:
         return user or image
     if user.test == ["NONE"]:
@@ -53,12 +53,12 @@ def _health(user: HealthConfig | None, image: HealthConfig | None) -> HealthConf
     return HealthConfig(**{field: getattr(user, field) or getattr(image, field) for field in fields})
 
 
-def merged(one: list[str], other: list[str]) -> list[str]:
+def merge_env(one: list[str], other: list[str]) -> list[str]:
     """Two lists of NAME=VALUE; the other's words win."""
     return [f"{name}={value}" for name, value in dict(text.split("=", 1) for text in (*one, *other)).items()]
 
 
-def environment(config: ContainerConfig, hostname: str, home: str) -> list[str]:
+def build_environment(config: ContainerConfig, hostname: str, home: str) -> list[str]:
     """The first process's environment: PATH, HOSTNAME, TERM where there is a terminal, then the config's.
 
     As in Docker, a variable without "=" is taken away, and HOME is the user's where it would be missing or empty.

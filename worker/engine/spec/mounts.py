@@ -17,17 +17,24 @@ from common.errors import InvalidArgument, Unsupported
 from common.model.container import ContainerConfig, HostConfig
 from common.model.shared import Mount
 from worker.engine.container.record import MountPoint
-from worker.engine.spec.tmpfs import parse_options, sized_options
-from worker.volumes.base import ANONYMOUS, check_driver
+from worker.engine.spec.tmpfs import parse_tmpfs_options, tmpfs_mount_options
+from worker.volumes.base import ANONYMOUS_LABEL, check_driver
 
-_DOCKERS_SOCKET = ("/var/run/docker.sock", "/run/docker.sock")
+_DOCKER_SOCKET_PATHS = ("/var/run/docker.sock", "/run/docker.sock")
 _PROPAGATIONS = ("private", "rprivate", "shared", "rshared", "slave", "rslave")
 _CONSISTENCIES = ("", "default", "consistent", "cached", "delegated")
-_IGNORED = ("z", "Z", "consistent", "cached", "delegated", "default")  # labels of SELinux; hints for other systems
-PATH = "shoal.path"  # the label with a volume's place, where it outlives its container
+_IGNORED_MODES = (
+    "z",
+    "Z",
+    "consistent",
+    "cached",
+    "delegated",
+    "default",
+)  # labels of SELinux; hints for other systems
+MOUNT_PATH_LABEL = "shoal.path"  # the label with a volume's place, where it outlives its container
 
 
-class Heritage(NamedTuple):
+class InheritedStorage(NamedTuple):
     """For anonymous volumes that outlive their containers: labels, and the names of those that are there already, by their places.
     `root`: the ended container whose own files and host name the new one goes on with."""
 
@@ -52,38 +59,40 @@ def parse_mounts(
         *(_parse_mount(mount) for mount in host.mounts),
         *(_parse_tmpfs(destination, options) for destination, options in host.tmpfs.items()),
     ]
-    _refuse_duplicates(explicit)
-    anonymous = [*_anonymous(config.volumes or {})]
+    _check_unique_destinations(explicit)
+    anonymous = [*_anonymous_volumes(config.volumes or {})]
     implicit = [*_volumes_from(host.volumes_from or (), mounts_of), *anonymous]
     points = {point.destination: point for point in [*reversed(implicit), *explicit]}
-    _refuse_driver(host.volume_driver, (point for point in (*binds, *anonymous) if points[point.destination] is point))
+    _check_volume_driver(
+        host.volume_driver, (point for point in (*binds, *anonymous) if points[point.destination] is point)
+    )
     return tuple(sorted(points.values(), key=lambda p: p.destination))
 
 
-def _refuse_driver(driver: str, points: Iterable[MountPoint]) -> None:
+def _check_volume_driver(driver: str, points: Iterable[MountPoint]) -> None:
     """--volume-driver is for the volumes of -v and VOLUME alone; as in Docker, any name will do where there are none."""
     if any(point.type == "volume" for point in points):
         check_driver(driver)
 
 
-def parse_files(files: Iterable[Mount], mounts: Sequence[MountPoint]) -> tuple[MountPoint, ...]:
+def parse_file_mounts(files: Iterable[Mount], mounts: Sequence[MountPoint]) -> tuple[MountPoint, ...]:
     """A task's files, which may not lie where its `mounts` are. Raises InvalidArgument."""
     points = tuple(_parse_mount(file) for file in files)
-    _refuse_duplicates([*mounts, *points])
+    _check_unique_destinations([*mounts, *points])
     return points
 
 
-def flat(point: MountPoint) -> MountPoint:
+def without_recursive_read_only(point: MountPoint) -> MountPoint:
     """The same, but what is mounted below a read-only bind stays writable, unless that was refused in so many words."""
     plain = point.type == "bind" and not point.rw and point.recursive_read_only != "force"
     return msgspec.structs.replace(point, recursive_read_only="off") if plain else point
 
 
-def inherited(point: MountPoint, heritage: Heritage) -> MountPoint:
+def inherit_volume(point: MountPoint, heritage: InheritedStorage) -> MountPoint:
     """An anonymous volume as one that is there already, or that stays for those who come later."""
     if not point.anonymous or point.driver_options:
         return point
-    labels = {**point.labels, **heritage.labels, PATH: point.destination, ANONYMOUS: ""}
+    labels = {**point.labels, **heritage.labels, MOUNT_PATH_LABEL: point.destination, ANONYMOUS_LABEL: ""}
     name = heritage.names.get(point.destination, point.name)
     return msgspec.structs.replace(point, name=name, labels=labels, anonymous=False)
 
@@ -105,12 +114,12 @@ def _parse_bind(text: str) -> MountPoint:
     mode = parts[2] if len(parts) == 3 else ""
     options = _parse_mode(mode)
     if source.startswith("/"):
-        return _plain_bind(source, destination, mode, options)
+        return _host_bind(source, destination, mode, options)
     if _propagation(options):
         raise InvalidArgument(f"invalid volume specification: '{text}': a volume takes no propagation mode")
     return MountPoint(
         type="volume",
-        name=_volume_name(source),
+        name=_check_volume_name(source),
         destination=destination,
         driver="local",
         mode=mode or "z",
@@ -119,7 +128,7 @@ def _parse_bind(text: str) -> MountPoint:
     )
 
 
-def _plain_bind(source: str, destination: str, mode: str, options: list[str]) -> MountPoint:
+def _host_bind(source: str, destination: str, mode: str, options: list[str]) -> MountPoint:
     return MountPoint(
         type="bind",
         source=normpath(source),
@@ -131,7 +140,7 @@ def _plain_bind(source: str, destination: str, mode: str, options: list[str]) ->
     )
 
 
-def _volume_name(source: str) -> str:
+def _check_volume_name(source: str) -> str:
     try:
         return ids.check_name("volume", source)
     except InvalidArgument:
@@ -145,7 +154,7 @@ def _volume_name(source: str) -> str:
 def _parse_mode(mode: str) -> list[str]:
     options = mode.split(",") if mode else []
     for option in options:
-        if option not in ("ro", "rw", "nocopy", *_PROPAGATIONS, *_IGNORED):
+        if option not in ("ro", "rw", "nocopy", *_PROPAGATIONS, *_IGNORED_MODES):
             raise InvalidArgument(f"invalid mode: {mode}")
     if {"ro", "rw"} <= set(options) or sum(option in _PROPAGATIONS for option in options) > 1:
         raise InvalidArgument(f"invalid mode: {mode}")
@@ -174,26 +183,26 @@ def _parse_mount(mount: Mount) -> MountPoint:
     if kind in ("npipe", "cluster"):
         raise Unsupported(f"mounts of type {kind} are not supported: use bind, volume, tmpfs or image")
     if kind not in parsers:
-        raise _invalid(mount, f'mount type unknown: "{kind}"')
+        raise _invalid_mount_error(mount, f'mount type unknown: "{kind}"')
     if not mount.target:
-        raise _invalid(mount, "field Target must not be empty")
+        raise _invalid_mount_error(mount, "field Target must not be empty")
     if mount.consistency not in _CONSISTENCIES:
-        raise _invalid(mount, f'invalid consistency "{mount.consistency}"')
+        raise _invalid_mount_error(mount, f'invalid consistency "{mount.consistency}"')
     own = f"{kind}_options"
     for field in ("bind_options", "volume_options", "tmpfs_options", "image_options", "cluster_options"):
         if field != own and getattr(mount, field) is not None:
-            raise _invalid(mount, f"field {field.title().replace('_', '')} must not be specified")
+            raise _invalid_mount_error(mount, f"field {field.title().replace('_', '')} must not be specified")
     return parsers[kind](mount)
 
 
-def _invalid(mount: Mount, reason: str) -> InvalidArgument:
+def _invalid_mount_error(mount: Mount, reason: str) -> InvalidArgument:
     return InvalidArgument(f'invalid mount config for type "{mount.type or "volume"}": {reason}')
 
 
-def missing(source: str) -> str:
+def missing_source_message(source: str) -> str:
     """What is said of a bind whose source is not there."""
     said = f"bind source path does not exist: {source}"
-    if source not in _DOCKERS_SOCKET:
+    if source not in _DOCKER_SOCKET_PATHS:
         return said
     return (
         f"{said}. Shoal's socket is another one: mount /run/shoal/shoal.sock at this path in the container, or start the daemon with "
@@ -204,15 +213,15 @@ def missing(source: str) -> str:
 def _parse_bind_mount(mount: Mount) -> MountPoint:
     options = mount.bind_options
     if not mount.source:
-        raise _invalid(mount, "field Source must not be empty")
+        raise _invalid_mount_error(mount, "field Source must not be empty")
     if not mount.source.startswith("/"):
-        raise _invalid(mount, f"invalid mount path: '{mount.source}' mount path must be absolute")
+        raise _invalid_mount_error(mount, f"invalid mount path: '{mount.source}' mount path must be absolute")
     create = options is not None and options.create_mountpoint
     if not create and not os.path.exists(mount.source):
-        raise _invalid(mount, missing(mount.source))
+        raise _invalid_mount_error(mount, missing_source_message(mount.source))
     propagation = options.propagation if options else ""
     if propagation not in ("", *_PROPAGATIONS):
-        raise _invalid(mount, f"invalid propagation mode: {propagation}")
+        raise _invalid_mount_error(mount, f"invalid propagation mode: {propagation}")
     return MountPoint(
         type="bind",
         source=normpath(mount.source),
@@ -231,7 +240,9 @@ def _recursive_read_only(mount: Mount) -> str:
     if options is None:
         return ""
     if options.read_only_force_recursive and (not mount.read_only or options.read_only_non_recursive):
-        raise _invalid(mount, "ReadOnlyForceRecursive needs a read-only mount and excludes ReadOnlyNonRecursive")
+        raise _invalid_mount_error(
+            mount, "ReadOnlyForceRecursive needs a read-only mount and excludes ReadOnlyNonRecursive"
+        )
     return "force" if options.read_only_force_recursive else "off" if options.read_only_non_recursive else ""
 
 
@@ -240,7 +251,7 @@ def _parse_volume_mount(mount: Mount) -> MountPoint:
     driver = options.driver_config if options and options.driver_config else None
     if driver:
         check_driver(driver.name)
-    subpath = _subpath(mount, options.subpath if options else "")
+    subpath = _check_subpath(mount, options.subpath if options else "")
     values = {
         "rw": not mount.read_only,
         "mode": "z",
@@ -253,46 +264,48 @@ def _parse_volume_mount(mount: Mount) -> MountPoint:
     destination = check_destination(mount.target)
     if not mount.source:
         if subpath:
-            raise _invalid(mount, "must not set Subpath when using anonymous volumes")
+            raise _invalid_mount_error(mount, "must not set Subpath when using anonymous volumes")
         return anonymous_volume(destination, **values)
     return MountPoint(
-        type="volume", name=_volume_name(mount.source), destination=destination, driver="local", **values  # type: ignore[arg-type]
+        type="volume", name=_check_volume_name(mount.source), destination=destination, driver="local", **values  # type: ignore[arg-type]
     )  # fmt: skip
 
 
-def _subpath(mount: Mount, subpath: str) -> str:
+def _check_subpath(mount: Mount, subpath: str) -> str:
     if subpath.startswith("/") or ".." in subpath.split("/"):
-        raise _invalid(mount, f"subpath must be a relative path within the {mount.type or 'volume'}: {subpath!r}")
+        raise _invalid_mount_error(
+            mount, f"subpath must be a relative path within the {mount.type or 'volume'}: {subpath!r}"
+        )
     return subpath
 
 
 def _parse_image_mount(mount: Mount) -> MountPoint:
     if not mount.source:
-        raise _invalid(mount, "field Source must not be empty")
+        raise _invalid_mount_error(mount, "field Source must not be empty")
     return MountPoint(
         type="image",
         name=mount.source,
         destination=check_destination(mount.target),
         rw=False,
-        subpath=_subpath(mount, mount.image_options.subpath if mount.image_options else ""),
+        subpath=_check_subpath(mount, mount.image_options.subpath if mount.image_options else ""),
         from_mounts=True,
     )
 
 
 def _parse_tmpfs_mount(mount: Mount) -> MountPoint:
     if mount.source:
-        raise _invalid(mount, "field Source must not be specified")
+        raise _invalid_mount_error(mount, "field Source must not be specified")
     return MountPoint(
         type="tmpfs",
         destination=check_destination(mount.target),
         rw=not mount.read_only,
-        options=sized_options(mount.tmpfs_options, read_only=mount.read_only),
+        options=tmpfs_mount_options(mount.tmpfs_options, read_only=mount.read_only),
         from_mounts=True,
     )
 
 
 def _parse_tmpfs(destination: str, text: str) -> MountPoint:
-    options = parse_options(text)
+    options = parse_tmpfs_options(text)
     return MountPoint(type="tmpfs", destination=check_destination(destination), options=options, rw="ro" not in options)
 
 
@@ -307,11 +320,11 @@ def _volumes_from(texts: Iterable[str], mounts_of: Callable[[str], Sequence[Moun
                 yield msgspec.structs.replace(point, anonymous=False, copy=False, rw=point.rw and mode != "ro")
 
 
-def _anonymous(volumes: Iterable[str]) -> Iterator[MountPoint]:
+def _anonymous_volumes(volumes: Iterable[str]) -> Iterator[MountPoint]:
     return (anonymous_volume(check_destination(destination)) for destination in volumes)
 
 
-def _refuse_duplicates(points: Iterable[MountPoint]) -> None:
+def _check_unique_destinations(points: Iterable[MountPoint]) -> None:
     seen = set()
     for point in points:
         if point.destination in seen:

@@ -8,69 +8,69 @@ from common.errors import Conflict, InvalidArgument, ShoalError
 from common.model.container import ContainerConfig, HostConfig
 from common.settings import Settings
 from worker.engine.container.container import Container
-from worker.engine.container.index import Index
-from worker.runtime.cgroups import hierarchies
+from worker.engine.container.index import ContainerIndex
+from worker.runtime.cgroups import cgroup_hierarchies
 
-_JOIN = "container:"
-_REMEDY = "with --userns host it has the machine's users"
-_IPC = (
+_CONTAINER_MODE_PREFIX = "container:"
+_USERNS_HINT = "with --userns host it has the machine's users"
+_IPC_SYSCTLS = (
     "kernel.msgmax", "kernel.msgmnb", "kernel.msgmni", "kernel.sem", "kernel.shmall", "kernel.shmmax", "kernel.shmmni",
     "kernel.shm_rmid_forced",
 )  # fmt: skip
-_UTS = ("kernel.domainname",)
+_UTS_SYSCTLS = ("kernel.domainname",)
 
 
-def joined(mode: str) -> str:
+def joined_container_ref(mode: str) -> str:
     """The container that a mode like "container:web" names; "" for other modes."""
-    return mode.removeprefix(_JOIN) if mode.startswith(_JOIN) else ""
+    return mode.removeprefix(_CONTAINER_MODE_PREFIX) if mode.startswith(_CONTAINER_MODE_PREFIX) else ""
 
 
-def cgroup_is_private(host: HostConfig, default: str = "") -> bool:
+def has_private_cgroupns(host: HostConfig, default: str = "") -> bool:
     """`default` is the daemon's setting. Docker's own default: a namespace of its own with cgroup v2, the host's with v1, which
     privileged containers have there in any case."""
-    modern = hierarchies().version == 2
+    modern = cgroup_hierarchies().version == 2
     mode = host.cgroupns_mode or (default if modern or not host.privileged else "")
     return mode == "private" or (not mode and modern)
 
 
-def check_modes(config: ContainerConfig, host: HostConfig) -> None:
+def check_namespace_modes(config: ContainerConfig, host: HostConfig) -> None:
     """Raises InvalidArgument for modes that do not exist or exclude each other."""
-    _one_of("PID", host.pid_mode, ("", "private", "host"))
-    _one_of("IPC", host.ipc_mode, ("", "private", "shareable", "host", "none"))
-    _one_of("UTS", host.uts_mode, ("", "private", "host"), join=False)
-    _one_of("cgroup namespace", host.cgroupns_mode, ("", "private", "host"), join=False)
-    _one_of("USER", host.userns_mode, ("", "host"), join=False)
+    _check_mode("PID", host.pid_mode, ("", "private", "host"))
+    _check_mode("IPC", host.ipc_mode, ("", "private", "shareable", "host", "none"))
+    _check_mode("UTS", host.uts_mode, ("", "private", "host"), join=False)
+    _check_mode("cgroup namespace", host.cgroupns_mode, ("", "private", "host"), join=False)
+    _check_mode("USER", host.userns_mode, ("", "host"), join=False)
     if host.uts_mode == "host" and (config.hostname or config.domainname):
         raise InvalidArgument("conflicting options: hostname and the UTS mode")
     network = host.network_mode
-    if joined(network) == "" and network.startswith(_JOIN):
+    if joined_container_ref(network) == "" and network.startswith(_CONTAINER_MODE_PREFIX):
         raise InvalidArgument("invalid container network mode: a container's name or id is missing")
-    if network == "host" or joined(network):
+    if network == "host" or joined_container_ref(network):
         _check_shared_network(config, host)
 
 
-def check_users(host: HostConfig, settings: Settings) -> None:
+def check_userns_compatible(host: HostConfig, settings: Settings) -> None:
     """What only the machine's own root may. Raises InvalidArgument, in Docker's words."""
     if not settings.userns_remap or host.userns_mode == "host":
         return
     if host.privileged:
-        raise InvalidArgument(f"privileged mode is incompatible with user namespaces: {_REMEDY}")
+        raise InvalidArgument(f"privileged mode is incompatible with user namespaces: {_USERNS_HINT}")
     for what, mode in (("network", host.network_mode), ("PID", host.pid_mode)):
         if mode == "host":
             raise InvalidArgument(
-                f"cannot share the host's {what} namespace when user namespaces are enabled: {_REMEDY}"
+                f"cannot share the host's {what} namespace when user namespaces are enabled: {_USERNS_HINT}"
             )
 
 
-def _one_of(kind: str, mode: str, known: tuple[str, ...], *, join: bool = True) -> None:
-    if mode not in known and not (join and joined(mode)):
+def _check_mode(kind: str, mode: str, known: tuple[str, ...], *, join: bool = True) -> None:
+    if mode not in known and not (join and joined_container_ref(mode)):
         raise InvalidArgument(f"invalid {kind} mode: {mode}")
 
 
 def _check_shared_network(config: ContainerConfig, host: HostConfig) -> None:
     if config.mac_address:
         raise InvalidArgument("conflicting options: mac-address and the network mode")
-    if not joined(host.network_mode):
+    if not joined_container_ref(host.network_mode):
         return
     if config.hostname:
         raise InvalidArgument("conflicting options: hostname and the network mode")
@@ -80,7 +80,7 @@ def _check_shared_network(config: ContainerConfig, host: HostConfig) -> None:
         raise InvalidArgument("conflicting options: port publishing and the container type network mode")
 
 
-def oci_namespaces(host: HostConfig, index: Index, network: str | None) -> list[dict[str, Any]]:
+def oci_namespaces(host: HostConfig, index: ContainerIndex, network: str | None) -> list[dict[str, Any]]:
     """linux.namespaces; `network` is the path of the namespace to join, None for the daemon's own.
 
     Raises NotFound and Conflict where a container that is to be joined is not there or does not run.
@@ -88,19 +88,19 @@ def oci_namespaces(host: HostConfig, index: Index, network: str | None) -> list[
     found: list[dict[str, Any]] = [{"type": "mount"}]
     for kind, mode in (("pid", host.pid_mode), ("ipc", host.ipc_mode), ("uts", host.uts_mode)):
         if mode != "host":
-            found.append({"type": kind} | _path(index, kind, joined(mode)))
+            found.append({"type": kind} | _join_path(index, kind, joined_container_ref(mode)))
     if network is not None:
         found.append({"type": "network", "path": network})
-    if cgroup_is_private(host):
+    if has_private_cgroupns(host):
         found.append({"type": "cgroup"})
     return found
 
 
-def _path(index: Index, kind: str, ref: str) -> dict[str, str]:
-    return {"path": f"/proc/{running(index, ref, kind).pid}/ns/{kind}"} if ref else {}
+def _join_path(index: ContainerIndex, kind: str, ref: str) -> dict[str, str]:
+    return {"path": f"/proc/{get_namespace_donor(index, ref, kind).pid}/ns/{kind}"} if ref else {}
 
 
-def running(index: Index, ref: str, kind: str) -> Container:
+def get_namespace_donor(index: ContainerIndex, ref: str, kind: str) -> Container:
     """A container whose namespace of this kind can be joined.
 
     Raises NotFound, and where it does not run, Conflict for a network and ShoalError for the others, as Docker does.
@@ -112,12 +112,12 @@ def running(index: Index, ref: str, kind: str) -> Container:
     return other
 
 
-def ipc_donor(index: Index, host: HostConfig) -> Container | None:
+def ipc_donor(index: ContainerIndex, host: HostConfig) -> Container | None:
     """The container whose IPC namespace and /dev/shm are joined. Raises Conflict where it does not share them."""
-    ref = joined(host.ipc_mode)
+    ref = joined_container_ref(host.ipc_mode)
     if not ref:
         return None
-    other = running(index, ref, "ipc")
+    other = get_namespace_donor(index, ref, "ipc")
     if other.host.ipc_mode != "shareable":
         raise Conflict(
             f"cannot join IPC namespace of container {ref}: non-shareable IPC (hint: use IpcMode:shareable for the donor container)"
@@ -130,19 +130,19 @@ def check_sysctls(host: HostConfig) -> None:
     for name in host.sysctls:
         plain = name.replace("/", ".")
         if plain.startswith("net."):
-            _refuse_shared(name, "network", host.network_mode)
-        elif plain in _IPC or plain.startswith("fs.mqueue."):
-            _refuse_shared(name, "IPC", host.ipc_mode)
-        elif plain in _UTS:
-            _refuse_shared(name, "UTS", host.uts_mode)
+            _check_not_shared(name, "network", host.network_mode)
+        elif plain in _IPC_SYSCTLS or plain.startswith("fs.mqueue."):
+            _check_not_shared(name, "IPC", host.ipc_mode)
+        elif plain in _UTS_SYSCTLS:
+            _check_not_shared(name, "UTS", host.uts_mode)
         else:
             raise InvalidArgument(
                 f"sysctl '{name}' is not allowed: it is not namespaced, so it would change the whole machine"
             )
 
 
-def _refuse_shared(name: str, kind: str, mode: str) -> None:
-    if mode == "host" or joined(mode):
+def _check_not_shared(name: str, kind: str, mode: str) -> None:
+    if mode == "host" or joined_container_ref(mode):
         raise InvalidArgument(
             f"sysctl '{name}' is not allowed in the {kind} namespace of {mode}: it is not the container's own"
         )

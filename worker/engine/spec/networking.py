@@ -6,9 +6,9 @@ from typing import Any
 
 from common.errors import Conflict, NotFound
 from worker.engine.container.container import TASK_LABEL, Container
-from worker.engine.container.index import Index
+from worker.engine.container.index import ContainerIndex
 from worker.engine.spec import ports
-from worker.engine.spec.namespaces import joined, running
+from worker.engine.spec.namespaces import get_namespace_donor, joined_container_ref
 from worker.network.base import Attachment, ExtraHost, Networks, Sandbox, SandboxSpec
 
 
@@ -23,7 +23,7 @@ def sandbox_spec(container: Container, links: tuple[ExtraHost, ...], users: str 
         attachments=tuple(
             Attachment(network=name, settings=settings) for name, settings in container.record.endpoints.items()
         ),
-        ports=ports.mappings(config, host) if host.network_mode not in ("host", "none") else (),
+        ports=ports.port_mappings(config, host) if host.network_mode not in ("host", "none") else (),
         dns=tuple(host.dns),
         dns_search=tuple(host.dns_search),
         dns_options=tuple(host.dns_options),
@@ -36,34 +36,34 @@ def sandbox_spec(container: Container, links: tuple[ExtraHost, ...], users: str 
 
 
 async def open_sandbox(
-    container: Container, index: Index, networks: Networks, links: tuple[ExtraHost, ...], users: str = ""
+    container: Container, index: ContainerIndex, networks: Networks, links: tuple[ExtraHost, ...], users: str = ""
 ) -> Sandbox:
     """The container's own sandbox, or that of the container whose network it shares. Raises NotFound, Conflict."""
-    if not (ref := joined(container.host.network_mode)):
+    if not (ref := joined_container_ref(container.host.network_mode)):
         return await networks.open(sandbox_spec(container, links, users))
-    other = running(index, ref, "network")
-    while further := joined(other.host.network_mode):
-        other = running(index, further, "network")
+    other = get_namespace_donor(index, ref, "network")
+    while further := joined_container_ref(other.host.network_mode):
+        other = get_namespace_donor(index, further, "network")
     sandbox = networks.sandbox(other.id)
     if sandbox is None:
         raise Conflict(f"container {ref} has no network to be shared", ("container", other.id))
     return sandbox
 
 
-def namespace_path(sandbox: Sandbox) -> str | None:
+def netns_path(sandbox: Sandbox) -> str | None:
     """The network namespace to join; None for the host's."""
     return None if "host" in sandbox.endpoints else str(sandbox.path)
 
 
-def canonical(name: str, networks: Networks) -> str:
+def canonical_network_name(name: str, networks: Networks) -> str:
     """A network's name for its name or id; a network that is not there yet keeps the word it was called by."""
     try:
-        return networks.named(name).name
+        return networks.lookup(name).name
     except NotFound:
         return name
 
 
-def file_mounts(sandbox: Sandbox) -> list[dict[str, Any]]:
+def sandbox_file_mounts(sandbox: Sandbox) -> list[dict[str, Any]]:
     """resolv.conf, hostname and hosts."""
     files = (
         ("/etc/resolv.conf", sandbox.resolv_conf),

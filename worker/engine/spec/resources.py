@@ -14,13 +14,13 @@ from common.errors import InvalidArgument, Unsupported
 from common.limits import INT64
 from common.model.container import Resources
 from worker.engine.spec import devicerequests
-from worker.engine.spec.ulimits import clamp
-from worker.runtime.cgroups import hierarchies, read
+from worker.engine.spec.ulimits import clamp_ulimits
+from worker.runtime.cgroups import cgroup_hierarchies, read_cgroup_file
 
 _MIN_MEMORY = 6 << 20
-_MAX_SHARES = 262_144  # the kernel's own limit
-_WINDOWS = ("cpu_count", "cpu_percent", "io_maximum_iops", "io_maximum_bandwidth")
-_BLOCK_IO = {  # field → its file with cgroup v1, with v2, and what it is
+_MAX_CPU_SHARES = 262_144  # the kernel's own limit
+_WINDOWS_ONLY_FIELDS = ("cpu_count", "cpu_percent", "io_maximum_iops", "io_maximum_bandwidth")
+_BLOCK_IO_FILES = {  # field → its file with cgroup v1, with v2, and what it is
     "blkio_weight": ("blkio.weight", "io.weight", "Block I/O weight"),
     "blkio_weight_device": ("blkio.weight_device", "io.weight", "Block I/O weight_device"),
     "blkio_device_read_bps": ("blkio.throttle.read_bps_device", "io.max", "BPS Block I/O read limit"),
@@ -28,13 +28,13 @@ _BLOCK_IO = {  # field → its file with cgroup v1, with v2, and what it is
     "blkio_device_read_iops": ("blkio.throttle.read_iops_device", "io.max", "IOPS Block read limit in IO"),
     "blkio_device_write_iops": ("blkio.throttle.write_iops_device", "io.max", "IOPS Block write limit in IO"),
 }
-_RANGES = re.compile(r"\d+(-\d+)?(,\d+(-\d+)?)*")
+_CPUSET_PATTERN = re.compile(r"\d+(-\d+)?(,\d+(-\d+)?)*")
 
 
-def complete(resources: Resources) -> tuple[Resources, list[str]]:
+def complete_resources(resources: Resources) -> tuple[Resources, list[str]]:
     """The limits that can be had, and warnings about the rest. Raises InvalidArgument, Unsupported."""
     warnings: list[str] = []
-    _refuse_unsupported(resources)
+    _check_supported(resources)
     _check_memory(resources)
     _check_cpu(resources)
     _check_blkio(resources)
@@ -43,17 +43,17 @@ def complete(resources: Resources) -> tuple[Resources, list[str]]:
         changes["memory_swappiness"] = None
     _check_realtime(resources)
     if resources.ulimits:
-        changes["ulimits"] = clamp(resources.ulimits, warnings)
+        changes["ulimits"] = clamp_ulimits(resources.ulimits, warnings)
     return msgspec.structs.replace(resources, **changes), warnings
 
 
-def _refuse_unsupported(resources: Resources) -> None:
-    for field in _WINDOWS:
+def _check_supported(resources: Resources) -> None:
+    for field in _WINDOWS_ONLY_FIELDS:
         if getattr(resources, field):
             raise Unsupported(f"invalid option: {field.replace('_', ' ')} is for Windows only")
     if resources.kernel_memory or resources.kernel_memory_tcp:
         raise Unsupported("kernel memory limits are not supported: current kernels do not have them")
-    devicerequests.check(resources.device_requests)
+    devicerequests.check_device_requests(resources.device_requests)
     if resources.cgroup_parent:
         raise Unsupported("a cgroup parent per container is not supported: use the daemon's --cgroup-parent")
 
@@ -91,26 +91,28 @@ def _check_cpu(resources: Resources) -> None:
         )  # fmt: skip
     if resources.cpu_shares < 0:
         raise InvalidArgument(f"invalid CPU shares ({resources.cpu_shares}): value must be a positive integer")
-    if resources.cpu_shares > _MAX_SHARES:
-        raise InvalidArgument(f"invalid CPU shares ({resources.cpu_shares}): the value is from 2 to {_MAX_SHARES}")
+    if resources.cpu_shares > _MAX_CPU_SHARES:
+        raise InvalidArgument(f"invalid CPU shares ({resources.cpu_shares}): the value is from 2 to {_MAX_CPU_SHARES}")
     if resources.cpu_period and not 1000 <= resources.cpu_period <= 1_000_000:
         raise InvalidArgument("CPU cfs period can not be less than 1ms (i.e. 1000) or larger than 1s (i.e. 1000000)")
     if 0 < resources.cpu_quota < 1000 or resources.cpu_quota < -1:
         raise InvalidArgument("CPU cfs quota can not be less than 1ms (i.e. 1000)")
-    _check_set("cpuset cpus", "CPUs", resources.cpuset_cpus, _online("/sys/devices/system/cpu/online"))
-    _check_set("cpuset mems", "memory nodes", resources.cpuset_mems, _online("/sys/devices/system/node/online"))
+    _check_cpuset("cpuset cpus", "CPUs", resources.cpuset_cpus, _read_online_set("/sys/devices/system/cpu/online"))
+    _check_cpuset(
+        "cpuset mems", "memory nodes", resources.cpuset_mems, _read_online_set("/sys/devices/system/node/online")
+    )
 
 
-def _check_set(name: str, kind: str, text: str, available: str) -> None:
+def _check_cpuset(name: str, kind: str, text: str, available: str) -> None:
     if not text:
         return
-    if not _RANGES.fullmatch(text):
+    if not _CPUSET_PATTERN.fullmatch(text):
         raise InvalidArgument(f"Invalid value {text} for {name}")
-    if not _numbers(text) <= _numbers(available):
+    if not _parse_cpuset(text) <= _parse_cpuset(available):
         raise InvalidArgument(f"Requested {kind} are not available - requested {text}, available: {available}")
 
 
-def _numbers(text: str) -> set[int]:
+def _parse_cpuset(text: str) -> set[int]:
     """ "0-2,5" → {0, 1, 2, 5}. Numbers beyond any machine's are not expanded."""
     found: set[int] = set()
     for part in text.split(","):
@@ -121,7 +123,7 @@ def _numbers(text: str) -> set[int]:
 
 
 @cache
-def _online(path: str) -> str:
+def _read_online_set(path: str) -> str:
     try:
         return Path(path).read_text().strip()
     except OSError:
@@ -140,11 +142,11 @@ def _check_blkio(resources: Resources) -> None:
     )
     if any(device.rate < 0 for device in throttled):
         raise InvalidArgument("invalid blkio rate: it cannot be negative")
-    _check_devices(device.path for device in throttled)
-    _check_devices(device.path for device in resources.blkio_weight_device)
+    _check_block_devices(device.path for device in throttled)
+    _check_block_devices(device.path for device in resources.blkio_weight_device)
 
 
-def _check_devices(paths: Iterable[str]) -> None:
+def _check_block_devices(paths: Iterable[str]) -> None:
     for path in paths:
         if not Path(path).is_block_device():
             raise InvalidArgument(f"{path} is not a block device of this machine", ("device", path))
@@ -154,14 +156,14 @@ def _memory_changes(resources: Resources, warnings: list[str]) -> dict[str, obje
     changes: dict[str, object] = {}
     if resources.memory_swappiness == -1:  # clients' word for "as the machine has it"
         changes["memory_swappiness"] = None
-    if resources.memory > 0 and not _has("memory", "memory.memsw.limit_in_bytes", "memory.swap.max"):
+    if resources.memory > 0 and not _has_cgroup_file("memory", "memory.memsw.limit_in_bytes", "memory.swap.max"):
         warnings.append(
             "Your kernel does not support swap limit capabilities or the cgroup is not mounted. Memory limited without swap."
         )
         changes["memory_swap"] = -1
     elif resources.memory > 0 and resources.memory_swap == 0:
         changes["memory_swap"] = min(resources.memory * 2, INT64[-1])
-    if resources.oom_kill_disable and hierarchies().version == 2:
+    if resources.oom_kill_disable and cgroup_hierarchies().version == 2:
         warnings.append("Your kernel does not support OomKillDisable. OomKillDisable discarded.")
         changes["oom_kill_disable"] = None
     elif resources.oom_kill_disable and not resources.memory:
@@ -169,34 +171,34 @@ def _memory_changes(resources: Resources, warnings: list[str]) -> dict[str, obje
             "OOM killer is disabled for the container, but no memory limit is set, this can result in the system running out of "
             "resources."
         )
-    if resources.memory_swappiness not in (None, -1) and hierarchies().version == 2:
+    if resources.memory_swappiness not in (None, -1) and cgroup_hierarchies().version == 2:
         warnings.append("Your kernel does not support memory swappiness capabilities. Memory swappiness discarded.")
         changes["memory_swappiness"] = None
     return changes
 
 
-def _has(controller: str, v1_file: str, v2_file: str) -> bool:
+def _has_cgroup_file(controller: str, v1_file: str, v2_file: str) -> bool:
     """Whether the kernel has a limit's file; a `v2_file` of "" is in no kernel."""
-    where = hierarchies()
+    where = cgroup_hierarchies()
     if where.version == 1:
         return controller in where.v1 and (where.v1[controller] / v1_file).exists()
-    return where.v2 is not None and bool(v2_file) and _has_v2(where.v2, v2_file)
+    return where.v2 is not None and bool(v2_file) and _has_v2_file(where.v2, v2_file)
 
 
-def _has_v2(mount: Path, file: str) -> bool:
+def _has_v2_file(mount: Path, file: str) -> bool:
     """The root group has no limits: any group below tells, once their controller is on for them, as the first container makes it."""
     controller = file.partition(".")[0]
-    if controller in read(mount / "cgroup.subtree_control").split():
+    if controller in read_cgroup_file(mount / "cgroup.subtree_control").split():
         return next(mount.glob(f"*/{file}"), None) is not None or not any(mount.glob("*/"))
-    return controller in read(mount / "cgroup.controllers").split()
+    return controller in read_cgroup_file(mount / "cgroup.controllers").split()
 
 
 def _block_io_changes(resources: Resources, warnings: list[str]) -> dict[str, object]:
     """What the kernel's block I/O controller lacks is discarded, as Docker does it."""
     changes: dict[str, object] = {}
-    for field, (v1_file, v2_file, what) in _BLOCK_IO.items():
+    for field, (v1_file, v2_file, what) in _BLOCK_IO_FILES.items():
         value = getattr(resources, field)
-        if value and not _has("blkio", v1_file, v2_file):
+        if value and not _has_cgroup_file("blkio", v1_file, v2_file):
             warnings.append(f"Your kernel does not support {what} or the cgroup is not mounted. It is discarded.")
             changes[field] = type(value)()
     return changes
@@ -206,7 +208,7 @@ def _check_realtime(resources: Resources) -> None:
     period, runtime = resources.cpu_realtime_period, resources.cpu_realtime_runtime
     if not period and not runtime:
         return
-    if not _has("cpu", "cpu.rt_period_us", ""):
+    if not _has_cgroup_file("cpu", "cpu.rt_period_us", ""):
         raise InvalidArgument("Your kernel does not support CPU real-time scheduler")
     if period < 0 or runtime < 0 or (period and runtime > period):
         raise InvalidArgument("cpu real-time runtime cannot be higher than cpu real-time period")

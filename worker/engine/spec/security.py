@@ -9,21 +9,21 @@ from typing import Any, Literal, NamedTuple
 
 from common.errors import InvalidArgument, Unsupported
 from common.model.container import HostConfig
-from worker.engine.container.parts import Parts
-from worker.engine.spec.namespaces import cgroup_is_private, joined
+from worker.engine.container.parts import ContainerDeps
+from worker.engine.spec.namespaces import has_private_cgroupns, joined_container_ref
 from worker.runtime import apparmor, selinux
-from worker.runtime.cgroups import hierarchies
+from worker.runtime.cgroups import cgroup_hierarchies
 from worker.runtime.seccomp import parse_profile
-from worker.runtime.selinux import Labels
+from worker.runtime.selinux import SelinuxLabels
 
-_MASKED = (
+_DEFAULT_MASKED_PATHS = (
     "/proc/asound", "/proc/acpi", "/proc/interrupts", "/proc/kcore", "/proc/keys", "/proc/latency_stats", "/proc/timer_list",
     "/proc/timer_stats", "/proc/sched_debug", "/proc/scsi", "/sys/firmware", "/sys/devices/virtual/powercap",
 )  # fmt: skip
-_READ_ONLY = ("/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger")
+_DEFAULT_READ_ONLY_PATHS = ("/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger")
 
 
-class Security(NamedTuple):
+class SecurityOptions(NamedTuple):
     """`seccomp`: None is the default profile. `apparmor`: a profile's name, "" where the machine has no AppArmor."""
 
     seccomp: dict[str, Any] | Literal["unconfined"] | None = None
@@ -34,30 +34,30 @@ class Security(NamedTuple):
     labels: Mapping[str, str] = {}  # for SELinux, by selinux.WORDS; "disable" for none
 
 
-def parse_security(host: HostConfig) -> Security:
+def parse_security(host: HostConfig) -> SecurityOptions:
     """Raises InvalidArgument, Unsupported. A privileged container has no seccomp profile unless it asks for one."""
     values: dict[str, Any] = {"seccomp": "unconfined"} if host.privileged else {}
     values["apparmor"] = default_apparmor(host)
     for option in host.security_opt or ():
-        name, value = _split(option)
+        name, value = _split_option(option)
         if name == "no-new-privileges":
-            values["no_new_privileges"] = _flag(option, value)
+            values["no_new_privileges"] = _parse_bool(option, value)
         elif name == "seccomp":
-            values["seccomp"] = _seccomp(value)
+            values["seccomp"] = _parse_seccomp(value)
         elif name == "apparmor":
-            values["apparmor"] = _apparmor(value)
+            values["apparmor"] = _parse_apparmor(value)
         elif name == "systempaths" and value == "unconfined":
             values["unmasked"] = True
         elif name == "writable-cgroups":
-            values["writable_cgroups"] = _writable_cgroups(host, option, value)
+            values["writable_cgroups"] = _parse_writable_cgroups(host, option, value)
         elif name == "label":
-            values["labels"] = values.get("labels", {}) | _label(option, value)
+            values["labels"] = values.get("labels", {}) | _parse_label(option, value)
         else:
             raise InvalidArgument(f'invalid --security-opt 2: "{option}"')
-    return Security(**values)
+    return SecurityOptions(**values)
 
 
-def _split(option: str) -> tuple[str, str]:
+def _split_option(option: str) -> tuple[str, str]:
     """ "name=value", or the older "name:value"."""
     name, separator, value = option.partition("=")
     if not separator:
@@ -65,7 +65,7 @@ def _split(option: str) -> tuple[str, str]:
     return name, value
 
 
-def _flag(option: str, value: str) -> bool:
+def _parse_bool(option: str, value: str) -> bool:
     if value.lower() in ("", "true", "1", "t"):
         return True
     if value.lower() in ("false", "0", "f"):
@@ -73,23 +73,23 @@ def _flag(option: str, value: str) -> bool:
     raise InvalidArgument(f'invalid --security-opt 2: "{option}"')
 
 
-def _label(option: str, value: str) -> dict[str, str]:
+def _parse_label(option: str, value: str) -> dict[str, str]:
     word, _, wanted = value.partition(":")
-    if value != "disable" and (word not in selinux.WORDS or not wanted):
+    if value != "disable" and (word not in selinux.LABEL_FIELDS or not wanted):
         raise InvalidArgument(
-            f'invalid --security-opt "{option}": use label=disable, or label=WORD:VALUE with one of {", ".join(selinux.WORDS)}'
+            f'invalid --security-opt "{option}": use label=disable, or label=WORD:VALUE with one of {", ".join(selinux.LABEL_FIELDS)}'
         )
     return {word: wanted}
 
 
-def _writable_cgroups(host: HostConfig, option: str, value: str) -> bool:
-    wanted = _flag(option, value)
-    if wanted and not (cgroup_is_private(host) and hierarchies().version == 2):
+def _parse_writable_cgroups(host: HostConfig, option: str, value: str) -> bool:
+    wanted = _parse_bool(option, value)
+    if wanted and not (has_private_cgroupns(host) and cgroup_hierarchies().version == 2):
         raise Unsupported("writable-cgroups needs cgroup version 2 and a cgroup namespace of the container's own")
     return wanted
 
 
-def _seccomp(value: str) -> dict[str, Any] | Literal["unconfined"] | None:
+def _parse_seccomp(value: str) -> dict[str, Any] | Literal["unconfined"] | None:
     if value == "unconfined":
         return "unconfined"
     return None if value in ("builtin", "default") else parse_profile(value)
@@ -97,49 +97,49 @@ def _seccomp(value: str) -> dict[str, Any] | Literal["unconfined"] | None:
 
 def default_apparmor(host: HostConfig) -> str:
     """The profile of a container that asks for none."""
-    if not apparmor.supported():
+    if not apparmor.is_supported():
         return ""
-    return apparmor.UNCONFINED if host.privileged else apparmor.DEFAULT
+    return apparmor.UNCONFINED if host.privileged else apparmor.DEFAULT_PROFILE
 
 
-def _apparmor(value: str) -> str:
-    if value != apparmor.UNCONFINED and not apparmor.supported():
+def _parse_apparmor(value: str) -> str:
+    if value != apparmor.UNCONFINED and not apparmor.is_supported():
         raise Unsupported(
             f"apparmor profile {value!r} cannot be used: this kernel has AppArmor switched off, or the package apparmor is missing"
         )
-    return value if apparmor.supported() else ""
+    return value if apparmor.is_supported() else ""
 
 
-def masked_paths(host: HostConfig, security: Security) -> list[str]:
+def masked_paths(host: HostConfig, security: SecurityOptions) -> list[str]:
     if host.masked_paths is not None:
         return host.masked_paths
-    return [] if host.privileged or security.unmasked else [*_MASKED, *_thermal()]
+    return [] if host.privileged or security.unmasked else [*_DEFAULT_MASKED_PATHS, *_thermal_throttle_paths()]
 
 
 @cache
-def _thermal() -> list[str]:
+def _thermal_throttle_paths() -> list[str]:
     """What tells of each processor's heat, and so of the work of others."""
     found = map(str, Path("/sys/devices/system/cpu").glob("cpu*/thermal_throttle"))
     return sorted(found, key=lambda path: (len(path), path))
 
 
-def read_only_paths(host: HostConfig, security: Security) -> list[str]:
+def read_only_paths(host: HostConfig, security: SecurityOptions) -> list[str]:
     if host.readonly_paths is not None:
         return host.readonly_paths
-    return [] if host.privileged or security.unmasked else list(_READ_ONLY)
+    return [] if host.privileged or security.unmasked else list(_DEFAULT_READ_ONLY_PATHS)
 
 
-def labels(host: HostConfig, parts: Parts) -> Labels:
+def choose_selinux_labels(host: HostConfig, parts: ContainerDeps) -> SelinuxLabels:
     """Who may do everything on the machine, or is in its namespaces, runs as the daemon does. Who joins another container has its label:
     else the two could not reach each other. Raises Unsupported where labels are asked for and are not in use."""
     wishes = parse_security(host).labels
-    if not selinux.used(parts.settings):
+    if not selinux.is_enabled(parts.settings):
         if wishes.keys() - {"disable"}:
             raise Unsupported("SELinux labels need a machine with SELinux, and shoald with --selinux-enabled")
-        return Labels()
+        return SelinuxLabels()
     if host.privileged or "host" in (host.pid_mode, host.ipc_mode):
         wishes = {"disable": ""}
-    for other in filter(None, map(joined, (host.pid_mode, host.ipc_mode))):
-        if label := parts.index.other(other).record.process_label:
-            return Labels(label, selinux.choose({"level": selinux.level_of(label)}, ()).files)
-    return selinux.choose(wishes, {selinux.level_of(container.record.mount_label) for container in parts.index})
+    for other in filter(None, map(joined_container_ref, (host.pid_mode, host.ipc_mode))):
+        if label := parts.index.get_referenced(other).record.process_label:
+            return SelinuxLabels(label, selinux.choose_labels({"level": selinux.level_of(label)}, ()).files)
+    return selinux.choose_labels(wishes, {selinux.level_of(container.record.mount_label) for container in parts.index})

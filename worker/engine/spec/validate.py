@@ -15,34 +15,40 @@ from common.model.container import ContainerConfig, EndpointSettings, HostConfig
 from common.settings import Settings
 from worker.engine.spec import ports
 from worker.engine.spec.devices import check_devices
-from worker.engine.spec.healthconfig import check_health, health_warnings
+from worker.engine.spec.healthconfig import health_warnings, validate_healthcheck
 from worker.engine.spec.logconfig import complete_log_config
-from worker.engine.spec.namespaces import cgroup_is_private, check_modes, check_sysctls, check_users, joined
-from worker.engine.spec.resources import complete
+from worker.engine.spec.namespaces import (
+    check_namespace_modes,
+    check_sysctls,
+    check_userns_compatible,
+    has_private_cgroupns,
+    joined_container_ref,
+)
+from worker.engine.spec.resources import complete_resources
 from worker.engine.spec.security import parse_security
 from worker.network.model.options import check_endpoint
 from worker.network.names import files
 from worker.runtime import capabilities
-from worker.runtime.init import init_path
-from worker.runtime.oci import has_runtime, runtimes
+from worker.runtime.init import find_init_binary
+from worker.runtime.oci import available_runtimes, has_runtime
 
-DEFAULT_SHM = 64 << 20
-_HOSTNAME = re.compile(r"[a-zA-Z0-9._-]{1,63}")
-_POLICIES = ("", "no", "always", "unless-stopped", "on-failure")
+DEFAULT_SHM_SIZE = 64 << 20
+_HOSTNAME_PATTERN = re.compile(r"[a-zA-Z0-9._-]{1,63}")
+_RESTART_POLICIES = ("", "no", "always", "unless-stopped", "on-failure")
 
 
 def complete_config(config: ContainerConfig, host: HostConfig, id: str) -> ContainerConfig:
     """A merged config with its host name and ports; raises InvalidArgument, Unsupported."""
     _check_config(config)
     if b"\\u0000" in msgspec.json.encode((config, host)):  # far cheaper than a walk through all fields
-        _refuse_nul((config, host))
-    check_health(config.healthcheck)
-    own_name = host.network_mode != "host" and host.uts_mode != "host" and not joined(host.network_mode)
+        _reject_nul((config, host))
+    validate_healthcheck(config.healthcheck)
+    own_name = host.network_mode != "host" and host.uts_mode != "host" and not joined_container_ref(host.network_mode)
     hostname = config.hostname or (id[:12] if own_name else "")
     return msgspec.structs.replace(
         config,
         hostname=hostname,
-        exposed_ports=ports.completed(config, host),
+        exposed_ports=ports.normalize_exposed_ports(config, host),
         working_dir=config.working_dir and "/" + normpath(config.working_dir).lstrip("/"),
     )
 
@@ -52,7 +58,7 @@ def _check_config(config: ContainerConfig) -> None:
         raise InvalidArgument("no command specified")
     if config.on_build:
         raise Unsupported("OnBuild is an image's field: leave it out")
-    if config.hostname and not _HOSTNAME.fullmatch(config.hostname):
+    if config.hostname and not _HOSTNAME_PATTERN.fullmatch(config.hostname):
         raise InvalidArgument(f"invalid hostname: {config.hostname!r}: at most 63 of a-z, 0-9, '-' and '.'")
     if config.working_dir and not config.working_dir.startswith("/"):
         raise InvalidArgument(
@@ -65,39 +71,39 @@ def _check_config(config: ContainerConfig) -> None:
         parse_signal(config.stop_signal)
 
 
-def _refuse_nul(value: object) -> None:
+def _reject_nul(value: object) -> None:
     """The kernel ends every text at a NUL: what lies behind it would be ignored."""
     if isinstance(value, str):
         if "\0" in value:
             raise InvalidArgument(f"invalid text {value!r}: a NUL character cannot be part of it")
     elif isinstance(value, dict):
-        _refuse_nul((*value, *value.values()))
+        _reject_nul((*value, *value.values()))
     elif isinstance(value, list | tuple):
         for part in value:
-            _refuse_nul(part)
+            _reject_nul(part)
     elif isinstance(value, msgspec.Struct):
-        _refuse_nul([getattr(value, name) for name in value.__struct_fields__])
+        _reject_nul([getattr(value, name) for name in value.__struct_fields__])
 
 
-def complete_host(config: ContainerConfig, host: HostConfig, settings: Settings) -> tuple[HostConfig, list[str]]:
+def complete_host_config(config: ContainerConfig, host: HostConfig, settings: Settings) -> tuple[HostConfig, list[str]]:
     """The host config with its defaults, and warnings. `config` is merged. Raises InvalidArgument, Unsupported."""
-    _refuse_unsupported(host, settings)
-    check_modes(config, host)
-    check_users(host, settings)
-    check_policy(host.restart_policy, auto_remove=host.auto_remove)
-    capabilities.resolve(host.cap_add, host.cap_drop, host.privileged)
+    _check_supported(host, settings)
+    check_namespace_modes(config, host)
+    check_userns_compatible(host, settings)
+    check_restart_policy(host.restart_policy, auto_remove=host.auto_remove)
+    capabilities.resolve_capabilities(host.cap_add, host.cap_drop, host.privileged)
     parse_security(host)
     check_devices(host)
-    files.check(config, host)
-    ports.mappings(config, host)
+    files.check_dns_options(config, host)
+    ports.port_mappings(config, host)
     check_sysctls(host)
     if host.init:
-        init_path()
+        find_init_binary()
     if host.shm_size < 0:
         raise InvalidArgument("SHM size can not be less than 0")
     if not -1000 <= host.oom_score_adj <= 1000:
         raise InvalidArgument(f"Invalid value {host.oom_score_adj}, range for oom score adj is [-1000, 1000]")
-    limited, warnings = complete(host)
+    limited, warnings = complete_resources(host)
     warnings += health_warnings(config.healthcheck)
     assert isinstance(limited, HostConfig)
     if host.network_mode == "host" and (host.port_bindings or host.publish_all_ports):
@@ -113,32 +119,32 @@ def _with_defaults(host: HostConfig, settings: Settings) -> HostConfig:
         host,
         network_mode="bridge" if mode in ("", "default") else mode,
         ipc_mode=host.ipc_mode or settings.default_ipc_mode,
-        cgroupns_mode="private" if cgroup_is_private(host, settings.default_cgroupns_mode) else "host",
-        shm_size=host.shm_size or DEFAULT_SHM,
+        cgroupns_mode="private" if has_private_cgroupns(host, settings.default_cgroupns_mode) else "host",
+        shm_size=host.shm_size or DEFAULT_SHM_SIZE,
         log_config=complete_log_config(host.log_config, settings),
         runtime=host.runtime or Path(settings.runtime).name,
         restart_policy=msgspec.structs.replace(host.restart_policy, name=host.restart_policy.name or "no"),
     )
 
 
-def _refuse_unsupported(host: HostConfig, settings: Settings) -> None:
+def _check_supported(host: HostConfig, settings: Settings) -> None:
     if "" in host.annotations:
         raise InvalidArgument("invalid Annotations: the empty string is not permitted as an annotation key")
     check_isolation(host.isolation)
     if host.storage_opt:
         raise Unsupported("--storage-opt is not supported: the overlay storage has no size limit per container")
     if host.runtime and not has_runtime(settings, host.runtime):
-        known = ", ".join(runtimes(settings))
+        known = ", ".join(available_runtimes(settings))
         raise InvalidArgument(f"unknown or invalid runtime name: {host.runtime}: this node has {known}")
     if host.cgroup:
         raise Unsupported("HostConfig.Cgroup is not supported: leave it out")
 
 
-def check_policy(policy: RestartPolicy, *, auto_remove: bool) -> None:
+def check_restart_policy(policy: RestartPolicy, *, auto_remove: bool) -> None:
     """Raises InvalidArgument."""
-    if policy.name not in _POLICIES:
+    if policy.name not in _RESTART_POLICIES:
         raise InvalidArgument(
-            f"invalid restart policy: unknown policy '{policy.name}'; use one of {', '.join(_POLICIES[1:])}"
+            f"invalid restart policy: unknown policy '{policy.name}'; use one of {', '.join(_RESTART_POLICIES[1:])}"
         )
     if policy.maximum_retry_count < 0:
         raise InvalidArgument("invalid restart policy: maximum retry count cannot be negative")
@@ -162,10 +168,12 @@ def parse_signal(text: str) -> int:
         raise InvalidArgument(f"invalid signal: {text}") from None
 
 
-def endpoints(networking: NetworkingConfig, config: ContainerConfig, host: HostConfig) -> dict[str, EndpointSettings]:
+def requested_endpoints(
+    networking: NetworkingConfig, config: ContainerConfig, host: HostConfig
+) -> dict[str, EndpointSettings]:
     """The wished endpoints by network, as named by the user; the network mode's network is always among them."""
     wanted = {name: settings or EndpointSettings() for name, settings in networking.endpoints_config.items()}
-    if host.network_mode == "host" or joined(host.network_mode):
+    if host.network_mode == "host" or joined_container_ref(host.network_mode):
         if any(name not in ("host", host.network_mode) for name in wanted):
             raise InvalidArgument(
                 "conflicting options: a container with the host's or another's network joins no other network"

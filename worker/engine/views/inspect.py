@@ -8,15 +8,15 @@ import msgspec
 
 from common.model.container import EndpointSettings, HostConfig
 from worker.engine.container.container import Container
-from worker.engine.container.parts import Parts
-from worker.engine.container.record import Health, State
+from worker.engine.container.parts import ContainerDeps
+from worker.engine.container.record import ContainerState, Health
 from worker.engine.spec import links
 from worker.engine.spec.security import masked_paths, parse_security, read_only_paths
 from worker.engine.views import shapes
 from worker.engine.views.shapes import rfc3339
 
 
-async def inspect(parts: Parts, container: Container, *, size: bool) -> dict[str, Any]:
+async def inspect_container(parts: ContainerDeps, container: Container, *, size: bool) -> dict[str, Any]:
     """With `size`, SizeRw and SizeRootFs in bytes, which takes a walk over the container's files."""
     record, host = container.record, container.host
     command = record.command
@@ -25,9 +25,9 @@ async def inspect(parts: Parts, container: Container, *, size: bool) -> dict[str
         "Created": rfc3339(record.created),
         "Path": command[0] if command else "",
         "Args": command[1:],
-        "State": _state(container.state),
+        "State": _state_json(container.state),
         "Image": record.image_id,
-        **_files(parts, container),
+        **_file_paths(parts, container),
         "Name": f"/{record.name}",
         "RestartCount": container.state.restart_count,
         "Driver": "overlay2",
@@ -36,11 +36,13 @@ async def inspect(parts: Parts, container: Container, *, size: bool) -> dict[str
         "ProcessLabel": record.process_label,
         "AppArmorProfile": parse_security(host).apparmor,
         "ExecIDs": None,
-        "HostConfig": msgspec.to_builtins(host) | _hidden(host) | {"Links": links.shown(container, parts.index)},
-        "GraphDriver": {"Name": "overlay2", "Data": parts.images.folders(record.id)},
+        "HostConfig": msgspec.to_builtins(host)
+        | _restricted_paths(host)
+        | {"Links": links.format_links(container, parts.index)},
+        "GraphDriver": {"Name": "overlay2", "Data": parts.images.overlay_dirs(record.id)},
         "Storage": {"RootFS": {"Snapshot": {"Name": "overlay2"}}},
-        "Mounts": shapes.mounts(container, _volume_root(parts)),
-        "Config": _config(container),
+        "Mounts": shapes.format_mounts(container, _volume_root(parts)),
+        "Config": _config_json(container),
         "NetworkSettings": _network_settings(parts, container),
     }
     if size:
@@ -49,7 +51,7 @@ async def inspect(parts: Parts, container: Container, *, size: bool) -> dict[str
     return shape
 
 
-def _hidden(host: HostConfig) -> dict[str, list[str] | None]:
+def _restricted_paths(host: HostConfig) -> dict[str, list[str] | None]:
     """Paths that the container cannot see or write; null where it is privileged and asked for none."""
     security = parse_security(host)
     masked, fixed = masked_paths(host, security), read_only_paths(host, security)
@@ -59,11 +61,11 @@ def _hidden(host: HostConfig) -> dict[str, list[str] | None]:
     }
 
 
-def _volume_root(parts: Parts) -> str:
+def _volume_root(parts: ContainerDeps) -> str:
     return str(parts.settings.root / "volumes")
 
 
-def _files(parts: Parts, container: Container) -> dict[str, str]:
+def _file_paths(parts: ContainerDeps, container: Container) -> dict[str, str]:
     sandbox = parts.networks.sandbox(container.id)
     return {
         "ResolvConfPath": str(sandbox.resolv_conf) if sandbox else "",
@@ -73,7 +75,7 @@ def _files(parts: Parts, container: Container) -> dict[str, str]:
     }
 
 
-def _config(container: Container) -> dict[str, Any]:
+def _config_json(container: Container) -> dict[str, Any]:
     config: dict[str, Any] = msgspec.to_builtins(container.config)
     for name in ("Healthcheck", "StopTimeout", "Shell", "StopSignal", "ArgsEscaped", "NetworkDisabled", "MacAddress"):
         if not config[name] and config[name] != 0:
@@ -81,7 +83,7 @@ def _config(container: Container) -> dict[str, Any]:
     return config
 
 
-def _state(state: State) -> dict[str, Any]:
+def _state_json(state: ContainerState) -> dict[str, Any]:
     shape: dict[str, Any] = {
         "Status": state.status,
         "Running": state.status in ("running", "paused", "restarting"),
@@ -95,10 +97,10 @@ def _state(state: State) -> dict[str, Any]:
         "StartedAt": rfc3339(state.started_at),
         "FinishedAt": rfc3339(state.finished_at),
     }
-    return shape | ({"Health": _health(health)} if (health := state.shown_health) is not None else {})
+    return shape | ({"Health": _health_json(health)} if (health := state.reported_health) is not None else {})
 
 
-def _health(health: Health) -> dict[str, Any]:
+def _health_json(health: Health) -> dict[str, Any]:
     results = [
         {"Start": rfc3339(r.start), "End": rfc3339(r.end), "ExitCode": r.exit_code, "Output": r.output}
         for r in health.log
@@ -106,15 +108,15 @@ def _health(health: Health) -> dict[str, Any]:
     return {"Status": health.status, "FailingStreak": health.failing_streak, "Log": results}
 
 
-def _network_settings(parts: Parts, container: Container) -> dict[str, Any]:
+def _network_settings(parts: ContainerDeps, container: Container) -> dict[str, Any]:
     sandbox = parts.networks.sandbox(container.id) if container.active else None
-    endpoints = shapes.networks(parts, container)
+    endpoints = shapes.network_endpoints(parts, container)
     default = endpoints.get("bridge", EndpointSettings())
     return {
         "Bridge": "",
         "SandboxID": container.id if sandbox else "",
         "SandboxKey": str(sandbox.path) if sandbox else "",
-        "Ports": shapes.ports(parts, container),
+        "Ports": shapes.port_bindings(parts, container),
         "HairpinMode": False,
         "LinkLocalIPv6Address": "",
         "LinkLocalIPv6PrefixLen": 0,

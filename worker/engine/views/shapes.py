@@ -10,20 +10,20 @@ import msgspec
 from common.errors import NotFound
 from common.model.container import EndpointSettings, PortBinding
 from worker.engine.container.container import Container
-from worker.engine.container.parts import Parts
+from worker.engine.container.parts import ContainerDeps
 from worker.engine.container.record import MountPoint
-from worker.engine.spec.namespaces import joined
+from worker.engine.spec.namespaces import joined_container_ref
 
-ZERO = "0001-01-01T00:00:00Z"  # Go's zero time: it never happened
+ZERO_TIME = "0001-01-01T00:00:00Z"  # Go's zero time: it never happened
 
 
-def mounts(container: Container, volume_root: str) -> list[dict[str, Any]]:
+def format_mounts(container: Container, volume_root: str) -> list[dict[str, Any]]:
     """The mount points that Docker shows: all but those of --tmpfs."""
     shown = (point for point in container.record.mounts if point.type != "tmpfs" or point.from_mounts)
-    return [_mount(point, volume_root) for point in shown]
+    return [_format_mount(point, volume_root) for point in shown]
 
 
-def _mount(point: MountPoint, volume_root: str) -> dict[str, Any]:
+def _format_mount(point: MountPoint, volume_root: str) -> dict[str, Any]:
     shape: dict[str, Any] = {"Type": point.type}
     source = point.source
     if point.type == "volume":
@@ -40,17 +40,17 @@ def _mount(point: MountPoint, volume_root: str) -> dict[str, Any]:
     }
 
 
-def networks(parts: Parts, container: Container) -> dict[str, EndpointSettings]:
+def network_endpoints(parts: ContainerDeps, container: Container) -> dict[str, EndpointSettings]:
     """Endpoints by network: what it has where it runs, what it will ask for where it does not."""
     sandbox = parts.networks.sandbox(container.id) if container.active else None
     if sandbox is not None:
         return sandbox.endpoints
-    if joined(container.host.network_mode):
+    if joined_container_ref(container.host.network_mode):
         return {}
-    return {name: _resting(parts, name, settings) for name, settings in container.record.endpoints.items()}
+    return {name: _with_network_id(parts, name, settings) for name, settings in container.record.endpoints.items()}
 
 
-def ports(parts: Parts, container: Container) -> dict[str, list[PortBinding] | None]:
+def port_bindings(parts: ContainerDeps, container: Container) -> dict[str, list[PortBinding] | None]:
     """Of a running container "80/tcp" → bindings; None for a port that is exposed and not published."""
     sandbox = parts.networks.sandbox(container.id) if container.active else None
     if sandbox is None:
@@ -59,38 +59,38 @@ def ports(parts: Parts, container: Container) -> dict[str, list[PortBinding] | N
     return {**dict.fromkeys(container.config.exposed_ports if reachable else ()), **sandbox.ports}
 
 
-def _resting(parts: Parts, network: str, settings: EndpointSettings) -> EndpointSettings:
+def _with_network_id(parts: ContainerDeps, network: str, settings: EndpointSettings) -> EndpointSettings:
     try:
-        return msgspec.structs.replace(settings, network_id=parts.networks.named(network).id)
+        return msgspec.structs.replace(settings, network_id=parts.networks.lookup(network).id)
     except NotFound:
         return settings
 
 
-def status(container: Container, now: datetime | None = None) -> str:
+def format_status(container: Container, now: datetime | None = None) -> str:
     """ "Up 5 minutes (healthy)", "Exited (0) 2 hours ago", as `docker ps` shows it."""
     state, now = container.state, now or datetime.now(UTC)
     if state.status in ("running", "paused"):
-        up = f"Up {_since(state.started_at, now)}"
+        up = f"Up {_format_elapsed(state.started_at, now)}"
         if state.status == "paused":
             return f"{up} (Paused)"
         if state.health is not None:
             return f"{up} ({'health: starting' if state.health.status == 'starting' else state.health.status})"
         return up
     if state.status == "restarting":
-        return f"Restarting ({state.exit_code}) {_since(state.finished_at, now)} ago"
+        return f"Restarting ({state.exit_code}) {_format_elapsed(state.finished_at, now)} ago"
     if state.status == "removing":
         return "Removal In Progress"
     if state.finished_at is None:
         return "Created"
-    return f"Exited ({state.exit_code}) {_since(state.finished_at, now)} ago"
+    return f"Exited ({state.exit_code}) {_format_elapsed(state.finished_at, now)} ago"
 
 
-def _since(moment: datetime | None, now: datetime) -> str:
+def _format_elapsed(moment: datetime | None, now: datetime) -> str:
     return human_duration((now - (moment or now)).total_seconds())
 
 
 def rfc3339(moment: datetime | None) -> str:
-    return ZERO if moment is None else moment.isoformat().replace("+00:00", "Z")
+    return ZERO_TIME if moment is None else moment.isoformat().replace("+00:00", "Z")
 
 
 def human_duration(seconds: float) -> str:

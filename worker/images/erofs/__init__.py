@@ -4,5 +4,5 @@
 child processes; the format is Documentation/filesystems/erofs.rst and fs/erofs/erofs_fs.h of the kernel.
 """
 
-FILES, EROFS = "files", "erofs"  # a layer's forms: extracted, or an image
-EROFS_IMAGE = "layer.erofs"
+FORMAT_FILES, FORMAT_EROFS = "files", "erofs"  # a layer's forms: extracted, or an image
+EROFS_FILENAME = "layer.erofs"

@@ -8,44 +8,44 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from common import holes
-from worker.images.erofs.pack import BLOCK, PAGE, metadata, superblock
-from worker.images.erofs.tree import Folder, Node, Tree, folders
-from worker.images.tar.applier import Options
+from worker.images.erofs.pack import BLOCK_SIZE, PAGE_SIZE, encode_metadata, encode_superblock
+from worker.images.erofs.tree import DirectoryInode, Inode, InodeTree, walk_directories
+from worker.images.tar.applier import ExtractOptions
 from worker.images.tar.sparse import is_hole
-from worker.images.tar.tarread import Source, read_entries
+from worker.images.tar.tarread import TarSource, read_entries
 
 
-def write_image(plain: Iterator[bytes], path: Path, options: Options) -> Tree:
+def write_erofs_image(plain: Iterator[bytes], path: Path, options: ExtractOptions) -> InodeTree:
     """Make the new file `path`, which is on the disk when this returns. Raises InvalidArgument, TooLarge and OSError."""
     file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
     try:
-        tree = Tree(options)
-        os.lseek(file, PAGE, os.SEEK_SET)
-        source = Source(_kept(plain, file, options.max_bytes))
+        tree = InodeTree(options)
+        os.lseek(file, PAGE_SIZE, os.SEEK_SET)
+        source = TarSource(_tee_to_file(plain, file, options.max_bytes))
         for entry, _ in read_entries(source):
-            tree.add(entry, (PAGE + source.position) // BLOCK)
+            tree.add(entry, (PAGE_SIZE + source.position) // BLOCK_SIZE)
         end = os.lseek(file, 0, os.SEEK_CUR)
         os.ftruncate(file, end)  # where the archive ends with a hole
-        large = _large(tree.root)
+        large = _hole_candidates(tree.root)
         for node in large:
             if node.segments is not None:
-                end = _copied(file, node, node.segments, end + -end % BLOCK)
+                end = _append_sparse_file(file, node, node.segments, end + -end % BLOCK_SIZE)
         os.ftruncate(file, end)
         for node in large:  # the image's own holes: also those of files that the archive has with all their zeroes
-            node.segments = holes.segments(file, node.size, node.place * BLOCK)
+            node.segments = holes.find_data_segments(file, node.size, node.start_block * BLOCK_SIZE)
         chunked = any(node.segments is not None for node in large)
-        start = end + -end % PAGE
-        packed = metadata(tree.root, start)
-        _write(file, packed, start)
-        place, content = superblock(start, start + len(packed), tree.entries, chunked=chunked)
-        _write(file, content, place)
+        start = end + -end % PAGE_SIZE
+        packed = encode_metadata(tree.root, start)
+        _write_at(file, packed, start)
+        place, content = encode_superblock(start, start + len(packed), tree.entries, chunked=chunked)
+        _write_at(file, content, place)
         os.fsync(file)
     finally:
         os.close(file)
     return tree
 
 
-def _kept(plain: Iterator[bytes], file: int, max_bytes: int) -> Iterator[bytes]:
+def _tee_to_file(plain: Iterator[bytes], file: int, max_bytes: int) -> Iterator[bytes]:
     """Also what is between files and behind the last one takes space here."""
     written = 0
     for chunk in plain:
@@ -61,30 +61,32 @@ def _kept(plain: Iterator[bytes], file: int, max_bytes: int) -> Iterator[bytes]:
         yield chunk
 
 
-def _large(root: Folder) -> list[Node]:
+def _hole_candidates(root: DirectoryInode) -> list[Inode]:
     """The files that may have holes, each once."""
-    nodes = (node for folder, _ in folders(root) for node in folder.children.values())
-    return list(dict.fromkeys(node for node in nodes if node.segments is not None or node.size >= holes.LEAST))
+    nodes = (node for folder, _ in walk_directories(root) for node in folder.children.values())
+    return list(
+        dict.fromkeys(node for node in nodes if node.segments is not None or node.size >= holes.MIN_SPARSE_SIZE)
+    )
 
 
-def _copied(file: int, node: Node, segments: list[tuple[int, int]], place: int) -> int:
+def _append_sparse_file(file: int, node: Inode, segments: list[tuple[int, int]], place: int) -> int:
     """Copy a sparse member to `place` behind the archive, with its holes; where the image ends now."""
-    source = node.place * BLOCK
+    source = node.start_block * BLOCK_SIZE
     for offset, length in segments:
-        _copy(file, source, place + offset, length)
+        _copy_range(file, source, place + offset, length)
         source += length
-    node.place = place // BLOCK
+    node.start_block = place // BLOCK_SIZE
     return place + node.size
 
 
-def _copy(file: int, source: int, target: int, length: int) -> None:
+def _copy_range(file: int, source: int, target: int, length: int) -> None:
     while length:
         data = os.pread(file, min(length, 1 << 20), source)
-        _write(file, data, target)
+        _write_at(file, data, target)
         source, target, length = source + len(data), target + len(data), length - len(data)
 
 
-def _write(file: int, data: bytes, place: int) -> None:
+def _write_at(file: int, data: bytes, place: int) -> None:
     view = memoryview(data)
     while view:
         written = os.pwrite(file, view, place)

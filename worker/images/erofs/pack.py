@@ -16,22 +16,22 @@ import struct
 from collections.abc import Iterator
 
 from common.errors import InvalidArgument
-from worker.images.erofs.tree import Folder, Node, folders
+from worker.images.erofs.tree import DirectoryInode, Inode, walk_directories
 
-BLOCK = 512
-PAGE = 4096
+BLOCK_SIZE = 512
+PAGE_SIZE = 4096
 _BLOCK_BITS = 9
-_SUPER_AT = 1024
+_SUPERBLOCK_OFFSET = 1024
 _MAGIC = 0xE0F5E1E2
-_SUPER = struct.Struct("<IIIBBHQQIIII16s16sIHHHBBIQ24x")
+_SUPERBLOCK = struct.Struct("<IIIBBHQQIIII16s16sIHHHBBIQ24x")
 _INODE = struct.Struct("<HHHHQIIIIQII16x")
 _DIRENT = struct.Struct("<QHBx")
-_SLOT = 32
+_INODE_SLOT_SIZE = 32
 _EXTENDED, _INLINE, _CHUNKED = 1, 2 << 1, 4 << 1
-_HAS_CHUNKED = 4  # among the superblock's incompatible features
+_FEATURE_CHUNKED_FILE = 4  # among the superblock's incompatible features
 _NO_BLOCK = b"\xff" * 4
 _CHUNK_BITS = 16  # a chunk has at least 64 KiB, and a file at most 65,536 of them
-_KINDS = {
+_DIRENT_TYPES = {
     stat.S_IFREG: 1,
     stat.S_IFDIR: 2,
     stat.S_IFCHR: 3,
@@ -40,127 +40,129 @@ _KINDS = {
     stat.S_IFSOCK: 6,
     stat.S_IFLNK: 7,
 }
-_XATTR_HEAD = 12
-_XATTRS = {"user.": 1, "trusted.": 4, "security.": 6}
-_WHOLE_XATTRS = {"system.posix_acl_access": 2, "system.posix_acl_default": 3}
+_XATTR_HEADER_SIZE = 12
+_XATTR_PREFIX_INDEXES = {"user.": 1, "trusted.": 4, "security.": 6}
+_XATTR_NAME_INDEXES = {"system.posix_acl_access": 2, "system.posix_acl_default": 3}
 
 
-def metadata(root: Folder, start: int) -> bytes:
+def encode_metadata(root: DirectoryInode, start: int) -> bytes:
     """What belongs at byte `start` (a multiple of PAGE), and ends at one."""
     _check_size(start)
-    order = _numbered(root)
-    attributes = [_xattrs(node) for node in order]
-    inodes = bytearray(_placed(order, attributes))
+    order = _collect_inodes(root)
+    attributes = [_encode_xattrs(node) for node in order]
+    inodes = bytearray(_allocate_inode_table(order, attributes))
     blocks: list[bytes] = []
-    free = (start + len(inodes)) // BLOCK
-    for folder, parent in folders(root):
-        data = _folder(folder, parent)
-        folder.size, folder.place = len(data), free
-        blocks.append(_padded(data))
-        free += len(blocks[-1]) // BLOCK
+    free = (start + len(inodes)) // BLOCK_SIZE
+    for folder, parent in walk_directories(root):
+        data = _encode_directory(folder, parent)
+        folder.size, folder.start_block = len(data), free
+        blocks.append(_pad_to_block(data))
+        free += len(blocks[-1]) // BLOCK_SIZE
     for node in order:
-        if node.link and not _inline(node):
-            node.place = free
-            blocks.append(_padded(os.fsencode(node.link)))
-            free += len(blocks[-1]) // BLOCK
+        if node.symlink_target and not _is_inline_symlink(node):
+            node.start_block = free
+            blocks.append(_pad_to_block(os.fsencode(node.symlink_target)))
+            free += len(blocks[-1]) // BLOCK_SIZE
     for number, (node, xattrs) in enumerate(zip(order, attributes, strict=True), 1):
-        inode = _inode(node, number, xattrs)
-        inodes[node.number * _SLOT : node.number * _SLOT + len(inode)] = inode
+        inode = _encode_inode(node, number, xattrs)
+        inodes[node.number * _INODE_SLOT_SIZE : node.number * _INODE_SLOT_SIZE + len(inode)] = inode
     packed = b"".join((inodes, *blocks))
     _check_size(start + len(packed))
-    return packed + bytes(-len(packed) % PAGE)
+    return packed + bytes(-len(packed) % PAGE_SIZE)
 
 
 def _check_size(size: int) -> None:
-    if size // BLOCK >> 32:
+    if size // BLOCK_SIZE >> 32:
         raise InvalidArgument("the layer has more than 2 TiB, which an EROFS image cannot hold")
 
 
-def superblock(start: int, end: int, inodes: int, *, chunked: bool = False) -> tuple[int, bytes]:
+def encode_superblock(start: int, end: int, inodes: int, *, chunked: bool = False) -> tuple[int, bytes]:
     """(place, content): the metadata lies at byte `start`, the image ends at byte `end`."""
-    values = (_MAGIC, 0, 0, _BLOCK_BITS, 0, 0, inodes, 0, 0, end // BLOCK, start // BLOCK, 0)
-    return _SUPER_AT, _SUPER.pack(*values, bytes(16), b"", _HAS_CHUNKED if chunked else 0, 0, 0, 0, 0, 0, 0, 0)
+    values = (_MAGIC, 0, 0, _BLOCK_BITS, 0, 0, inodes, 0, 0, end // BLOCK_SIZE, start // BLOCK_SIZE, 0)
+    return _SUPERBLOCK_OFFSET, _SUPERBLOCK.pack(
+        *values, bytes(16), b"", _FEATURE_CHUNKED_FILE if chunked else 0, 0, 0, 0, 0, 0, 0, 0
+    )
 
 
-def _numbered(root: Folder) -> list[Node]:
+def _collect_inodes(root: DirectoryInode) -> list[Inode]:
     """All inodes once, the root first; `links` counts the names of each."""
-    order: list[Node] = []
-    for folder, _ in folders(root):
+    order: list[Inode] = []
+    for folder, _ in walk_directories(root):
         order.append(folder)
-        folder.links += 2
+        folder.link_count += 2
         for child in folder.children.values():
-            if isinstance(child, Folder):
-                folder.links += 1
+            if isinstance(child, DirectoryInode):
+                folder.link_count += 1
                 continue
-            if not child.links:
+            if not child.link_count:
                 order.append(child)
-            child.links += 1
+            child.link_count += 1
     return order
 
 
-def _placed(order: list[Node], attributes: list[bytes]) -> bytes:
+def _allocate_inode_table(order: list[Inode], attributes: list[bytes]) -> bytes:
     """Give each inode its number; the room that they take, empty. None of them, nor a link behind it, crosses a block's end."""
     position = 0
     for node, xattrs in zip(order, attributes, strict=True):
-        whole = _INODE.size + (len(xattrs) + node.size if _inline(node) else 0)
-        if position % BLOCK + whole > BLOCK:
-            position += -position % BLOCK
-        node.number = position // _SLOT
+        whole = _INODE.size + (len(xattrs) + node.size if _is_inline_symlink(node) else 0)
+        if position % BLOCK_SIZE + whole > BLOCK_SIZE:
+            position += -position % BLOCK_SIZE
+        node.number = position // _INODE_SLOT_SIZE
         position += max(whole, _INODE.size + len(xattrs) + 4 * _chunk_count(node))
-        position += -position % _SLOT
-    return bytes(position + -position % BLOCK)
+        position += -position % _INODE_SLOT_SIZE
+    return bytes(position + -position % BLOCK_SIZE)
 
 
-def _inline(node: Node) -> bool:
-    return bool(node.link) and _INODE.size + node.size <= BLOCK
+def _is_inline_symlink(node: Inode) -> bool:
+    return bool(node.symlink_target) and _INODE.size + node.size <= BLOCK_SIZE
 
 
-def _inode(node: Node, number: int, xattrs: bytes) -> bytes:
+def _encode_inode(node: Inode, number: int, xattrs: bytes) -> bytes:
     seconds = math.floor(node.mtime)
-    count = (len(xattrs) - _XATTR_HEAD) // 4 + 1 if xattrs else 0
-    inline = _inline(node)
-    address = node.device if stat.S_ISCHR(node.mode) or stat.S_ISBLK(node.mode) else node.place
-    layout, behind = (_INLINE, os.fsencode(node.link)) if inline else (0, b"")
+    count = (len(xattrs) - _XATTR_HEADER_SIZE) // 4 + 1 if xattrs else 0
+    inline = _is_inline_symlink(node)
+    address = node.device if stat.S_ISCHR(node.mode) or stat.S_ISBLK(node.mode) else node.start_block
+    layout, behind = (_INLINE, os.fsencode(node.symlink_target)) if inline else (0, b"")
     if node.segments is not None:
-        layout, behind, address = _CHUNKED, _chunks(node, node.segments), _chunk_bits(node) - _BLOCK_BITS
+        layout, behind, address = _CHUNKED, _encode_chunk_table(node, node.segments), _chunk_bits(node) - _BLOCK_BITS
     head = _INODE.pack(
         _EXTENDED | layout, count, node.mode, 0, node.size, 0 if inline or not node.size + node.device
-        else address, number, node.uid, node.gid, seconds & (1 << 64) - 1, int((node.mtime - seconds) * 1e9), node.links,
+        else address, number, node.uid, node.gid, seconds & (1 << 64) - 1, int((node.mtime - seconds) * 1e9), node.link_count,
     )  # fmt: skip
     return head + xattrs + behind
 
 
-def _chunk_bits(node: Node) -> int:
+def _chunk_bits(node: Inode) -> int:
     return max(_CHUNK_BITS, node.size.bit_length() - _CHUNK_BITS)
 
 
-def _chunk_count(node: Node) -> int:
+def _chunk_count(node: Inode) -> int:
     return 0 if node.segments is None else -(-node.size >> _chunk_bits(node))
 
 
-def _chunks(node: Node, segments: list[tuple[int, int]]) -> bytes:
+def _encode_chunk_table(node: Inode, segments: list[tuple[int, int]]) -> bytes:
     """The file lies in one piece from its place on; chunks without data are told as holes."""
     bits, table = _chunk_bits(node), bytearray(_NO_BLOCK * _chunk_count(node))
     for offset, length in segments:
         for chunk in range(offset >> bits, ((offset + length - 1) >> bits) + 1):
-            struct.pack_into("<I", table, 4 * chunk, node.place + (chunk << bits - _BLOCK_BITS))
+            struct.pack_into("<I", table, 4 * chunk, node.start_block + (chunk << bits - _BLOCK_BITS))
     return bytes(table)
 
 
-def _folder(folder: Folder, parent: Folder) -> bytes:
+def _encode_directory(folder: DirectoryInode, parent: DirectoryInode) -> bytes:
     """The folder's entries by their names' bytes, in blocks, of which each begins with its entries and ends with their names."""
     names = [(os.fsencode(name), child) for name, child in folder.children.items()]
     entries = sorted([(b".", folder), (b"..", parent), *names], key=lambda entry: entry[0])
-    packed = [_entries(block) for block in _in_blocks(entries)]
-    return b"".join([_padded(block) for block in packed[:-1]] + packed[-1:])
+    packed = [_encode_dirent_block(block) for block in _split_into_blocks(entries)]
+    return b"".join([_pad_to_block(block) for block in packed[:-1]] + packed[-1:])
 
 
-def _in_blocks(entries: list[tuple[bytes, Node]]) -> Iterator[list[tuple[bytes, Node]]]:
-    block: list[tuple[bytes, Node]] = []
+def _split_into_blocks(entries: list[tuple[bytes, Inode]]) -> Iterator[list[tuple[bytes, Inode]]]:
+    block: list[tuple[bytes, Inode]] = []
     used = 0
     for entry in entries:
         size = _DIRENT.size + len(entry[0])
-        if used + size > BLOCK:
+        if used + size > BLOCK_SIZE:
             yield block
             block, used = [], 0
         block.append(entry)
@@ -168,21 +170,21 @@ def _in_blocks(entries: list[tuple[bytes, Node]]) -> Iterator[list[tuple[bytes, 
     yield block
 
 
-def _entries(block: list[tuple[bytes, Node]]) -> bytes:
+def _encode_dirent_block(block: list[tuple[bytes, Inode]]) -> bytes:
     position = _DIRENT.size * len(block)
     heads = []
     for name, node in block:
-        heads.append(_DIRENT.pack(node.number, position, _KINDS[stat.S_IFMT(node.mode)]))
+        heads.append(_DIRENT.pack(node.number, position, _DIRENT_TYPES[stat.S_IFMT(node.mode)]))
         position += len(name)
     return b"".join(heads) + b"".join(name for name, _ in block)
 
 
-def _xattrs(node: Node) -> bytes:
+def _encode_xattrs(node: Inode) -> bytes:
     """Attributes of kinds that no other file system would hold either are left out."""
     entries = []
     for name, value in (node.xattrs or {}).items():
-        prefix = next((known for known in _XATTRS if name.startswith(known)), "")
-        index = _XATTRS.get(prefix) or _WHOLE_XATTRS.get(name)
+        prefix = next((known for known in _XATTR_PREFIX_INDEXES if name.startswith(known)), "")
+        index = _XATTR_PREFIX_INDEXES.get(prefix) or _XATTR_NAME_INDEXES.get(name)
         if index is None:
             continue
         rest = os.fsencode(name[len(prefix) :]) if prefix else b""
@@ -190,11 +192,11 @@ def _xattrs(node: Node) -> bytes:
             raise InvalidArgument(f"the archive has an extended attribute that is too large: {name[:60]!r}")
         entry = struct.pack("<BBH", len(rest), index, len(value)) + rest + value
         entries.append(entry + bytes(-len(entry) % 4))
-    packed = bytes(_XATTR_HEAD) + b"".join(entries) if entries else b""
+    packed = bytes(_XATTR_HEADER_SIZE) + b"".join(entries) if entries else b""
     if len(packed) > 4 * 65_000:
         raise InvalidArgument("the archive has a file with more than 254 KiB of extended attributes")
     return packed
 
 
-def _padded(data: bytes) -> bytes:
-    return data + bytes(-len(data) % BLOCK)
+def _pad_to_block(data: bytes) -> bytes:
+    return data + bytes(-len(data) % BLOCK_SIZE)

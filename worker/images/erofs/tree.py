@@ -13,28 +13,28 @@ from collections.abc import Iterator
 
 from common.errors import InvalidArgument, TooLarge
 from worker.images.tar.applier import (
-    OPAQUE,
-    OPAQUE_MARK,
-    RESERVED,
-    WHITEOUT,
-    Options,
-    parts_of,
-    refuse_whiteout,
-    whited_out,
+    OPAQUE_WHITEOUT,
+    OPAQUE_XATTR,
+    RESERVED_PREFIX,
+    WHITEOUT_PREFIX,
+    ExtractOptions,
+    reject_whiteout_device,
+    split_member_name,
+    whiteout_target,
 )
-from worker.images.tar.tarformat import BLOCK_DEVICE, CHAR, FIFO, FILE, FOLDER, HARD_LINK, SYMLINK, Entry
+from worker.images.tar.tarformat import BLOCK_DEVICE, CHAR_DEVICE, DIRECTORY, FIFO, FILE, HARD_LINK, SYMLINK, TarEntry
 
-_KINDS = {
+_FILE_TYPES = {
     FILE: stat.S_IFREG,
     SYMLINK: stat.S_IFLNK,
-    CHAR: stat.S_IFCHR,
+    CHAR_DEVICE: stat.S_IFCHR,
     BLOCK_DEVICE: stat.S_IFBLK,
     FIFO: stat.S_IFIFO,
 }
-_LINKS = 40  # symbolic links on one way, as the kernel has it
+_MAX_SYMLINKS = 40  # symbolic links on one way, as the kernel has it
 
 
-class Node:
+class Inode:
     """One inode. `place`: the block in which its data begins, `segments` where the data of a sparse file lies in it; `link`:
     where a symbolic link leads; `device` as the kernel packs it. `number` and `links` are the packer's.
     """
@@ -42,32 +42,32 @@ class Node:
     __slots__ = (
         "device",
         "gid",
-        "link",
-        "links",
+        "link_count",
         "mode",
         "mtime",
         "number",
-        "place",
         "segments",
         "size",
+        "start_block",
+        "symlink_target",
         "uid",
         "xattrs",
     )
 
     def __init__(self, mode: int) -> None:
         self.mode = mode
-        self.uid = self.gid = self.size = self.place = self.device = self.links = 0
+        self.uid = self.gid = self.size = self.start_block = self.device = self.link_count = 0
         self.mtime = 0.0
         self.number = -1
-        self.link = ""
+        self.symlink_target = ""
         self.segments: list[tuple[int, int]] | None = None
         self.xattrs: dict[str, bytes] | None = None
 
     @property
-    def whiteout(self) -> bool:
+    def is_whiteout(self) -> bool:
         return stat.S_ISCHR(self.mode) and self.device == 0
 
-    def own(self, entry: Entry) -> None:
+    def apply_metadata(self, entry: TarEntry) -> None:
         """Take what an entry says of owner, mode, time and attributes; never overlayfs's own attributes."""
         self.mode = stat.S_IFMT(self.mode) | entry.mode
         self.uid, self.gid, self.mtime = entry.uid, entry.gid, entry.mtime
@@ -76,84 +76,86 @@ class Node:
             self.xattrs = {**(self.xattrs or {}), **given}
 
 
-class Folder(Node):
+class DirectoryInode(Inode):
     __slots__ = ("children",)
 
     def __init__(self) -> None:
         super().__init__(stat.S_IFDIR | 0o755)
         self.mtime = time.time()
-        self.children: dict[str, Node] = {}
+        self.children: dict[str, Inode] = {}
 
     def set_opaque(self) -> None:
-        self.xattrs = {**(self.xattrs or {}), OPAQUE: b"y"}
+        self.xattrs = {**(self.xattrs or {}), OPAQUE_XATTR: b"y"}
 
 
-class Tree:
+class InodeTree:
     """Takes entries with the block in which each one's data begins. `size`: bytes of all files."""
 
-    def __init__(self, options: Options) -> None:
-        self.root = Folder()
+    def __init__(self, options: ExtractOptions) -> None:
+        self.root = DirectoryInode()
         self.entries = self.size = 0
         self._options = options
-        self._nodes = 0
-        self._folders: dict[str, Folder] = {}
+        self._node_count = 0
+        self._directory_cache: dict[str, DirectoryInode] = {}
 
-    def add(self, entry: Entry, place: int) -> None:
+    def add(self, entry: TarEntry, place: int) -> None:
         """Raises InvalidArgument, TooLarge and OSError, as the applier does."""
-        self._count(entry)
-        parts = parts_of(entry.name)
+        self._count_entry(entry)
+        parts = split_member_name(entry.name)
         if not parts:
-            if entry.type == FOLDER:
-                self.root.own(entry)
+            if entry.type == DIRECTORY:
+                self.root.apply_metadata(entry)
             return
         base = parts.pop()
         parent_path = "/".join(parts)
-        parent = self._folder(parent_path)
+        parent = self._ensure_directory(parent_path)
         path = f"{parent_path}/{base}" if parent_path else base
-        if base.startswith(WHITEOUT):
-            _whiteout(parent, base)
-        elif entry.type == FOLDER:
-            self._make_folder(parent.children, base, path, entry)
+        if base.startswith(WHITEOUT_PREFIX):
+            _apply_whiteout(parent, base)
+        elif entry.type == DIRECTORY:
+            self._add_directory(parent.children, base, path, entry)
         else:
             if parent.children.pop(base, None) is not None:
-                self._forget(path)
-            parent.children[base] = self._hard_link(entry) if entry.type == HARD_LINK else _node(entry, place)
+                self._invalidate_cache(path)
+            parent.children[base] = (
+                self._resolve_hard_link(entry) if entry.type == HARD_LINK else _create_inode(entry, place)
+            )
 
-    def _count(self, entry: Entry) -> None:
+    def _count_entry(self, entry: TarEntry) -> None:
         self.entries += 1
         self.size += entry.size
-        self._grow()
+        self._count_node()
         if 0 <= self._options.max_bytes < self.size:
             raise OSError(errno.ENOSPC, "the archive's files need more space than is free")
 
-    def _grow(self) -> None:
+    def _count_node(self) -> None:
         """Folders that no entry names count as well."""
-        self._nodes += 1
-        if self._nodes > self._options.max_entries:
+        self._node_count += 1
+        if self._node_count > self._options.max_entries:
             raise TooLarge(f"the archive has more than {self._options.max_entries} entries")
 
-    def _folder(self, path: str) -> Folder:
+    def _ensure_directory(self, path: str) -> DirectoryInode:
         """The folder `path`, made where it is missing."""
-        known = self._folders.get(path)
+        known = self._directory_cache.get(path)
         if known is None:
-            known = self._folders[path] = self._found_or_made(path)
+            known = self._directory_cache[path] = self._resolve_or_create(path)
         return known
 
-    def _found_or_made(self, path: str) -> Folder:
+    def _resolve_or_create(self, path: str) -> DirectoryInode:
         try:
             return self._resolve(path)
         except FileNotFoundError:
             above, _, base = path.rpartition("/")
-            siblings = self._folder(above).children
+            siblings = self._ensure_directory(above).children
         except NotADirectoryError:
             raise InvalidArgument(f"the archive puts a file below {path!r}, which is no folder") from None
         if base in siblings:
             raise InvalidArgument(f"the archive uses {path!r} as a folder, but it is a link that leads nowhere")
-        self._grow()
-        made = siblings[base] = Folder()
+        self._count_node()
+        made = siblings[base] = DirectoryInode()
         return made
 
-    def _resolve(self, path: str) -> Folder:
+    def _resolve(self, path: str) -> DirectoryInode:
         """The folder at `path`. Raises FileNotFoundError, NotADirectoryError, and OSError (ELOOP)."""
         way = [self.root]
         ahead = path.split("/")[::-1]
@@ -165,40 +167,40 @@ class Tree:
             if part in ("", ".", ".."):
                 continue
             node = way[-1].children.get(part)
-            if isinstance(node, Folder):
+            if isinstance(node, DirectoryInode):
                 way.append(node)
             elif node is None:
                 raise FileNotFoundError(path)
-            elif not node.link:
+            elif not node.symlink_target:
                 raise NotADirectoryError(path)
             else:
                 links += 1
-                if links > _LINKS:
+                if links > _MAX_SYMLINKS:
                     raise OSError(errno.ELOOP, os.strerror(errno.ELOOP), path)
-                if node.link.startswith("/"):
+                if node.symlink_target.startswith("/"):
                     way = [self.root]
-                ahead += node.link.split("/")[::-1]
+                ahead += node.symlink_target.split("/")[::-1]
         return way[-1]
 
-    def _forget(self, path: str) -> None:
+    def _invalidate_cache(self, path: str) -> None:
         """What is remembered of `path` and everything below is about to be replaced."""
         below = path + "/"
-        for known in [p for p in self._folders if p == path or p.startswith(below)]:
-            del self._folders[known]
+        for known in [p for p in self._directory_cache if p == path or p.startswith(below)]:
+            del self._directory_cache[known]
 
-    def _make_folder(self, siblings: dict[str, Node], base: str, path: str, entry: Entry) -> None:
+    def _add_directory(self, siblings: dict[str, Inode], base: str, path: str, entry: TarEntry) -> None:
         there = siblings.get(base)
-        folder = there if isinstance(there, Folder) else Folder()
+        folder = there if isinstance(there, DirectoryInode) else DirectoryInode()
         if there is not folder:
             siblings[base] = folder
             if there is not None:
-                self._forget(path)
-                if there.whiteout:
+                self._invalidate_cache(path)
+                if there.is_whiteout:
                     folder.set_opaque()
-        folder.own(entry)
+        folder.apply_metadata(entry)
 
-    def _hard_link(self, entry: Entry) -> Node:
-        above, _, base = "/".join(parts_of(entry.link)).rpartition("/")
+    def _resolve_hard_link(self, entry: TarEntry) -> Inode:
+        above, _, base = "/".join(split_member_name(entry.link)).rpartition("/")
         if not base:
             raise InvalidArgument(f"the archive's entry {entry.name!r} is a hard link to nothing")
         try:
@@ -207,44 +209,44 @@ class Tree:
             raise InvalidArgument(
                 f"the archive's entry {entry.name!r} is a hard link to {entry.link!r}, which is not there"
             ) from None
-        if isinstance(found, Folder):
+        if isinstance(found, DirectoryInode):
             raise InvalidArgument(f"the archive's entry {entry.name!r} is a hard link to the folder {entry.link!r}")
         return found
 
 
-def folders(root: Folder) -> Iterator[tuple[Folder, Folder]]:
+def walk_directories(root: DirectoryInode) -> Iterator[tuple[DirectoryInode, DirectoryInode]]:
     """(folder, its parent) of all folders, the root first."""
     ahead = [(root, root)]
     while ahead:
         folder, parent = ahead.pop()
         yield folder, parent
-        ahead += ((child, folder) for child in folder.children.values() if isinstance(child, Folder))
+        ahead += ((child, folder) for child in folder.children.values() if isinstance(child, DirectoryInode))
 
 
-def _whiteout(parent: Folder, base: str) -> None:
+def _apply_whiteout(parent: DirectoryInode, base: str) -> None:
     """A whiteout hides what lower layers have, never what this layer itself brings."""
-    if base == OPAQUE_MARK:
+    if base == OPAQUE_WHITEOUT:
         parent.set_opaque()
         return
-    if base.startswith(RESERVED):
+    if base.startswith(RESERVED_PREFIX):
         return
-    hidden = whited_out(base)
-    there = parent.children.setdefault(hidden, Node(stat.S_IFCHR))
-    if isinstance(there, Folder):
+    hidden = whiteout_target(base)
+    there = parent.children.setdefault(hidden, Inode(stat.S_IFCHR))
+    if isinstance(there, DirectoryInode):
         there.set_opaque()
 
 
-def _node(entry: Entry, place: int) -> Node:
-    refuse_whiteout(entry)
-    node = Node(_KINDS[entry.type])
-    node.own(entry)
+def _create_inode(entry: TarEntry, place: int) -> Inode:
+    reject_whiteout_device(entry)
+    node = Inode(_FILE_TYPES[entry.type])
+    node.apply_metadata(entry)
     if entry.type == SYMLINK:
         if not entry.link:
             raise InvalidArgument(f"the archive's entry {entry.name!r} is a symbolic link to nothing")
         node.mode, node.xattrs = stat.S_IFLNK | 0o777, None
-        node.link, node.size = entry.link, len(os.fsencode(entry.link))
+        node.symlink_target, node.size = entry.link, len(os.fsencode(entry.link))
     elif entry.type == FILE:
-        node.size, node.place, node.segments = entry.size, place, entry.segments
+        node.size, node.start_block, node.segments = entry.size, place, entry.segments
     else:
         node.xattrs = None
         node.device = entry.minor & 0xFF | entry.major << 8 | (entry.minor & ~0xFF) << 12

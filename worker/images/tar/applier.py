@@ -14,21 +14,21 @@ from typing import NamedTuple
 
 from common.errors import InvalidArgument, TooLarge
 from worker.images.tar.sparse import is_hole
-from worker.images.tar.tarformat import BLOCK_DEVICE, CHAR, FIFO, FILE, FOLDER, HARD_LINK, SYMLINK, Entry
-from worker.images.tar.tarread import Data, Source, read_entries
+from worker.images.tar.tarformat import BLOCK_DEVICE, CHAR_DEVICE, DIRECTORY, FIFO, FILE, HARD_LINK, SYMLINK, TarEntry
+from worker.images.tar.tarread import DataReader, TarSource, read_entries
 from worker.runtime.syscalls import open_in_root
 
-OPAQUE = "trusted.overlay.opaque"
-WHITEOUT = ".wh."
-OPAQUE_MARK = ".wh..wh..opq"
-RESERVED = ".wh..wh."  # aufs's own names
-_OPEN_FOLDERS = 256
+OPAQUE_XATTR = "trusted.overlay.opaque"
+WHITEOUT_PREFIX = ".wh."
+OPAQUE_WHITEOUT = ".wh..wh..opq"
+RESERVED_PREFIX = ".wh..wh."  # aufs's own names
+_MAX_OPEN_DIRECTORIES = 256
 _MAX_DEPTH = 400
-_FOLDER_FLAGS = os.O_RDONLY | os.O_DIRECTORY
-_NODES = {CHAR: stat.S_IFCHR, BLOCK_DEVICE: stat.S_IFBLK, FIFO: stat.S_IFIFO}
+_DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY
+_SPECIAL_FILE_TYPES = {CHAR_DEVICE: stat.S_IFCHR, BLOCK_DEVICE: stat.S_IFBLK, FIFO: stat.S_IFIFO}
 
 
-class Options(NamedTuple):
+class ExtractOptions(NamedTuple):
     """`whiteouts`: translate them (layers); `removing`: they take away what is there. `owner`: who gets every entry instead of the
     archive's, and the folders above that were missing. `max_bytes` -1: no limit."""
 
@@ -41,43 +41,43 @@ class Options(NamedTuple):
     max_entries: int = 2_000_000
 
 
-class Applier:
+class TarExtractor:
     """Applies entries below the folder `root` (a descriptor, which stays the caller's). Use as a context manager."""
 
-    def __init__(self, root: int, options: Options) -> None:
+    def __init__(self, root: int, options: ExtractOptions) -> None:
         self._root = root
         self._options = options
-        self._folders: dict[str, int] = {}
-        self._times: dict[str, float] = {}
+        self._directory_fds: dict[str, int] = {}
+        self._directory_mtimes: dict[str, float] = {}
         self.entries = 0
         self.size = 0  # bytes of file data written
 
-    def __enter__(self) -> Applier:
+    def __enter__(self) -> TarExtractor:
         return self
 
     def __exit__(self, *_: object) -> None:
-        for descriptor in self._folders.values():
+        for descriptor in self._directory_fds.values():
             os.close(descriptor)
-        self._folders.clear()
+        self._directory_fds.clear()
 
-    def apply(self, source: Source) -> None:
+    def extract(self, source: TarSource) -> None:
         """Apply a whole archive. Raises InvalidArgument, TooLarge and OSError; the caller removes what was written."""
-        self.write(read_entries(source))
+        self.extract_entries(read_entries(source))
         self.finish()
 
-    def write(self, entries: Iterable[tuple[Entry, Data]]) -> None:
+    def extract_entries(self, entries: Iterable[tuple[TarEntry, DataReader]]) -> None:
         """The same with entries that come from elsewhere."""
         for entry, data in entries:
-            self._count(entry)
-            self._entry(entry, data)
+            self._count_entry(entry)
+            self._extract_entry(entry, data)
 
     def finish(self) -> None:
         """Give folders their times, once nothing is written in them any more."""
-        for path, mtime in reversed(self._times.items()):
-            os.utime(self._folder(path), (mtime, mtime))
-        self._times.clear()
+        for path, mtime in reversed(self._directory_mtimes.items()):
+            os.utime(self._ensure_directory(path), (mtime, mtime))
+        self._directory_mtimes.clear()
 
-    def _count(self, entry: Entry) -> None:
+    def _count_entry(self, entry: TarEntry) -> None:
         self.entries += 1
         self.size += entry.size
         if self.entries > self._options.max_entries:
@@ -85,50 +85,52 @@ class Applier:
         if 0 <= self._options.max_bytes < self.size:
             raise OSError(errno.ENOSPC, "the archive's files need more space than is free")
 
-    def _entry(self, entry: Entry, data: Data) -> None:
-        parts = parts_of(entry.name)
+    def _extract_entry(self, entry: TarEntry, data: DataReader) -> None:
+        parts = split_member_name(entry.name)
         if not parts:
-            if entry.type == FOLDER:
-                self._own_folder("", entry)
+            if entry.type == DIRECTORY:
+                self._set_directory_metadata("", entry)
             return
         base = parts.pop()
         parent_path = "/".join(parts)
-        parent = self._folder(parent_path)
-        if self._options.whiteouts and base.startswith(WHITEOUT):
-            (self._remove if self._options.removing else self._whiteout)(parent, parent_path, base)
+        parent = self._ensure_directory(parent_path)
+        if self._options.whiteouts and base.startswith(WHITEOUT_PREFIX):
+            (self._delete_whiteout_targets if self._options.removing else self._create_whiteout)(
+                parent, parent_path, base
+            )
             return
         path = f"{parent_path}/{base}" if parent_path else base
-        if entry.type == FOLDER:
-            self._make_folder(parent, base, path, entry)
+        if entry.type == DIRECTORY:
+            self._create_directory(parent, base, path, entry)
             return
-        self._clear(parent, base, path, folder=False)
+        self._remove_existing(parent, base, path, folder=False)
         if entry.type == FILE:
             self._write_file(parent, base, entry, data)
         elif entry.type == HARD_LINK:
-            self._hard_link(parent, base, entry)
+            self._create_hard_link(parent, base, entry)
         else:
-            self._make_node(parent, base, entry)
+            self._create_special_file(parent, base, entry)
 
-    def _folder(self, path: str) -> int:
+    def _ensure_directory(self, path: str) -> int:
         """A descriptor of the folder `path`, made where it is missing; links in it are resolved inside the root."""
-        known = self._folders.pop(path, None)
+        known = self._directory_fds.pop(path, None)
         if known is not None:
-            self._folders[path] = known  # now the last to be closed: callers hold it while they ask for another
+            self._directory_fds[path] = known  # now the last to be closed: callers hold it while they ask for another
             return known
         try:
-            descriptor = open_in_root(self._root, path or ".", _FOLDER_FLAGS)
+            descriptor = open_in_root(self._root, path or ".", _DIRECTORY_FLAGS)
         except FileNotFoundError:
             parent, _, base = path.rpartition("/")
-            self._make_missing(self._folder(parent), base, path)
-            descriptor = open_in_root(self._root, path, _FOLDER_FLAGS)
+            self._create_implicit_directory(self._ensure_directory(parent), base, path)
+            descriptor = open_in_root(self._root, path, _DIRECTORY_FLAGS)
         except NotADirectoryError:
             raise InvalidArgument(f"the archive puts a file below {path!r}, which is no folder") from None
-        if len(self._folders) >= _OPEN_FOLDERS:
-            os.close(self._folders.pop(next(iter(self._folders))))
-        self._folders[path] = descriptor
+        if len(self._directory_fds) >= _MAX_OPEN_DIRECTORIES:
+            os.close(self._directory_fds.pop(next(iter(self._directory_fds))))
+        self._directory_fds[path] = descriptor
         return descriptor
 
-    def _make_missing(self, parent: int, base: str, path: str) -> None:
+    def _create_implicit_directory(self, parent: int, base: str, path: str) -> None:
         try:
             os.mkdir(base, 0o755, dir_fd=parent)
             if self._options.owner:
@@ -138,15 +140,15 @@ class Applier:
                 f"the archive uses {path!r} as a folder, but it is a link that leads nowhere"
             ) from None
 
-    def _forget(self, path: str) -> None:
+    def _invalidate_cache(self, path: str) -> None:
         """Drop what is remembered of `path` and everything below: it is about to be replaced."""
         below = path + "/"
-        for known in [p for p in self._folders if p == path or p.startswith(below)]:
-            os.close(self._folders.pop(known))
-        for known in [p for p in self._times if p == path or p.startswith(below)]:
-            del self._times[known]
+        for known in [p for p in self._directory_fds if p == path or p.startswith(below)]:
+            os.close(self._directory_fds.pop(known))
+        for known in [p for p in self._directory_mtimes if p == path or p.startswith(below)]:
+            del self._directory_mtimes[known]
 
-    def _clear(self, parent: int, base: str, path: str, *, folder: bool) -> bool:
+    def _remove_existing(self, parent: int, base: str, path: str, *, folder: bool) -> bool:
         """Remove what is in the way of a new `base`. True where a folder is there and may stay."""
         try:
             there = os.stat(base, dir_fd=parent, follow_symlinks=False)
@@ -160,61 +162,61 @@ class Applier:
             message = f'cannot overwrite {kinds[is_folder]} "/{path}" with {kinds[folder]} "/{path}"'
             raise InvalidArgument(message)
         if is_folder:
-            self._forget(path)
+            self._invalidate_cache(path)
             from shutil import rmtree  # rare, and its import costs what unpacking 50 files does
 
             rmtree(base, dir_fd=parent)
         else:
             if stat.S_ISLNK(there.st_mode):
-                self._forget(path)  # folders may have been found through it
+                self._invalidate_cache(path)  # folders may have been found through it
             os.unlink(base, dir_fd=parent)
         return False
 
-    def _whiteout(self, parent: int, parent_path: str, base: str) -> None:
+    def _create_whiteout(self, parent: int, parent_path: str, base: str) -> None:
         """A whiteout hides what lower layers have, never what this layer itself brings."""
-        if base == OPAQUE_MARK:
-            os.setxattr(parent, OPAQUE, b"y")
+        if base == OPAQUE_WHITEOUT:
+            os.setxattr(parent, OPAQUE_XATTR, b"y")
             return
-        if base.startswith(RESERVED):
+        if base.startswith(RESERVED_PREFIX):
             return
-        hidden = whited_out(base)
+        hidden = whiteout_target(base)
         try:
             os.mknod(hidden, stat.S_IFCHR, os.makedev(0, 0), dir_fd=parent)
         except FileExistsError:
             path = f"{parent_path}/{hidden}" if parent_path else hidden
             if stat.S_ISDIR(os.stat(hidden, dir_fd=parent, follow_symlinks=False).st_mode):
-                os.setxattr(self._folder(path), OPAQUE, b"y")
+                os.setxattr(self._ensure_directory(path), OPAQUE_XATTR, b"y")
 
-    def _remove(self, parent: int, parent_path: str, base: str) -> None:
+    def _delete_whiteout_targets(self, parent: int, parent_path: str, base: str) -> None:
         """What a whiteout means where the layers below are in the same folder."""
-        for name in os.listdir(parent) if base == OPAQUE_MARK else [whited_out(base)]:
-            self._clear(parent, name, f"{parent_path}/{name}" if parent_path else name, folder=False)
+        for name in os.listdir(parent) if base == OPAQUE_WHITEOUT else [whiteout_target(base)]:
+            self._remove_existing(parent, name, f"{parent_path}/{name}" if parent_path else name, folder=False)
 
-    def _make_folder(self, parent: int, base: str, path: str, entry: Entry) -> None:
-        if self._options.keep_links and self._is_link_to_folder(parent, base, path):
+    def _create_directory(self, parent: int, base: str, path: str, entry: TarEntry) -> None:
+        if self._options.keep_links and self._is_symlink_to_directory(parent, base, path):
             return
         hides = self._options.whiteouts and _is_whiteout(parent, base)
-        if not self._clear(parent, base, path, folder=True):
+        if not self._remove_existing(parent, base, path, folder=True):
             os.mkdir(base, 0o700, dir_fd=parent)
-        self._own_folder(path, entry)
+        self._set_directory_metadata(path, entry)
         if hides:
-            os.setxattr(self._folder(path), OPAQUE, b"y")
+            os.setxattr(self._ensure_directory(path), OPAQUE_XATTR, b"y")
 
-    def _is_link_to_folder(self, parent: int, base: str, path: str) -> bool:
+    def _is_symlink_to_directory(self, parent: int, base: str, path: str) -> bool:
         try:
             os.readlink(base, dir_fd=parent)
-            os.close(open_in_root(self._root, path, _FOLDER_FLAGS))
+            os.close(open_in_root(self._root, path, _DIRECTORY_FLAGS))
         except OSError:
             return False
         return True
 
-    def _own_folder(self, path: str, entry: Entry) -> None:
-        folder = self._folder(path)
-        self._own(folder, entry)
-        self._times.pop(path, None)
-        self._times[path] = entry.mtime
+    def _set_directory_metadata(self, path: str, entry: TarEntry) -> None:
+        folder = self._ensure_directory(path)
+        self._set_metadata(folder, entry)
+        self._directory_mtimes.pop(path, None)
+        self._directory_mtimes[path] = entry.mtime
 
-    def _write_file(self, parent: int, base: str, entry: Entry, data: Data) -> None:
+    def _write_file(self, parent: int, base: str, entry: TarEntry, data: DataReader) -> None:
         file = os.open(base, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600, dir_fd=parent)
         try:
             if entry.segments is not None:
@@ -227,25 +229,25 @@ class Applier:
                     view = view[os.pwrite(file, view, position - len(view)) :]
             if hole:
                 os.ftruncate(file, entry.size)
-            self._own(file, entry)
+            self._set_metadata(file, entry)
             os.utime(file, (entry.mtime, entry.mtime))
         finally:
             os.close(file)
 
-    def _own(self, file: int, entry: Entry) -> None:
+    def _set_metadata(self, file: int, entry: TarEntry) -> None:
         """Owner first: a change of owner clears set-id bits and capabilities."""
         os.fchown(file, *(self._options.owner or (entry.uid, entry.gid)))
         for name, value in entry.xattrs.items():
             _set_xattr(file, name, value)
         os.fchmod(file, entry.mode)
 
-    def _hard_link(self, parent: int, base: str, entry: Entry) -> None:
-        parts = parts_of(entry.link)
+    def _create_hard_link(self, parent: int, base: str, entry: TarEntry) -> None:
+        parts = split_member_name(entry.link)
         if not parts:
             raise InvalidArgument(f"the archive's entry {entry.name!r} is a hard link to nothing")
         target = parts.pop()
         try:
-            folder = open_in_root(self._root, "/".join(parts) or ".", _FOLDER_FLAGS)
+            folder = open_in_root(self._root, "/".join(parts) or ".", _DIRECTORY_FLAGS)
             try:
                 os.link(target, base, src_dir_fd=folder, dst_dir_fd=parent, follow_symlinks=False)
             finally:
@@ -255,22 +257,22 @@ class Applier:
                 f"the archive's entry {entry.name!r} is a hard link to {entry.link!r}, which is not there"
             ) from None
 
-    def _make_node(self, parent: int, base: str, entry: Entry) -> None:
+    def _create_special_file(self, parent: int, base: str, entry: TarEntry) -> None:
         if entry.type == SYMLINK:
             os.symlink(entry.link, base, dir_fd=parent)
         else:
-            refuse_whiteout(entry)
-            os.mknod(base, _NODES[entry.type] | 0o600, os.makedev(entry.major, entry.minor), dir_fd=parent)
+            reject_whiteout_device(entry)
+            os.mknod(base, _SPECIAL_FILE_TYPES[entry.type] | 0o600, os.makedev(entry.major, entry.minor), dir_fd=parent)
         node = os.open(base, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=parent)
         try:
-            self._own_node(node, entry)
+            self._set_special_file_metadata(node, entry)
         finally:
             os.close(node)
 
-    def _own_node(self, node: int, entry: Entry) -> None:
+    def _set_special_file_metadata(self, node: int, entry: TarEntry) -> None:
         """By a descriptor: a running container may have put something else under the name, also another name of a file."""
         there = os.fstat(node)
-        if stat.S_IFMT(there.st_mode) != _NODES.get(entry.type, stat.S_IFLNK) or there.st_nlink != 1:
+        if stat.S_IFMT(there.st_mode) != _SPECIAL_FILE_TYPES.get(entry.type, stat.S_IFLNK) or there.st_nlink != 1:
             raise InvalidArgument(f"{entry.name!r} was replaced while it was being written: try again")
         path = f"/proc/self/fd/{node}"
         os.chown(path, *(self._options.owner or (entry.uid, entry.gid)))
@@ -279,21 +281,21 @@ class Applier:
         os.utime(path, (entry.mtime, entry.mtime))
 
 
-def refuse_whiteout(entry: Entry) -> None:
+def reject_whiteout_device(entry: TarEntry) -> None:
     """A character device 0/0 is overlayfs's own mark for a deleted file: no archive may write one."""
-    if entry.type == CHAR and (entry.major, entry.minor) == (0, 0):
+    if entry.type == CHAR_DEVICE and (entry.major, entry.minor) == (0, 0):
         raise InvalidArgument(f"the archive's entry {entry.name!r} is a device 0/0, which overlayfs keeps for itself")
 
 
-def whited_out(base: str) -> str:
+def whiteout_target(base: str) -> str:
     """The name that the whiteout `base` hides."""
-    hidden = base[len(WHITEOUT) :]
+    hidden = base[len(WHITEOUT_PREFIX) :]
     if hidden in ("", ".", ".."):
         raise InvalidArgument(f"the archive has an invalid whiteout {base!r}")
     return hidden
 
 
-def parts_of(name: str) -> list[str]:
+def split_member_name(name: str) -> list[str]:
     parts = [part for part in name.split("/") if part not in ("", ".")]
     if ".." in parts:
         raise InvalidArgument(f"the archive's name {name!r} contains '..', which could lead out of its root")

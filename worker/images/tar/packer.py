@@ -10,37 +10,37 @@ import stat
 from collections.abc import Collection, Iterator
 
 from common import holes
-from worker.images.tar.applier import OPAQUE, OPAQUE_MARK, WHITEOUT
-from worker.images.tar.compression import CHUNK
-from worker.images.tar.sparse import NOTHING, hole
+from worker.images.tar.applier import OPAQUE_WHITEOUT, OPAQUE_XATTR, WHITEOUT_PREFIX
+from worker.images.tar.compression import CHUNK_SIZE
+from worker.images.tar.sparse import ZERO_BUFFER, hole_views
 from worker.images.tar.tarformat import (
     BLOCK_DEVICE,
-    CHAR,
+    CHAR_DEVICE,
+    DIRECTORY,
     FIFO,
     FILE,
-    FOLDER,
     HARD_LINK,
     SYMLINK,
-    Entry,
+    TarEntry,
+    encode_header,
+    end_of_archive,
     padding,
-    trailer,
-    write_header,
 )
 
-Piece = bytes | memoryview  # data, or a part of a hole
+TarChunk = bytes | memoryview  # data, or a part of a hole
 
-_TYPES = {
+_ENTRY_TYPES = {
     stat.S_IFREG: FILE,
-    stat.S_IFDIR: FOLDER,
+    stat.S_IFDIR: DIRECTORY,
     stat.S_IFLNK: SYMLINK,
-    stat.S_IFCHR: CHAR,
+    stat.S_IFCHR: CHAR_DEVICE,
     stat.S_IFBLK: BLOCK_DEVICE,
     stat.S_IFIFO: FIFO,
 }  # sockets are left out: no tar can hold them
-_FOLDER_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
+_DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
-class Packer:
+class TarPacker:
     """One archive. `whiteouts`: the folder is an overlay's upper, whose marks become `.wh.` names. `closed`: names in the
     archive of folders that stay empty there. `sparse`: holes are left out, for a reader that is known to understand that. Many
     do not, and take such a member for a file with other content: so it is never the default, and never for layers."""
@@ -48,118 +48,122 @@ class Packer:
     def __init__(self, *, whiteouts: bool = False, closed: Collection[str] = (), sparse: bool = False) -> None:
         self._sparse = sparse
         self._whiteouts = whiteouts
-        self._closed = closed
-        self._links: dict[tuple[int, int], str] = {}
+        self._skip_contents_of = closed
+        self._hard_links: dict[tuple[int, int], str] = {}
 
-    def tree(self, folder: int, name: str) -> Iterator[Piece]:
+    def pack_tree(self, folder: int, name: str) -> Iterator[TarChunk]:
         """The folder (a descriptor) as `name`, then all below it. An empty `name` leaves the folder's own entry out."""
         if name:
-            yield write_header(describe(os.fstat(folder), name.rstrip("/") + "/", folder, ""))
-        if name not in self._closed:
-            yield from self._below(folder, name.rstrip("/") + "/" if name else "")
+            yield encode_header(entry_from_stat(os.fstat(folder), name.rstrip("/") + "/", folder, ""))
+        if name not in self._skip_contents_of:
+            yield from self._pack_children(folder, name.rstrip("/") + "/" if name else "")
 
-    def single(self, parent: int, base: str, name: str) -> Iterator[Piece]:
+    def pack_path(self, parent: int, base: str, name: str) -> Iterator[TarChunk]:
         """One entry of the folder `parent`, in the archive as `name`; a folder with all below it."""
-        yield from self._entry(parent, base, name)
+        yield from self._pack_entry(parent, base, name)
 
-    def _below(self, folder: int, prefix: str) -> Iterator[Piece]:
-        if self._whiteouts and prefix and _xattr(folder, OPAQUE) == b"y":
-            yield write_header(Entry(prefix + OPAQUE_MARK, mode=0))
+    def _pack_children(self, folder: int, prefix: str) -> Iterator[TarChunk]:
+        if self._whiteouts and prefix and _read_xattr(folder, OPAQUE_XATTR) == b"y":
+            yield encode_header(TarEntry(prefix + OPAQUE_WHITEOUT, mode=0))
         for base in sorted(os.listdir(folder)):
-            yield from self._entry(folder, base, prefix + base)
+            yield from self._pack_entry(folder, base, prefix + base)
 
-    def _entry(self, parent: int, base: str, name: str) -> Iterator[Piece]:
+    def _pack_entry(self, parent: int, base: str, name: str) -> Iterator[TarChunk]:
         try:
             status = os.stat(base, dir_fd=parent, follow_symlinks=False)
         except FileNotFoundError:
             return  # a running container removed it meanwhile
         if self._whiteouts and stat.S_ISCHR(status.st_mode) and status.st_rdev == 0:
             folder, _, last = name.rpartition("/")
-            yield write_header(Entry(f"{folder}/{WHITEOUT}{last}" if folder else WHITEOUT + last, mode=0))
+            yield encode_header(
+                TarEntry(f"{folder}/{WHITEOUT_PREFIX}{last}" if folder else WHITEOUT_PREFIX + last, mode=0)
+            )
         elif stat.S_ISDIR(status.st_mode):
-            yield from self._folder(parent, base, name)
-        elif stat.S_IFMT(status.st_mode) in _TYPES:
-            yield from self._leaf(parent, base, name, status)
+            yield from self._pack_directory(parent, base, name)
+        elif stat.S_IFMT(status.st_mode) in _ENTRY_TYPES:
+            yield from self._pack_non_directory(parent, base, name, status)
 
-    def _folder(self, parent: int, base: str, name: str) -> Iterator[Piece]:
-        folder = os.open(base, _FOLDER_FLAGS, dir_fd=parent)
+    def _pack_directory(self, parent: int, base: str, name: str) -> Iterator[TarChunk]:
+        folder = os.open(base, _DIRECTORY_FLAGS, dir_fd=parent)
         try:
-            yield from self.tree(folder, name)
+            yield from self.pack_tree(folder, name)
         finally:
             os.close(folder)
 
-    def _leaf(self, parent: int, base: str, name: str, status: os.stat_result) -> Iterator[Piece]:
+    def _pack_non_directory(self, parent: int, base: str, name: str, status: os.stat_result) -> Iterator[TarChunk]:
         key = (status.st_dev, status.st_ino)
-        if status.st_nlink > 1 and key in self._links:
-            yield write_header(Entry(name, HARD_LINK, stat.S_IMODE(status.st_mode), link=self._links[key]))
+        if status.st_nlink > 1 and key in self._hard_links:
+            yield encode_header(TarEntry(name, HARD_LINK, stat.S_IMODE(status.st_mode), link=self._hard_links[key]))
             return
         if status.st_nlink > 1:
-            self._links[key] = name
+            self._hard_links[key] = name
         if not stat.S_ISREG(status.st_mode):
             link = os.readlink(base, dir_fd=parent) if stat.S_ISLNK(status.st_mode) else ""
-            yield write_header(describe(status, name, -1, link))
+            yield encode_header(entry_from_stat(status, name, -1, link))
             return
         file = os.open(base, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC | os.O_NONBLOCK, dir_fd=parent)
         try:
-            yield from self._file(file, describe(os.fstat(file), name, file, ""))
+            yield from self._pack_file(file, entry_from_stat(os.fstat(file), name, file, ""))
         finally:
             os.close(file)
 
-    def _file(self, file: int, entry: Entry) -> Iterator[Piece]:
-        found = holes.segments(file, entry.size) if self._sparse else None
+    def _pack_file(self, file: int, entry: TarEntry) -> Iterator[TarChunk]:
+        found = holes.find_data_segments(file, entry.size) if self._sparse else None
         if found is None:
-            yield write_header(entry)
-            yield from content(file, entry.size)
+            yield encode_header(entry)
+            yield from read_file_content(file, entry.size)
             yield padding(entry.size)
             return
-        yield write_header(entry._replace(segments=found))
+        yield encode_header(entry._replace(segments=found))
         for offset, length in found:
-            yield from _read(file, offset, length)
+            yield from _read_range(file, offset, length)
         yield padding(sum(length for _, length in found))
 
 
-def pack(chunks: Iterator[Piece]) -> Iterator[bytes]:
+def assemble_archive(chunks: Iterator[TarChunk]) -> Iterator[bytes]:
     """Ends the archive and gathers small pieces, so that a consumer sees few and large ones."""
-    pending: list[Piece] = []
+    pending: list[TarChunk] = []
     size = 0
     for chunk in chunks:
-        if isinstance(chunk, memoryview) and len(chunk) >= holes.LEAST:  # a hole goes alone, so that it stays one
+        if (
+            isinstance(chunk, memoryview) and len(chunk) >= holes.MIN_SPARSE_SIZE
+        ):  # a hole goes alone, so that it stays one
             if size:
                 yield b"".join(pending)
                 pending, size = [], 0
-            yield NOTHING[: len(chunk)]  # no copy where that is all of it
+            yield ZERO_BUFFER[: len(chunk)]  # no copy where that is all of it
             continue
         pending.append(chunk)
         size += len(chunk)
-        if size >= CHUNK:
+        if size >= CHUNK_SIZE:
             yield b"".join(pending)
             pending, size = [], 0
-    pending.append(trailer())
+    pending.append(end_of_archive())
     yield b"".join(pending)
 
 
-def content(file: int, size: int) -> Iterator[Piece]:
+def read_file_content(file: int, size: int) -> Iterator[TarChunk]:
     """Exactly `size` bytes: what a file grew by is left out, what it lost is zeroes. Holes are not read: they are views of zeroes."""
-    found = holes.segments(file, size)
+    found = holes.find_data_segments(file, size)
     position = 0
     for offset, length in [(0, size)] if found is None else found:
-        yield from hole(offset - position)
-        yield from _read(file, offset, length)
+        yield from hole_views(offset - position)
+        yield from _read_range(file, offset, length)
         position = offset + length
-    yield from hole(size - position)
+    yield from hole_views(size - position)
 
 
-def _read(file: int, offset: int, length: int) -> Iterator[bytes]:
+def _read_range(file: int, offset: int, length: int) -> Iterator[bytes]:
     while length > 0:
-        data = os.pread(file, min(length, CHUNK), offset) or bytes(min(length, CHUNK))
+        data = os.pread(file, min(length, CHUNK_SIZE), offset) or bytes(min(length, CHUNK_SIZE))
         offset, length = offset + len(data), length - len(data)
         yield data
 
 
-def describe(status: os.stat_result, name: str, file: int, link: str) -> Entry:
+def entry_from_stat(status: os.stat_result, name: str, file: int, link: str) -> TarEntry:
     """An entry as the file system has it; `file` is open for its extended attributes, or -1."""
-    kind = _TYPES[stat.S_IFMT(status.st_mode)]
-    return Entry(
+    kind = _ENTRY_TYPES[stat.S_IFMT(status.st_mode)]
+    return TarEntry(
         name=name,
         type=kind,
         mode=stat.S_IMODE(status.st_mode),
@@ -168,13 +172,13 @@ def describe(status: os.stat_result, name: str, file: int, link: str) -> Entry:
         mtime=int(status.st_mtime),
         size=status.st_size if kind == FILE else 0,
         link=link,
-        major=os.major(status.st_rdev) if kind in (CHAR, BLOCK_DEVICE) else 0,
-        minor=os.minor(status.st_rdev) if kind in (CHAR, BLOCK_DEVICE) else 0,
-        xattrs=_xattrs(file) if file >= 0 else {},
+        major=os.major(status.st_rdev) if kind in (CHAR_DEVICE, BLOCK_DEVICE) else 0,
+        minor=os.minor(status.st_rdev) if kind in (CHAR_DEVICE, BLOCK_DEVICE) else 0,
+        xattrs=_read_xattrs(file) if file >= 0 else {},
     )
 
 
-def _xattrs(file: int) -> dict[str, bytes]:
+def _read_xattrs(file: int) -> dict[str, bytes]:
     try:
         names = os.listxattr(file)
     except OSError:
@@ -185,11 +189,11 @@ def _xattrs(file: int) -> dict[str, bytes]:
         if not name.startswith(
             ("trusted.overlay.", "user.overlay.", "security.selinux")
         )  # the last is the machine's own
-        if (value := _xattr(file, name)) is not None
+        if (value := _read_xattr(file, name)) is not None
     }
 
 
-def _xattr(file: int, name: str) -> bytes | None:
+def _read_xattr(file: int, name: str) -> bytes | None:
     try:
         return os.getxattr(file, name)
     except OSError:

@@ -10,16 +10,16 @@ from typing import NamedTuple
 
 from common import holes
 
-BLOCK = 512
-FILE, HARD_LINK, SYMLINK, CHAR, BLOCK_DEVICE, FOLDER, FIFO = b"0", b"1", b"2", b"3", b"4", b"5", b"6"
+BLOCK_SIZE = 512
+FILE, HARD_LINK, SYMLINK, CHAR_DEVICE, BLOCK_DEVICE, DIRECTORY, FIFO = b"0", b"1", b"2", b"3", b"4", b"5", b"6"
 PAX = b"x"
-XATTR = "SCHILY.xattr."
+PAX_XATTR_PREFIX = "SCHILY.xattr."
 
 _MAX_ID = 0o7777777
 _MAX_SIZE = 0o77777777777
 
 
-class Entry(NamedTuple):
+class TarEntry(NamedTuple):
     """One member. Names are file system texts (surrogateescape); `mtime` in seconds; `mode` holds permission bits only.
 
     `segments`: (offset, length) of a sparse file's data.
@@ -39,20 +39,20 @@ class Entry(NamedTuple):
     segments: list[tuple[int, int]] | None = None
 
 
-def write_header(entry: Entry) -> bytes:
+def encode_header(entry: TarEntry) -> bytes:
     """The header blocks of an entry; its data, padded to whole blocks, must follow: of one with segments, these alone."""
     if entry.segments is None:
-        return _header(entry, {})
-    listing = holes.listing(entry.segments, entry.size)
-    records = {key.encode(): _encode(value) for key, value in holes.records(entry.name, entry.size).items()}
+        return _encode_with_pax(entry, {})
+    listing = holes.encode_sparse_map(entry.segments, entry.size)
+    records = {key.encode(): _encode(value) for key, value in holes.sparse_pax_records(entry.name, entry.size).items()}
     stored = len(listing) + sum(length for _, length in entry.segments)
-    return _header(entry._replace(name=holes.STAND_IN, size=stored), records) + listing
+    return _encode_with_pax(entry._replace(name=holes.PLACEHOLDER_NAME, size=stored), records) + listing
 
 
-def _header(entry: Entry, records: dict[bytes, bytes]) -> bytes:
+def _encode_with_pax(entry: TarEntry, records: dict[bytes, bytes]) -> bytes:
     name = _encode(entry.name)
     link = _encode(entry.link)
-    records |= {XATTR.encode() + key.encode(): value for key, value in entry.xattrs.items()}
+    records |= {PAX_XATTR_PREFIX.encode() + key.encode(): value for key, value in entry.xattrs.items()}
     if len(name) > 100 or not name.isascii():
         records[b"path"] = name
     if len(link) > 100 or not link.isascii():
@@ -65,33 +65,33 @@ def _header(entry: Entry, records: dict[bytes, bytes]) -> bytes:
         if value > limit:
             records[key.encode()] = str(value).encode()
     if not records:
-        return _block(entry, entry.type, name, link, entry.size)
+        return _ustar_block(entry, entry.type, name, link, entry.size)
     data = b"".join(_pax_record(key, value) for key, value in records.items())
-    pax = _block(entry, PAX, b"PaxHeaders/" + name[-80:], b"", len(data))
-    return pax + data + padding(len(data)) + _block(entry, entry.type, name, link, entry.size)
+    pax = _ustar_block(entry, PAX, b"PaxHeaders/" + name[-80:], b"", len(data))
+    return pax + data + padding(len(data)) + _ustar_block(entry, entry.type, name, link, entry.size)
 
 
 def padding(size: int) -> bytes:
     """The zeroes that must follow `size` bytes of data."""
-    return bytes(-size % BLOCK)
+    return bytes(-size % BLOCK_SIZE)
 
 
-def trailer() -> bytes:
-    return bytes(2 * BLOCK)
+def end_of_archive() -> bytes:
+    return bytes(2 * BLOCK_SIZE)
 
 
 def _encode(text: str) -> bytes:
     return text.encode("utf-8", "surrogateescape")
 
 
-def _block(entry: Entry, kind: bytes, name: bytes, link: bytes, size: int) -> bytes:
+def _ustar_block(entry: TarEntry, kind: bytes, name: bytes, link: bytes, size: int) -> bytes:
     block = b"".join(
         (
             name[:100].ljust(100, b"\0"),
             b"%07o\0" % (entry.mode & 0o7777),
             b"%07o\0" % min(entry.uid, _MAX_ID),
             b"%07o\0" % min(entry.gid, _MAX_ID),
-            _size(size, binary=entry.segments is not None),
+            _encode_size(size, binary=entry.segments is not None),
             b"%011o\0" % min(max(int(entry.mtime), 0), _MAX_SIZE),
             b" " * 8,
             kind,
@@ -100,11 +100,11 @@ def _block(entry: Entry, kind: bytes, name: bytes, link: bytes, size: int) -> by
             b"%07o\0" % entry.major,
             b"%07o\0" % entry.minor,
         )
-    ).ljust(BLOCK, b"\0")
+    ).ljust(BLOCK_SIZE, b"\0")
     return block[:148] + b"%06o\0 " % sum(block) + block[156:]
 
 
-def _size(size: int, *, binary: bool) -> bytes:
+def _encode_size(size: int, *, binary: bool) -> bytes:
     """`binary`: in base 256 where it is too large for digits. Python's tarfile takes a pax record of it for a sparse file's whole size."""
     if binary and size > _MAX_SIZE:
         return b"\x80" + size.to_bytes(11, "big")

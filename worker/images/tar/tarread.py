@@ -9,34 +9,34 @@ from collections.abc import Callable, Iterator
 
 from common.errors import InvalidArgument
 from worker.images.tar import sparse
-from worker.images.tar.sparse import Sparse
+from worker.images.tar.sparse import SparseMap
 from worker.images.tar.tarformat import (
-    BLOCK,
     BLOCK_DEVICE,
-    CHAR,
+    BLOCK_SIZE,
+    CHAR_DEVICE,
+    DIRECTORY,
     FIFO,
     FILE,
-    FOLDER,
     HARD_LINK,
     PAX,
+    PAX_XATTR_PREFIX,
     SYMLINK,
-    XATTR,
-    Entry,
+    TarEntry,
 )
 
 _CONTIGUOUS, _OLD_FILE, _SPARSE = b"7", b"\0", b"S"
 _GLOBAL_PAX, _LONG_NAME, _LONG_LINK = b"g", b"L", b"K"
-_KNOWN = frozenset((FILE, HARD_LINK, SYMLINK, CHAR, BLOCK_DEVICE, FOLDER, FIFO))
-_MAX_EXTENDED = 1 << 20  # bytes of one extended header
+_SUPPORTED_TYPES = frozenset((FILE, HARD_LINK, SYMLINK, CHAR_DEVICE, BLOCK_DEVICE, DIRECTORY, FIFO))
+_MAX_EXTENDED_BYTES = 1 << 20  # bytes of one extended header
 _MAX_PATH = 4095  # bytes, the kernel's PATH_MAX without its zero
 _MAX_ID = (1 << 32) - 2
 _MAX_SIZE = 1 << 62
 _MAX_DEVICE = (1 << 20) - 1
 
-Data = Callable[[], Iterator[memoryview]]
+DataReader = Callable[[], Iterator[memoryview]]
 
 
-class Source:
+class TarSource:
     """Reads exact amounts from an iterator of chunks; `data` of an entry must be drained before the next header.
 
     `position`: how many bytes were read.
@@ -66,7 +66,7 @@ class Source:
             size -= len(part)
         return b"".join(parts)
 
-    def views(self, size: int) -> Iterator[memoryview]:
+    def read_views(self, size: int) -> Iterator[memoryview]:
         """Exactly `size` bytes in pieces. Raises InvalidArgument where the stream ends too early."""
         while size > 0:
             if not self._buffer and not self._fill():
@@ -82,7 +82,7 @@ class Source:
             pass
 
 
-def read_entries(source: Source) -> Iterator[tuple[Entry, Data]]:
+def read_entries(source: TarSource) -> Iterator[tuple[TarEntry, DataReader]]:
     """Entries in order, each with a function that gives its data. Raises InvalidArgument on what is no sound tar.
 
     The whole stream is consumed, so that a digest over it is complete.
@@ -90,59 +90,59 @@ def read_entries(source: Source) -> Iterator[tuple[Entry, Data]]:
     global_records: dict[bytes, bytes] = {}
     records: dict[bytes, bytes] = {}
     while header := _next_header(source):
-        kind, size = header[156:157], _number(header[124:136])
+        kind, size = header[156:157], _parse_number(header[124:136])
         if kind in (PAX, _GLOBAL_PAX, _LONG_NAME, _LONG_LINK):
             target = global_records if kind == _GLOBAL_PAX else records
-            target.update(_extended(source, kind, size))
+            target.update(_read_extended_header(source, kind, size))
             continue
-        entry = _entry(header, {**global_records, **records})
-        unread = _Data(source, entry.size)
+        entry = _parse_entry(header, {**global_records, **records})
+        unread = _EntryData(source, entry.size)
         if _may_be_sparse(header, records):
-            entry = unread.spread(entry, header, records)
+            entry = unread.read_sparse_map(entry, header, records)
         records = {}
         yield entry, unread.views
         unread.skip()
     source.drain()
 
 
-class _Data:
+class _EntryData:
     """An entry's data, followed by its padding, whether its reader took it or not."""
 
-    def __init__(self, source: Source, size: int) -> None:
+    def __init__(self, source: TarSource, size: int) -> None:
         self._source = source
-        self._left = size
-        self._padding = -size % BLOCK
-        self._sparse: Sparse | None = None
+        self._remaining = size
+        self._padding = -size % BLOCK_SIZE
+        self._sparse: SparseMap | None = None
 
-    def spread(self, entry: Entry, header: bytes, records: dict[bytes, bytes]) -> Entry:
+    def read_sparse_map(self, entry: TarEntry, header: bytes, records: dict[bytes, bytes]) -> TarEntry:
         """The entry of a sparse file with its true size; from now on its holes are read, too."""
         if header[156:157] == _SPARSE:
-            found = sparse.of_header(header, self._source.read, _number)
+            found = sparse.parse_gnu_map(header, self._source.read, _parse_number)
         else:
-            found = sparse.of_records(records, self._read) or Sparse([(0, entry.size)], entry.size)
-        if found.stored != self._left:
+            found = sparse.parse_pax_map(records, self._read) or SparseMap([(0, entry.size)], entry.size)
+        if found.stored_size != self._remaining:
             raise InvalidArgument(f"the archive's sparse file {entry.name!r} has more or less data than its map says")
         self._sparse = found
-        name = _text(found.name) if found.name else entry.name
+        name = _decode_name(found.name) if found.name else entry.name
         return entry._replace(name=name, size=found.size, segments=found.segments)
 
     def views(self) -> Iterator[memoryview]:
         """Holes of a sparse file are pieces of sparse.ZEROES."""
-        return self._sparse.views(self._stored) if self._sparse else self._stored(self._left)
+        return self._sparse.expand(self._read_stored) if self._sparse else self._read_stored(self._remaining)
 
     def skip(self) -> None:
-        for _ in self._stored(self._left):
+        for _ in self._read_stored(self._remaining):
             pass
         self._source.read(self._padding)
 
-    def _stored(self, size: int) -> Iterator[memoryview]:
-        for view in self._source.views(size):
-            self._left -= len(view)
+    def _read_stored(self, size: int) -> Iterator[memoryview]:
+        for view in self._source.read_views(size):
+            self._remaining -= len(view)
             yield view
 
     def _read(self, size: int) -> bytes:
-        data = self._source.read(min(size, self._left))
-        self._left -= len(data)
+        data = self._source.read(min(size, self._remaining))
+        self._remaining -= len(data)
         return data
 
 
@@ -150,20 +150,20 @@ def _may_be_sparse(header: bytes, records: dict[bytes, bytes]) -> bool:
     return header[156:157] == _SPARSE or any(key.startswith(b"GNU.sparse.") for key in records)
 
 
-def _next_header(source: Source) -> bytes:
+def _next_header(source: TarSource) -> bytes:
     """The next header block; empty at the end of the archive."""
-    header = source.read(BLOCK)
-    if not header or header.count(0) == BLOCK:
+    header = source.read(BLOCK_SIZE)
+    if not header or header.count(0) == BLOCK_SIZE:
         return b""
-    if len(header) < BLOCK:
+    if len(header) < BLOCK_SIZE:
         raise InvalidArgument("the archive ends in the middle of a header: it is truncated")
     total = sum(header) - sum(header[148:156]) + 8 * 32
-    if total != _number(header[148:156]):
+    if total != _parse_number(header[148:156]):
         raise InvalidArgument("the archive is no tar: the checksum of a header is wrong")
     return header
 
 
-def _number(text: bytes) -> int:
+def _parse_number(text: bytes) -> int:
     """A header's number: octal digits, or base 256 where its first bit is set (GNU)."""
     if text[0] & 0x80:
         value = int.from_bytes(text, "big", signed=True)
@@ -175,16 +175,16 @@ def _number(text: bytes) -> int:
         raise InvalidArgument("the archive is no tar: a header holds no number where one must be") from None
 
 
-def _extended(source: Source, kind: bytes, size: int) -> dict[bytes, bytes]:
-    if not 0 <= size <= _MAX_EXTENDED:
-        raise InvalidArgument(f"the archive has an extended header of {size} bytes; {_MAX_EXTENDED} are allowed")
-    data = b"".join(bytes(view) for view in source.views(size))
-    source.read(-size % BLOCK)
+def _read_extended_header(source: TarSource, kind: bytes, size: int) -> dict[bytes, bytes]:
+    if not 0 <= size <= _MAX_EXTENDED_BYTES:
+        raise InvalidArgument(f"the archive has an extended header of {size} bytes; {_MAX_EXTENDED_BYTES} are allowed")
+    data = b"".join(bytes(view) for view in source.read_views(size))
+    source.read(-size % BLOCK_SIZE)
     if kind == _LONG_NAME:
         return {b"path": data.split(b"\0")[0]}
     if kind == _LONG_LINK:
         return {b"linkpath": data.split(b"\0")[0]}
-    return sparse.fold(_pax_records(data))
+    return sparse.merge_pax_records(_pax_records(data))
 
 
 def _pax_records(data: bytes) -> Iterator[tuple[bytes, bytes]]:
@@ -201,26 +201,26 @@ def _pax_records(data: bytes) -> Iterator[tuple[bytes, bytes]]:
         position += length
 
 
-def _entry(header: bytes, records: dict[bytes, bytes]) -> Entry:
+def _parse_entry(header: bytes, records: dict[bytes, bytes]) -> TarEntry:
     kind = FILE if header[156:157] in (_OLD_FILE, _CONTIGUOUS, _SPARSE) else header[156:157]
-    name = _text(records.get(b"path") or _header_name(header))
+    name = _decode_name(records.get(b"path") or _header_name(header))
     if kind == FILE and header[156:157] == _OLD_FILE and name.endswith("/"):
-        kind = FOLDER  # archives older than ustar
-    if kind not in _KNOWN:
+        kind = DIRECTORY  # archives older than ustar
+    if kind not in _SUPPORTED_TYPES:
         raise InvalidArgument(f"the archive's entry {name!r} has the type {kind!r}, which is not supported")
-    device = kind in (CHAR, BLOCK_DEVICE)
-    return Entry(
+    device = kind in (CHAR_DEVICE, BLOCK_DEVICE)
+    return TarEntry(
         name=name,
         type=kind,
-        mode=_number(header[100:108]) & 0o7777,
-        uid=_value(records, b"uid", header[108:116], _MAX_ID),
-        gid=_value(records, b"gid", header[116:124], _MAX_ID),
-        mtime=_time(records, header[136:148]),
-        size=_value(records, b"size", header[124:136], _MAX_SIZE) if kind == FILE else 0,
-        link=_text(records.get(b"linkpath") or header[157:257].split(b"\0")[0]),
-        major=_value({}, b"device", header[329:337], _MAX_DEVICE) if device else 0,
-        minor=_value({}, b"device", header[337:345], _MAX_DEVICE) if device else 0,
-        xattrs=_xattrs(records) if records else {},
+        mode=_parse_number(header[100:108]) & 0o7777,
+        uid=_parse_bounded_field(records, b"uid", header[108:116], _MAX_ID),
+        gid=_parse_bounded_field(records, b"gid", header[116:124], _MAX_ID),
+        mtime=_parse_mtime(records, header[136:148]),
+        size=_parse_bounded_field(records, b"size", header[124:136], _MAX_SIZE) if kind == FILE else 0,
+        link=_decode_name(records.get(b"linkpath") or header[157:257].split(b"\0")[0]),
+        major=_parse_bounded_field({}, b"device", header[329:337], _MAX_DEVICE) if device else 0,
+        minor=_parse_bounded_field({}, b"device", header[337:345], _MAX_DEVICE) if device else 0,
+        xattrs=_parse_xattrs(records) if records else {},
     )
 
 
@@ -230,30 +230,30 @@ def _header_name(header: bytes) -> bytes:
     return prefix + b"/" + name if prefix else name
 
 
-def _text(name: bytes) -> str:
+def _decode_name(name: bytes) -> str:
     if len(name) > _MAX_PATH or b"\0" in name:
         raise InvalidArgument(f"the archive has an invalid file name: {name[:60]!r}…")
     return name.decode("utf-8", "surrogateescape")
 
 
-def _value(records: dict[bytes, bytes], key: bytes, digits: bytes, limit: int) -> int:
+def _parse_bounded_field(records: dict[bytes, bytes], key: bytes, digits: bytes, limit: int) -> int:
     given = records.get(key)
     if given and not given.isdigit():
         raise InvalidArgument(f"the archive's extended header has no number for {key.decode()!r}")
-    value = int(given) if given else _number(digits)
+    value = int(given) if given else _parse_number(digits)
     if not 0 <= value <= limit:
         raise InvalidArgument(f"the archive has an impossible {key.decode()}: {value}")
     return value
 
 
-def _time(records: dict[bytes, bytes], digits: bytes) -> float:
+def _parse_mtime(records: dict[bytes, bytes], digits: bytes) -> float:
     try:
-        value = float(records[b"mtime"]) if records.get(b"mtime") else float(_number(digits))
+        value = float(records[b"mtime"]) if records.get(b"mtime") else float(_parse_number(digits))
     except ValueError:
         raise InvalidArgument("the archive's extended header has no number for 'mtime'") from None
     return min(max(value, -(1 << 33)), 1 << 34)
 
 
-def _xattrs(records: dict[bytes, bytes]) -> dict[str, bytes]:
-    prefix = XATTR.encode()
+def _parse_xattrs(records: dict[bytes, bytes]) -> dict[str, bytes]:
+    prefix = PAX_XATTR_PREFIX.encode()
     return {key[len(prefix) :].decode(): value for key, value in records.items() if key.startswith(prefix)}

@@ -13,140 +13,142 @@ from common.errors import Conflict
 from common.model import Network
 from common.wire import Peer, ServiceEndpoint
 from worker.network.assembly.lifecycle import NetworkLifecycle
-from worker.network.base import Here
+from worker.network.base import LocalNodeInfo
 from worker.network.firewall.firewall import Firewall
-from worker.network.model.catalog import Catalog
-from worker.network.model.ipam import overlap_of
+from worker.network.model.catalog import NetworkCatalog
+from worker.network.model.ipam import find_overlap
 from worker.network.model.live import LiveNetwork
-from worker.network.names.resolving import Resolving
+from worker.network.names.resolving import SandboxDns
 from worker.network.overlay.bridges import Bridges
 from worker.network.overlay.overlays import Overlays
 from worker.network.services import balance
-from worker.network.services.balance import Backends, Front, Mesh
+from worker.network.services.balance import Backends, Frontend, IngressMesh
 from worker.network.services.healthports import HealthPorts
-from worker.network.services.ingress import Ingress
-from worker.network.services.relays import Relays
-from worker.network.services.service_ports import addresses, published
-from worker.network.services.vips import Vips
-from worker.web.plan import Needs
+from worker.network.services.ingress import IngressPorts
+from worker.network.services.relays import RelaySupervisor
+from worker.network.services.service_ports import backend_addresses, plan_published_ports
+from worker.network.services.vips import VipBalancer
+from worker.web.plan import ProxyInputs
 from worker.web.proxy import WebProxy
-from worker.web.sockets import PORTS
+from worker.web.sockets import PROXY_PORTS
 
-PATIENCE = 30.0  # seconds
+SUBNET_RELEASE_TIMEOUT = 30.0  # seconds
 
 
-class Cluster:
+class ClusterNetworkManager:
     def __init__(
         self,
-        catalog: Catalog,
+        catalog: NetworkCatalog,
         registry: NetworkLifecycle,
         bridges: Bridges,
         overlays: Overlays,
         firewall: Firewall,
-        resolving: Resolving,
-        vips: Vips,
-        ingress: Ingress,
-        relays: Relays,
+        resolving: SandboxDns,
+        vips: VipBalancer,
+        ingress: IngressPorts,
+        relays: RelaySupervisor,
         web: WebProxy,
         health: HealthPorts,
-        here: Callable[[], Here],
+        here: Callable[[], LocalNodeInfo],
     ) -> None:
         self._catalog = catalog
-        self._registry = registry
+        self._lifecycle = registry
         self._bridges = bridges
         self._overlays = overlays
         self._firewall = firewall
-        self._here = here
+        self._local_node = here
         self._endpoints: Sequence[ServiceEndpoint] | None = None
-        self._resolving = resolving
+        self._dns = resolving
         self._vips = vips
         self._ingress = ingress
         self._relays = relays
-        self._web = web
-        self._web_needs: Needs | None = None
-        self._health = health
-        self._changing = asyncio.Condition()
+        self._proxy = web
+        self._proxy_inputs: ProxyInputs | None = None
+        self._health_ports = health
+        self._networks_changed = asyncio.Condition()
 
-    async def ensure(self, model: Network, *, patient: bool = False) -> None:
+    async def ensure_network(self, model: Network, *, patient: bool = False) -> None:
         """Make the network known; its bridge comes with the first sandbox. Idempotent; Conflict where a subnet is in use.
 
         Forbidden where it became another one while sandboxes are on it. `patient`: first waits a while for the end of a removed network
         that had the subnet.
         """
-        async with self._changing:
+        async with self._networks_changed:
             if patient:
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(PATIENCE):
-                        await self._changing.wait_for(
-                            lambda: not (other := self._in_its_place(model)) or not other.cluster
+                    async with asyncio.timeout(SUBNET_RELEASE_TIMEOUT):
+                        await self._networks_changed.wait_for(
+                            lambda: not (other := self._find_overlapping(model)) or not other.cluster
                         )
-            await self._ensure(model)
+            await self._register_network(model)
 
-    def _in_its_place(self, model: Network) -> LiveNetwork | None:
+    def _find_overlapping(self, model: Network) -> LiveNetwork | None:
         subnets = LiveNetwork(model, cluster=True).subnets
-        return next((n for n in self._catalog if n.id != model.id and overlap_of(subnets, n.subnets)), None)
+        return next((n for n in self._catalog if n.id != model.id and find_overlap(subnets, n.subnets)), None)
 
-    async def _ensure(self, model: Network) -> None:
+    async def _register_network(self, model: Network) -> None:
         known = self._catalog.get(model.id)
         if known and (known.model.ipam, known.model.spec, known.model.vni) == (model.ipam, model.spec, model.vni):
             return
         if known:
-            await self._registry.remove(known)
-        if other := self._in_its_place(model):
+            await self._lifecycle.remove(known)
+        if other := self._find_overlapping(model):
             what = "removed, but its containers have not ended yet" if other.cluster else "this node's own: remove it"
             told = f"the subnet of the cluster's network {model.spec.name} is in use: network {other.name} is {what}"
             raise Conflict(told, ("network", model.id))
-        await self._registry.add(LiveNetwork(model, cluster=True))
+        await self._lifecycle.add(LiveNetwork(model, cluster=True))
 
-    async def forget_idle(self, needed: Callable[[], Collection[str]]) -> None:
+    async def remove_unused(self, needed: Callable[[], Collection[str]]) -> None:
         """Asked anew for each network, as long as none comes in between: whoever needs one says so before `ensure`."""
-        async with self._changing:
+        async with self._networks_changed:
             for network in self._catalog:
                 if network.cluster and not network.endpoints and network.id not in needed():
-                    await self._registry.remove(network)
-            self._changing.notify_all()
-            await self._rest()
+                    await self._lifecycle.remove(network)
+            self._networks_changed.notify_all()
+            await self._tear_down_idle_ingress()
 
-    async def reach(self, peers: Sequence[Peer]) -> None:
+    async def set_peers(self, peers: Sequence[Peer]) -> None:
         """A node's own address on the ingress network may be among them: ports are published anew by it."""
-        self._overlays.learn(peers)
-        self._firewall.shield(self._overlays.hosts())
-        await self._resolving.set_guests(peers)
+        self._overlays.set_peers(peers)
+        self._firewall.set_data_paths(self._overlays.data_paths())
+        await self._dns.set_remote_containers(peers)
         try:
-            await self._bridges.follow(network for network in self._catalog if network.cluster)
+            await self._bridges.sync_peers(network for network in self._catalog if network.cluster)
         finally:
-            await self._overlays.settle()
+            await self._overlays.prune_wireguard()
             if self._endpoints is not None:
-                await self._publish(self._endpoints)
+                await self._publish_ports(self._endpoints)
 
-    async def program(self, endpoints: Sequence[ServiceEndpoint], web: Needs | None) -> None:
-        self._endpoints, self._web_needs = endpoints, web
-        await self._resolving.set_services(endpoints)
-        await self._vips.program(vips_by_network(endpoints))
-        await self._publish(endpoints)
+    async def set_endpoints(self, endpoints: Sequence[ServiceEndpoint], web: ProxyInputs | None) -> None:
+        self._endpoints, self._proxy_inputs = endpoints, web
+        await self._dns.set_services(endpoints)
+        await self._vips.set_frontends(vips_by_network(endpoints))
+        await self._publish_ports(endpoints)
 
-    async def _publish(self, endpoints: Sequence[ServiceEndpoint]) -> None:
+    async def _publish_ports(self, endpoints: Sequence[ServiceEndpoint]) -> None:
         """The ingress network is realised here as long as something is led to by it, also where no task is on it."""
         network = self._ingress_network()
-        if network is not None and any(map(_led_to, endpoints)):
-            await self._bridges.realise(network)
-        mesh = self._mesh(network, endpoints)
-        wanted = published(endpoints, mesh)
-        await self._ingress.program(wanted.fronts, mesh)
-        web = set(PORTS.values()) if any(one.web for one in endpoints) else set()
-        self._firewall.serve(wanted.relays.keys() | wanted.health.keys() | web)
-        await self._relays.program(wanted.relays, mesh.own)
-        await self._web.program([one for one in endpoints if one.web], self._web_needs, mesh.own, mesh.reaches)
-        await self._health.program(wanted.health)
-        await self._rest()
+        if network is not None and any(map(_uses_ingress, endpoints)):
+            await self._bridges.set_up(network)
+        mesh = self._build_mesh(network, endpoints)
+        wanted = plan_published_ports(endpoints, mesh)
+        await self._ingress.set_ports(wanted.fronts, mesh)
+        web = set(PROXY_PORTS.values()) if any(one.web for one in endpoints) else set()
+        self._firewall.set_listening_ports(wanted.relays.keys() | wanted.health.keys() | web)
+        await self._relays.set_ports(wanted.relays, mesh.own)
+        await self._proxy.set_endpoints(
+            [one for one in endpoints if one.web], self._proxy_inputs, mesh.own, mesh.can_reach
+        )
+        await self._health_ports.set_ports(wanted.health)
+        await self._tear_down_idle_ingress()
 
-    async def _rest(self) -> None:
+    async def _tear_down_idle_ingress(self) -> None:
         """Every node knows the ingress network; it is realised only where it is needed."""
         network = self._ingress_network()
-        if network is not None and self._endpoints is not None and not any(map(_led_to, self._endpoints)):
-            await self._bridges.rest(network)
+        if network is not None and self._endpoints is not None and not any(map(_uses_ingress, self._endpoints)):
+            await self._bridges.tear_down_if_unused(network)
 
-    def service_at(self, protocol: str, port: int) -> str:
+    def describe_port_owner(self, protocol: str, port: int) -> str:
         """ "service web", which publishes the port on all nodes; "" where none does."""
         users = (
             f"service {endpoint.service_name}"
@@ -156,33 +158,33 @@ class Cluster:
         return next(users, "")
 
     def _ingress_network(self) -> LiveNetwork | None:
-        return next((n for n in self._catalog if n.cluster and n.model.spec.ingress and not n.leaving), None)
+        return next((n for n in self._catalog if n.cluster and n.model.spec.ingress and not n.removing), None)
 
-    def _mesh(self, network: LiveNetwork | None, endpoints: Sequence[ServiceEndpoint]) -> Mesh:
-        here, showing = self._here().node_id, self._overlays.showing()
-        backends = [backend for endpoint in endpoints if _led_to(endpoint) for backend in endpoint.backends]
-        own = network.own if network is not None and network.own else ()
-        return Mesh(
+    def _build_mesh(self, network: LiveNetwork | None, endpoints: Sequence[ServiceEndpoint]) -> IngressMesh:
+        here, showing = self._local_node().node_id, self._overlays.nodes_preserving_client_ip()
+        backends = [backend for endpoint in endpoints if _uses_ingress(endpoint) for backend in endpoint.backends]
+        own = network.node_addresses if network is not None and network.node_addresses else ()
+        return IngressMesh(
             interface=network.options.interface if network is not None and own else "",
             own=tuple(str(address.ip) for address in own),
-            here=frozenset(a for b in backends if b.node_id == here for a in addresses(b)),
-            open=frozenset(a for b in backends if b.node_id in {here, *showing} for a in addresses(b)),
+            here=frozenset(a for b in backends if b.node_id == here for a in backend_addresses(b)),
+            open=frozenset(a for b in backends if b.node_id in {here, *showing} for a in backend_addresses(b)),
         )
 
 
-def _led_to(endpoint: ServiceEndpoint) -> bool:
+def _uses_ingress(endpoint: ServiceEndpoint) -> bool:
     """From all nodes, by the ingress network."""
     return bool(endpoint.ports or endpoint.web)
 
 
-def vips_by_network(endpoints: Iterable[ServiceEndpoint]) -> Mapping[str, Mapping[Front, Backends]]:
-    found: dict[str, dict[Front, Backends]] = {}
+def vips_by_network(endpoints: Iterable[ServiceEndpoint]) -> Mapping[str, Mapping[Frontend, Backends]]:
+    found: dict[str, dict[Frontend, Backends]] = {}
     for endpoint in endpoints:
         if endpoint.vip:
-            found.setdefault(endpoint.network_id, {})[balance.vip_front(endpoint.vip)] = _ready(endpoint)
+            found.setdefault(endpoint.network_id, {})[balance.vip_frontend(endpoint.vip)] = _ready_addresses(endpoint)
     return found
 
 
-def _ready(endpoint: ServiceEndpoint) -> Backends:
+def _ready_addresses(endpoint: ServiceEndpoint) -> Backends:
     """In a fixed order, so that an unchanged set reads as unchanged."""
     return tuple(sorted(backend.address for backend in endpoint.backends if backend.ready and backend.address))

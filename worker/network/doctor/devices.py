@@ -5,27 +5,27 @@ from __future__ import annotations
 from collections.abc import Iterator
 from functools import partial
 
-from worker.network.checks import SET, Check, Thing
+from worker.network.checks import PRESENT, Check, Resource
 from worker.network.kernel import links, rtnl
 from worker.network.kernel.namespaces import NamespaceThreads
-from worker.network.kernel.netlink import Socket
-from worker.network.model.catalog import Catalog
+from worker.network.kernel.netlink import NetlinkSocket
+from worker.network.model.catalog import NetworkCatalog
 from worker.network.model.live import LiveNetwork
 from worker.network.overlay import bridges, forwarding, overlays
 from worker.network.overlay.bridges import Bridges
-from worker.network.overlay.forwarding import Forwarding
+from worker.network.overlay.forwarding import ForwardingEntries
 from worker.network.overlay.overlays import Overlays
 
-Facts = dict[Thing, str]
+Facts = dict[Resource, str]
 
 
-class Devices:
+class DeviceChecks:
     """`mark`: how the aliases of this daemon's devices begin."""
 
     def __init__(
-        self, mark: str, catalog: Catalog, bridges: Bridges, overlays: Overlays, threads: NamespaceThreads
+        self, mark: str, catalog: NetworkCatalog, bridges: Bridges, overlays: Overlays, threads: NamespaceThreads
     ) -> None:
-        self._mark = mark
+        self._alias_prefix = mark
         self._catalog = catalog
         self._bridges = bridges
         self._overlays = overlays
@@ -34,123 +34,135 @@ class Devices:
     def checks(self) -> Iterator[Check]:
         for network in self._catalog:
             if network.mode == "bridge":
-                yield self._bridge(network)
+                yield self._bridge_check(network)
             if network.cluster:
-                yield self._tunnel(network)
-        yield Check(name="devices of this node", wanted=self._no_strays, read=self._strays, repair=self._remove_strays)
+                yield self._tunnel_check(network)
+        yield Check(
+            name="devices of this node",
+            wanted=self._expect_no_orphans,
+            read=self._find_orphans,
+            repair=self._remove_orphans,
+        )
 
-    def _bridge(self, network: LiveNetwork) -> Check:
+    def _bridge_check(self, network: LiveNetwork) -> Check:
         return Check(
             name=f"bridge {network.options.interface}",
             networks=frozenset({network.id}),
-            wanted=partial(_wanted_bridge, network),
+            wanted=partial(_desired_bridge_facts, network),
             read=partial(_read_bridge, network),
             repair=partial(self._bridges.repair, network),
         )
 
-    def _tunnel(self, network: LiveNetwork) -> Check:
+    def _tunnel_check(self, network: LiveNetwork) -> Check:
         return Check(
-            name=f"tunnel {overlays.interface(network)}",
+            name=f"tunnel {overlays.tunnel_name(network)}",
             networks=frozenset({network.id}),
-            wanted=partial(self._wanted_tunnel, network),
+            wanted=partial(self._desired_tunnel_facts, network),
             read=partial(_read_tunnel, network),
             repair=partial(self._bridges.repair, network),
         )
 
-    def _wanted_tunnel(self, network: LiveNetwork) -> Facts | None:
-        if not network.index or not self._overlays.is_told():
+    def _desired_tunnel_facts(self, network: LiveNetwork) -> Facts | None:
+        if not network.index or not self._overlays.has_received_peers():
             return None
-        wanted = self._overlays.wanted(network)
+        wanted = self._overlays.desired_state(network)
         if (tunnel := wanted.tunnel) is None:
             return {}
         words = (
-            f"number {tunnel.vni} at port {tunnel.port} {_origin(tunnel.local, tunnel.link)}",
+            f"number {tunnel.vni} at port {tunnel.port} {_describe_source(tunnel.local, tunnel.link)}",
             f"MTU {tunnel.mtu}, up, on bridge {network.options.interface}",
         )
         return {
-            Thing(network.name, f"tunnel {tunnel.interface}"): ", ".join(words),
-            **_entries(network, wanted.entries),
+            Resource(network.name, f"tunnel {tunnel.interface}"): ", ".join(words),
+            **_forwarding_facts(network, wanted.entries),
         }
 
-    def _names(self) -> set[str]:
+    def _expected_device_names(self) -> set[str]:
         """Of all devices that there may be: also those that are being made, or taken away, just now."""
-        realised = [network for network in self._catalog if network.index or _may_be(network)]
-        return {network.options.interface for network in realised} | {overlays.interface(n) for n in realised}
+        realised = [network for network in self._catalog if network.index or _may_have_devices(network)]
+        return {network.options.interface for network in realised} | {overlays.tunnel_name(n) for n in realised}
 
-    def _no_strays(self) -> Facts:
+    def _expect_no_orphans(self) -> Facts:
         return {}
 
-    def _strays(self) -> Facts:
-        wanted = self._names()
-        with Socket() as sock:
-            found = [link for link in rtnl.links(sock) if link.alias.startswith(self._mark) and link.name not in wanted]
-        return {Thing("", f"{link.kind} {link.name}"): f"of {link.alias}" for link in found}
+    def _find_orphans(self) -> Facts:
+        wanted = self._expected_device_names()
+        with NetlinkSocket() as sock:
+            found = [
+                link
+                for link in rtnl.list_links(sock)
+                if link.alias.startswith(self._alias_prefix) and link.name not in wanted
+            ]
+        return {Resource("", f"{link.kind} {link.name}"): f"of {link.alias}" for link in found}
 
-    async def _remove_strays(self) -> None:
-        for thing in await self._threads.run(self._strays):
+    async def _remove_orphans(self) -> None:
+        for thing in await self._threads.run(self._find_orphans):
             await self._threads.run(partial(links.remove_link, thing.what.split()[1]))
 
 
-def _may_be(network: LiveNetwork) -> bool:
+def _may_have_devices(network: LiveNetwork) -> bool:
     """Whether its devices may be there although it is not realised: just now, or until the control plane was heard."""
-    return network.lock.locked() or network.leaving or network.model.spec.ingress
+    return network.lock.locked() or network.removing or network.model.spec.ingress
 
 
-def _wanted_bridge(network: LiveNetwork) -> Facts | None:
+def _desired_bridge_facts(network: LiveNetwork) -> Facts | None:
     if not network.index:
         return None
-    wanted = bridges.bridge(network, network.own)
+    wanted = bridges.build_bridge_spec(network, network.node_addresses)
     return {
-        Thing(network.name, f"bridge {wanted.name}"): f"up, with MAC address {wanted.mac}" if wanted.exact else "up",
-        **{_address(network, str(address)): SET for address in wanted.addresses},
+        Resource(network.name, f"bridge {wanted.name}"): f"up, with MAC address {wanted.mac}" if wanted.exact else "up",
+        **{_address_resource(network, str(address)): PRESENT for address in wanted.addresses},
     }
 
 
 def _read_bridge(network: LiveNetwork) -> Facts:
     """Of addresses that are not wanted only those that a node's own place gave the bridge: users may add some of theirs."""
-    wanted = bridges.bridge(network, network.own)
-    with Socket() as sock:
-        found = rtnl.link(sock, wanted.name)
+    wanted = bridges.build_bridge_spec(network, network.node_addresses)
+    with NetlinkSocket() as sock:
+        found = rtnl.get_link(sock, wanted.name)
         if found is None or found.kind != "bridge":
             return {}
-        addresses = [a for index, a in rtnl.interfaces(sock) if index == found.index]
+        addresses = [a for index, a in rtnl.list_prefixed_addresses(sock) if index == found.index]
     state = "up" if found.up else "down"
     word = f"{state}, with MAC address {found.mac}" if wanted.exact else state
     shown = [str(address) for address in addresses if wanted.exact or address in wanted.addresses]
-    return {Thing(network.name, f"bridge {wanted.name}"): word, **{_address(network, a): SET for a in shown}}
+    return {
+        Resource(network.name, f"bridge {wanted.name}"): word,
+        **{_address_resource(network, a): PRESENT for a in shown},
+    }
 
 
-def _address(network: LiveNetwork, address: str) -> Thing:
-    return Thing(network.name, f"address {address} of bridge {network.options.interface}")
+def _address_resource(network: LiveNetwork, address: str) -> Resource:
+    return Resource(network.name, f"address {address} of bridge {network.options.interface}")
 
 
 def _read_tunnel(network: LiveNetwork) -> Facts:
-    name = overlays.interface(network)
-    with Socket() as sock:
-        link, device = rtnl.link(sock, name), rtnl.vxlan(sock, name)
+    name = overlays.tunnel_name(network)
+    with NetlinkSocket() as sock:
+        link, device = rtnl.get_link(sock, name), rtnl.get_vxlan(sock, name)
         if link is None or device is None:
             return {}
-        entries = forwarding.read(sock, link.index)
+        entries = forwarding.read_entries(sock, link.index)
         master = rtnl.link_names(sock).get(link.master, "none")
     _, vni, port, local, below = device
     words = (
-        f"number {vni} at port {port} {_origin(local, below)}",
+        f"number {vni} at port {port} {_describe_source(local, below)}",
         f"MTU {link.mtu}, {'up' if link.up else 'down'}, on bridge {master}",
     )
-    return {Thing(network.name, f"tunnel {name}"): ", ".join(words), **_entries(network, entries)}
+    return {Resource(network.name, f"tunnel {name}"): ", ".join(words), **_forwarding_facts(network, entries)}
 
 
-def _origin(local: str, link: int) -> str:
+def _describe_source(local: str, link: int) -> str:
     if local:
         return f"from {local}"
     return f"through device {link}" if link else "from the route's source address"
 
 
-def _entries(network: LiveNetwork, entries: Forwarding) -> Facts:
-    name = overlays.interface(network)
+def _forwarding_facts(network: LiveNetwork, entries: ForwardingEntries) -> Facts:
+    name = overlays.tunnel_name(network)
     fdb = {
         f"forwarding entry of {mac} in {name}": f"to {host}" if host else "known to the tunnel without its bridge"
         for mac, host in entries.fdb.items()
     }
     neighbours = {f"neighbour entry of {ip} in {name}": mac for ip, mac in entries.neighbours.items()}
-    return {Thing(network.name, what): word for what, word in (fdb | neighbours).items()}
+    return {Resource(network.name, what): word for what, word in (fdb | neighbours).items()}

@@ -16,145 +16,153 @@ import structlog
 
 from common.doctor import Difference
 from common.errors import ShoalError
-from worker.network.checks import Check, Facts, Source, Table, Thing, compare, difference
+from worker.network.checks import Check, CheckSource, Facts, NftTable, Resource, diff_facts, make_difference
 from worker.network.doctor import tables
 from worker.network.kernel import namespaces
 from worker.network.kernel.namespaces import NamespaceThreads
 
-ROUND = 300.0  # seconds in which all checks get their turn
-SETTLED = 5.0  # seconds after a start in which all is on its way yet
-PAUSE = 0.25  # seconds between two checks of a round, at least
-MOMENT = 0.3  # seconds between two looks
-LOOKS = 5  # at things that are wanted otherwise each time
-AT_ONCE = 4  # checks that are looked at together when asked
-TOLD = 20  # lines of the log about one repair
+SCAN_PERIOD = 300.0  # seconds in which all checks get their turn
+STARTUP_DELAY = 5.0  # seconds after a start in which all is on its way yet
+MIN_CHECK_INTERVAL = 0.25  # seconds between two checks of a round, at least
+RECHECK_DELAY = 0.3  # seconds between two looks
+MAX_RECHECKS = 5  # at things that are wanted otherwise each time
+MAX_CONCURRENT_CHECKS = 4  # checks that are looked at together when asked
+MAX_LOGGED_DIFFERENCES = 20  # lines of the log about one repair
 
 T = TypeVar("T")
 
 log = structlog.get_logger()
 
 
-class Doctor:
+class NetworkDoctor:
     """`sources` name the checks there are at any time."""
 
-    def __init__(self, threads: NamespaceThreads, sources: Sequence[Source]) -> None:
+    def __init__(self, threads: NamespaceThreads, sources: Sequence[CheckSource]) -> None:
         self._threads = threads
         self._sources = sources
-        self._clean: dict[str, tuple[int, Table]] = {}  # tables as they were found right, with their generation
-        self.looks = 0
+        self._verified_tables: dict[
+            str, tuple[int, NftTable]
+        ] = {}  # tables as they were found right, with their generation
+        self.comparison_count = 0
         self.repairs: Counter[str] = Counter()  # by the first word of the check's name
-        self._left: dict[str, int] = {}  # differences that the last repair did not remove, by the check's name
+        self._unrepaired: dict[str, int] = {}  # differences that the last repair did not remove, by the check's name
 
     @property
-    def left(self) -> int:
+    def unrepaired_count(self) -> int:
         """How many differences stay although a repair was tried."""
-        return sum(self._left.values())
+        return sum(self._unrepaired.values())
 
-    async def examine(self, networks: Collection[str] | None = None, *, repair: bool = False) -> list[Difference]:
+    async def run_checks(self, networks: Collection[str] | None = None, *, repair: bool = False) -> list[Difference]:
         """What differs, of the networks with these ids or (None) of all and of the whole node. Nothing is assumed to be right
         because it was before. Those that were repaired are told, too."""
-        self._clean.clear()
-        wanted = [c for c in self._checks() if networks is None or c.networks & set(networks)]
+        self._verified_tables.clear()
+        wanted = [c for c in self._current_checks() if networks is None or c.networks & set(networks)]
         if repair:  # in order: ports need their bridge
-            found = [await self._examine(check, repair=True) for check in wanted]
+            found = [await self._run_check(check, repair=True) for check in wanted]
         else:
-            free = asyncio.Semaphore(AT_ONCE)
-            found = await asyncio.gather(*(self._in_turn(check, free) for check in wanted))
+            free = asyncio.Semaphore(MAX_CONCURRENT_CHECKS)
+            found = await asyncio.gather(*(self._run_check_limited(check, free) for check in wanted))
         return [difference for differences in found for difference in differences]
 
     async def run(self) -> None:
         """Look after everything in turn, for ever: without delay at the start, and where something was wrong."""
         hurry = True
-        await asyncio.sleep(SETTLED)
+        await asyncio.sleep(STARTUP_DELAY)
         while True:
-            checks = [check for check in self._checks() if check.automatic]
-            self._clean = {check.name: self._clean[check.name] for check in checks if check.name in self._clean}
-            self._left = {check.name: self._left[check.name] for check in checks if check.name in self._left}
-            pause = PAUSE if hurry else max(PAUSE, ROUND / (len(checks) + 1))
+            checks = [check for check in self._current_checks() if check.automatic]
+            self._verified_tables = {
+                check.name: self._verified_tables[check.name] for check in checks if check.name in self._verified_tables
+            }
+            self._unrepaired = {
+                check.name: self._unrepaired[check.name] for check in checks if check.name in self._unrepaired
+            }
+            pause = MIN_CHECK_INTERVAL if hurry else max(MIN_CHECK_INTERVAL, SCAN_PERIOD / (len(checks) + 1))
             hurry = False
             await asyncio.sleep(pause)
             for check in checks:
-                hurry = bool(await self._examine(check, repair=True)) or hurry
-                await asyncio.sleep(PAUSE if hurry else pause)
+                hurry = bool(await self._run_check(check, repair=True)) or hurry
+                await asyncio.sleep(MIN_CHECK_INTERVAL if hurry else pause)
 
-    async def _in_turn(self, check: Check, free: asyncio.Semaphore) -> list[Difference]:
+    async def _run_check_limited(self, check: Check, free: asyncio.Semaphore) -> list[Difference]:
         async with free:
-            return await self._examine(check, repair=False)
+            return await self._run_check(check, repair=False)
 
-    def _checks(self) -> Iterator[Check]:
+    def _current_checks(self) -> Iterator[Check]:
         for source in self._sources:
             yield from source()
 
-    async def _examine(self, check: Check, *, repair: bool) -> list[Difference]:
+    async def _run_check(self, check: Check, *, repair: bool) -> list[Difference]:
         """A check that fails is a difference, too: it is about what cannot be read."""
         try:
-            wrong = await self._confirmed(check)
+            wrong = await self._confirmed_differences(check)
             if not wrong:
-                self._left.pop(check.name, None)
+                self._unrepaired.pop(check.name, None)
             if not wrong or not repair:
-                return [difference(thing, text) for thing, text in wrong.items()]
+                return [make_difference(thing, text) for thing, text in wrong.items()]
             await check.repair()
-            left = await self._confirmed(check)
+            left = await self._confirmed_differences(check)
         except (ShoalError, OSError) as error:
             if repair:
-                self._left[check.name] = 1
-            thing = Thing("", check.name)
-            return [difference(thing, f"{check.name} cannot be examined: {error}")]
-        self._left[check.name] = len(left)
-        self._note(check, {thing: text for thing, text in wrong.items() if thing not in left})
-        return [difference(thing, text, repaired=thing not in left) for thing, text in wrong.items()]
+                self._unrepaired[check.name] = 1
+            thing = Resource("", check.name)
+            return [make_difference(thing, f"{check.name} cannot be examined: {error}")]
+        self._unrepaired[check.name] = len(left)
+        self._record_repairs(check, {thing: text for thing, text in wrong.items() if thing not in left})
+        return [make_difference(thing, text, repaired=thing not in left) for thing, text in wrong.items()]
 
-    def _note(self, check: Check, repaired: dict[Thing, str]) -> None:
+    def _record_repairs(self, check: Check, repaired: dict[Resource, str]) -> None:
         self.repairs[check.name.split()[0]] += len(repaired)
-        for thing, text in [*repaired.items()][:TOLD]:
+        for thing, text in [*repaired.items()][:MAX_LOGGED_DIFFERENCES]:
             log.warning("the network was repaired", network=thing.network, difference=text)
-        if len(repaired) > TOLD:
-            log.warning("the network was repaired", check=check.name, more=len(repaired) - TOLD)
+        if len(repaired) > MAX_LOGGED_DIFFERENCES:
+            log.warning("the network was repaired", check=check.name, more=len(repaired) - MAX_LOGGED_DIFFERENCES)
 
-    async def _confirmed(self, check: Check) -> dict[Thing, str]:
+    async def _confirmed_differences(self, check: Check) -> dict[Resource, str]:
         """What differs at each of several looks: two, or more while what is wanted changes."""
-        before, wrong = await self._look(check)
-        for _ in range(LOOKS):
+        before, wrong = await self._compare_once(check)
+        for _ in range(MAX_RECHECKS):
             if not wrong:
                 return {}
-            await asyncio.sleep(MOMENT)
-            wanted, again = await self._look(check)
+            await asyncio.sleep(RECHECK_DELAY)
+            wanted, again = await self._compare_once(check)
             wrong = {thing: text for thing, text in again.items() if thing in wrong}
             if wanted == before:
                 break
             before = wanted
         return wrong
 
-    async def _look(self, check: Check) -> tuple[Facts | Table | None, dict[Thing, str]]:
+    async def _compare_once(self, check: Check) -> tuple[Facts | NftTable | None, dict[Resource, str]]:
         wanted = check.wanted()
         if wanted is None:
             return None, {}
-        self.looks += 1
+        self.comparison_count += 1
         try:
-            if isinstance(wanted, Table):
+            if isinstance(wanted, NftTable):
                 return wanted, await self._compare_table(check, wanted)
             if check.ask is not None:
                 found = await check.ask()
-                return wanted, compare(wanted, found) if found is not None else {}
-            return wanted, compare(wanted, await self._threads.run(partial(_there, check, check.read)))
+                return wanted, diff_facts(wanted, found) if found is not None else {}
+            return wanted, diff_facts(
+                wanted, await self._threads.run(partial(_run_in_check_namespace, check, check.read))
+            )
         except FileNotFoundError:
             if check.namespace is None or check.namespace.exists():
                 raise
             return None, {}  # its sandbox was closed meanwhile
 
-    async def _compare_table(self, check: Check, wanted: Table) -> dict[Thing, str]:
+    async def _compare_table(self, check: Check, wanted: NftTable) -> dict[Resource, str]:
         """Without reading it where nothing has changed since it was found right."""
-        generation = await self._threads.run(partial(_there, check, tables.generation))
-        if self._clean.get(check.name) == (generation, wanted):
+        generation = await self._threads.run(partial(_run_in_check_namespace, check, tables.ruleset_generation))
+        if self._verified_tables.get(check.name) == (generation, wanted):
             return {}
-        should = await self._threads.run(partial(tables.wanted, wanted))
-        found = await self._threads.run(partial(_there, check, partial(tables.read, wanted)))
-        wrong = compare(should, found) if found else compare(tables.itself(wanted), found)
-        self._clean.pop(check.name, None)
+        should = await self._threads.run(partial(tables.desired_facts, wanted))
+        found = await self._threads.run(partial(_run_in_check_namespace, check, partial(tables.read_facts, wanted)))
+        wrong = diff_facts(should, found) if found else diff_facts(tables.existence_facts(wanted), found)
+        self._verified_tables.pop(check.name, None)
         if not wrong:
-            self._clean[check.name] = (generation, wanted)
+            self._verified_tables[check.name] = (generation, wanted)
         return wrong
 
 
-def _there(check: Check, read: Callable[[], T]) -> T:
+def _run_in_check_namespace(check: Check, read: Callable[[], T]) -> T:
     return read() if check.namespace is None else namespaces.run_in(check.namespace, read)

@@ -10,22 +10,27 @@ from functools import partial
 from ipaddress import ip_interface
 from pathlib import Path
 
-from worker.network.checks import Check, Facts, Thing
+from worker.network.checks import Check, Facts, Resource
 from worker.network.kernel import conntrack, namespaces
 from worker.network.kernel.namespaces import NamespaceThreads
-from worker.network.model.catalog import Catalog
+from worker.network.model.catalog import NetworkCatalog
 from worker.network.model.live import LiveNetwork
 from worker.network.model.records import SandboxRecord
 from worker.network.overlay.overlays import Overlays
 from worker.network.sandbox.sandboxes import Sandboxes
-from worker.network.services.vips import Vips
+from worker.network.services.vips import VipBalancer
 
-MANY = 20_000  # flows of a namespace that only somebody who asks waits for: the kernel shows all or none
+MAX_SCANNED_FLOWS = 20_000  # flows of a namespace that only somebody who asks waits for: the kernel shows all or none
 
 
-class Flows:
+class FlowChecks:
     def __init__(
-        self, catalog: Catalog, overlays: Overlays, sandboxes: Sandboxes, vips: Vips, threads: NamespaceThreads
+        self,
+        catalog: NetworkCatalog,
+        overlays: Overlays,
+        sandboxes: Sandboxes,
+        vips: VipBalancer,
+        threads: NamespaceThreads,
     ) -> None:
         self._catalog = catalog
         self._overlays = overlays
@@ -34,48 +39,48 @@ class Flows:
         self._threads = threads
 
     def checks(self) -> Iterator[Check]:
-        yield self._check(None, "this node")
-        for container_id, path in self._vips.clients():
-            yield self._check(path, f"container {self._sandboxes.record(container_id).spec.name}")
+        yield self._namespace_check(None, "this node")
+        for container_id, path in self._vips.sandbox_namespaces():
+            yield self._namespace_check(path, f"container {self._sandboxes.get_record(container_id).spec.name}")
 
-    def _check(self, path: Path | None, place: str) -> Check:
+    def _namespace_check(self, path: Path | None, place: str) -> Check:
         return Check(
             name=f"flows of {place}",
             namespace=path,
-            wanted=self._none,
-            read=partial(self._gone, place),
-            repair=partial(self._forget, path),
+            wanted=self._expect_no_flows,
+            read=partial(self._read_stale_flows, place),
+            repair=partial(self._delete_stale_flows, path),
         )
 
-    def _none(self) -> Facts | None:
-        return {} if self._overlays.is_told() else None
+    def _expect_no_flows(self) -> Facts | None:
+        return {} if self._overlays.has_received_peers() else None
 
-    def _gone(self, place: str) -> Facts:
+    def _read_stale_flows(self, place: str) -> Facts:
         return {
-            Thing(network.name, f"UDP flow to {address} in the connection table of {place}"): "to nobody"
-            for network, address in self._addresses_gone()
+            Resource(network.name, f"UDP flow to {address} in the connection table of {place}"): "to nobody"
+            for network, address in self._stale_addresses()
         }
 
-    def _addresses_gone(self) -> list[tuple[LiveNetwork, str]]:
+    def _stale_addresses(self) -> list[tuple[LiveNetwork, str]]:
         """Addresses on networks of the cluster that datagrams were led to, and that nobody has."""
         networks = [network for network in self._catalog if network.cluster]
-        if not networks or conntrack.count() > MANY:
+        if not networks or conntrack.count_flows() > MAX_SCANNED_FLOWS:
             return []
-        known = self._known()
+        known = self._assigned_addresses()
         return [
             (network, str(address))
-            for address in conntrack.led_to()
+            for address in conntrack.udp_dnat_targets()
             for network in networks
             if str(address) not in known and any(address in subnet for subnet in network.subnets)
         ]
 
-    def _known(self) -> set[str]:
+    def _assigned_addresses(self) -> set[str]:
         records: list[SandboxRecord] = self._sandboxes.all()
         local = (text for record in records for e in record.endpoints for text in (e.ipv4, e.ipv6) if text)
-        return {str(ip_interface(text).ip) for text in local} | self._overlays.addresses()
+        return {str(ip_interface(text).ip) for text in local} | self._overlays.peer_addresses()
 
-    async def _forget(self, path: Path | None) -> None:
-        def forget() -> None:
-            conntrack.forget({address for _, address in self._addresses_gone()})
+    async def _delete_stale_flows(self, path: Path | None) -> None:
+        def delete() -> None:
+            conntrack.delete_flows({address for _, address in self._stale_addresses()})
 
-        await self._threads.run(forget if path is None else partial(namespaces.run_in, path, forget))
+        await self._threads.run(delete if path is None else partial(namespaces.run_in, path, delete))

@@ -8,21 +8,23 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from functools import partial
 
-from worker.network.checks import SET, Check, Thing
+from worker.network.checks import PRESENT, Check, Resource
 from worker.network.kernel import namespaces, rtnl
 from worker.network.kernel.namespaces import NamespaceThreads
-from worker.network.kernel.netlink import Socket
-from worker.network.model.catalog import Catalog
-from worker.network.model.records import Records, SandboxRecord
+from worker.network.kernel.netlink import NetlinkSocket
+from worker.network.model.catalog import NetworkCatalog
+from worker.network.model.records import NetworkRecords, SandboxRecord
 from worker.network.sandbox import plumbing
-from worker.network.sandbox.plumbing import Route, Wire
+from worker.network.sandbox.plumbing import DefaultRoute, InterfaceSpec
 from worker.network.sandbox.sandboxes import Sandboxes
 
-Facts = dict[Thing, str]
+Facts = dict[Resource, str]
 
 
-class Interfaces:
-    def __init__(self, records: Records, catalog: Catalog, sandboxes: Sandboxes, threads: NamespaceThreads) -> None:
+class InterfaceChecks:
+    def __init__(
+        self, records: NetworkRecords, catalog: NetworkCatalog, sandboxes: Sandboxes, threads: NamespaceThreads
+    ) -> None:
         self._records = records
         self._catalog = catalog
         self._sandboxes = sandboxes
@@ -31,110 +33,116 @@ class Interfaces:
     def checks(self) -> Iterator[Check]:
         for record in self._sandboxes.all():
             if record.mode == "bridge" and record.endpoints:
-                yield self._outside(record)
-                yield self._inside(record)
+                yield self._host_side_check(record)
+                yield self._container_side_check(record)
         yield Check(
-            name="namespaces of this node", wanted=dict, read=self._strays, repair=self._remove_strays, automatic=False
+            name="namespaces of this node",
+            wanted=dict,
+            read=self._find_orphans,
+            repair=self._remove_orphans,
+            automatic=False,
         )
 
-    def _outside(self, record: SandboxRecord) -> Check:
+    def _host_side_check(self, record: SandboxRecord) -> Check:
         return Check(
             name=f"ports of container {record.spec.name}",
-            networks=_networks(record),
-            wanted=partial(self._wanted_ports, record.id),
-            read=partial(self._ports, record),
+            networks=_network_ids(record),
+            wanted=partial(self._desired_ports, record.id),
+            read=partial(self._read_ports, record),
             repair=partial(self._sandboxes.repair, record.id),
         )
 
-    def _inside(self, record: SandboxRecord) -> Check:
+    def _container_side_check(self, record: SandboxRecord) -> Check:
         return Check(
             name=f"interfaces of container {record.spec.name}",
-            networks=_networks(record),
-            wanted=partial(self._wanted_inside, record.id),
-            read=partial(self._read_inside, record),
+            networks=_network_ids(record),
+            wanted=partial(self._desired_interfaces, record.id),
+            read=partial(self._read_interfaces, record),
             repair=partial(self._sandboxes.repair, record.id),
             automatic=False,
         )
 
-    def _wanted_ports(self, container_id: str) -> Facts | None:
-        if (wires := self._sandboxes.wires(container_id)) is None:
+    def _desired_ports(self, container_id: str) -> Facts | None:
+        if (wires := self._sandboxes.desired_interfaces(container_id)) is None:
             return None
-        return {self._port(wire): f"up, on bridge {wire.bridge}" for wire in wires if not wire.macvlan}
+        return {self._port_resource(wire): f"up, on bridge {wire.bridge}" for wire in wires if not wire.macvlan}
 
-    def _ports(self, record: SandboxRecord) -> Facts:
-        with Socket() as sock:
-            found = {link.name: link for link in rtnl.links(sock)}
+    def _read_ports(self, record: SandboxRecord) -> Facts:
+        with NetlinkSocket() as sock:
+            found = {link.name: link for link in rtnl.list_links(sock)}
         facts = {}
-        for wire in self._sandboxes.wires(record.id) or ():
+        for wire in self._sandboxes.desired_interfaces(record.id) or ():
             if link := found.get(wire.endpoint.host_interface):
-                facts[self._port(wire)] = f"{'up' if link.up else 'down'}, on bridge {link.master}"
+                facts[self._port_resource(wire)] = f"{'up' if link.up else 'down'}, on bridge {link.master}"
         return facts
 
-    def _port(self, wire: Wire) -> Thing:
-        return self._thing(wire, f"port {wire.endpoint.host_interface}")
+    def _port_resource(self, wire: InterfaceSpec) -> Resource:
+        return self._resource(wire, f"port {wire.endpoint.host_interface}")
 
-    def _thing(self, wire: Wire, what: str) -> Thing:
+    def _resource(self, wire: InterfaceSpec, what: str) -> Resource:
         network = self._catalog.get(wire.endpoint.network_id)
-        return Thing(network.name if network else wire.endpoint.network_id, what)
+        return Resource(network.name if network else wire.endpoint.network_id, what)
 
-    def _wanted_inside(self, container_id: str) -> Facts | None:
-        if (wires := self._sandboxes.wires(container_id)) is None:
+    def _desired_interfaces(self, container_id: str) -> Facts | None:
+        if (wires := self._sandboxes.desired_interfaces(container_id)) is None:
             return None
-        name = self._sandboxes.record(container_id).spec.name
+        name = self._sandboxes.get_record(container_id).spec.name
         facts = {}
         for wire in wires:
             endpoint = wire.endpoint
-            facts[self._interface(wire, name)] = f"up, with MAC address {endpoint.mac} and MTU {wire.mtu}"
+            facts[self._interface_resource(wire, name)] = f"up, with MAC address {endpoint.mac} and MTU {wire.mtu}"
             for address in map(str, endpoint.addresses):
-                facts[self._address(wire, name, address)] = SET
-        return facts | self._route_facts(wires, name, self._sandboxes.routes(container_id))
+                facts[self._address_resource(wire, name, address)] = PRESENT
+        return facts | self._route_facts(wires, name, self._sandboxes.desired_routes(container_id))
 
-    def _read_inside(self, record: SandboxRecord) -> Facts:
+    def _read_interfaces(self, record: SandboxRecord) -> Facts:
         """Only what is wanted: a container may have more of its own."""
-        name, wires = record.spec.name, self._sandboxes.wires(record.id) or ()
-        if not namespaces.is_pinned(self._records.namespace(record.id)):
+        name, wires = record.spec.name, self._sandboxes.desired_interfaces(record.id) or ()
+        if not namespaces.is_pinned(self._records.namespace_path(record.id)):
             return {}  # it was closed meanwhile: the next look sees that
-        with namespaces.run_in(self._records.namespace(record.id), Socket) as sock:
-            links = {link.name: link for link in rtnl.links(sock)}
-            addresses = {(index, str(address)) for index, address in rtnl.interfaces(sock)}
+        with namespaces.run_in(self._records.namespace_path(record.id), NetlinkSocket) as sock:
+            links = {link.name: link for link in rtnl.list_links(sock)}
+            addresses = {(index, str(address)) for index, address in rtnl.list_prefixed_addresses(sock)}
             gateways = [*rtnl.default_routes(sock)]
         facts = {}
         for wire in wires:
             if (link := links.get(wire.endpoint.interface)) is None:
                 continue
             state = "up" if link.up else "down"
-            facts[self._interface(wire, name)] = f"{state}, with MAC address {link.mac} and MTU {link.mtu}"
+            facts[self._interface_resource(wire, name)] = f"{state}, with MAC address {link.mac} and MTU {link.mtu}"
             for address in map(str, wire.endpoint.addresses):
                 if (link.index, address) in addresses:
-                    facts[self._address(wire, name, address)] = SET
+                    facts[self._address_resource(wire, name, address)] = PRESENT
         named = {link.index: link.name for link in links.values()}
-        routes = [Route(named.get(index, ""), gateway) for index, gateway in gateways]
+        routes = [DefaultRoute(named.get(index, ""), gateway) for index, gateway in gateways]
         return facts | self._route_facts(wires, name, routes)
 
-    def _interface(self, wire: Wire, name: str) -> Thing:
-        return self._thing(wire, f"interface {wire.endpoint.interface} of container {name}")
+    def _interface_resource(self, wire: InterfaceSpec, name: str) -> Resource:
+        return self._resource(wire, f"interface {wire.endpoint.interface} of container {name}")
 
-    def _address(self, wire: Wire, name: str, address: str) -> Thing:
-        return self._thing(wire, f"address {address} of container {name}")
+    def _address_resource(self, wire: InterfaceSpec, name: str, address: str) -> Resource:
+        return self._resource(wire, f"address {address} of container {name}")
 
-    def _route_facts(self, wires: Sequence[Wire], name: str, routes: Sequence[Route]) -> Facts:
+    def _route_facts(self, wires: Sequence[InterfaceSpec], name: str, routes: Sequence[DefaultRoute]) -> Facts:
         """Of routes by the interfaces that the container has from here."""
         by_interface = {wire.endpoint.interface: wire for wire in wires}
         return {
-            self._thing(by_interface[r.interface], f"default route by {r.gateway} of container {name}"): r.interface
+            self._resource(by_interface[r.interface], f"default route by {r.gateway} of container {name}"): r.interface
             for r in routes
             if r.interface in by_interface
         }
 
-    def _strays(self) -> Facts:
+    def _find_orphans(self) -> Facts:
         known = {record.id for record in self._sandboxes.all()}
-        return {Thing("", f"namespace {name}"): SET for name in self._records.namespaces() if name not in known}
+        return {
+            Resource("", f"namespace {name}"): PRESENT for name in self._records.list_namespaces() if name not in known
+        }
 
-    async def _remove_strays(self) -> None:
-        for thing in await self._threads.run(self._strays):
-            path = self._records.namespace(thing.what.split()[1])
+    async def _remove_orphans(self) -> None:
+        for thing in await self._threads.run(self._find_orphans):
+            path = self._records.namespace_path(thing.what.split()[1])
             await self._threads.run(partial(plumbing.close_sandbox, path, []))
 
 
-def _networks(record: SandboxRecord) -> frozenset[str]:
+def _network_ids(record: SandboxRecord) -> frozenset[str]:
     return frozenset(endpoint.network_id for endpoint in record.endpoints)

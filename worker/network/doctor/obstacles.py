@@ -14,21 +14,21 @@ from functools import lru_cache, partial
 
 import msgspec
 
-from common.doctor import BLOCK
-from worker.network.checks import Check, Facts, Thing
-from worker.network.doctor.tables import generation
+from common.doctor import FORWARDING_BLOCKED
+from worker.network.checks import Check, Facts, Resource
+from worker.network.doctor.tables import ruleset_generation
 from worker.network.kernel import nft
-from worker.network.model.catalog import Catalog
+from worker.network.model.catalog import NetworkCatalog
 from worker.network.model.live import BridgeRules
 
 _TABLE = re.compile(r"table (\S+) (\S+) {")
 _CHAIN = re.compile(r"chain (\S+) {")
 _FORWARD = re.compile(r"type filter hook forward .*; policy (\w+);")
-_ENDS = ("drop", "reject")
-_OPENS = re.compile(r"\b(accept|\S*trusted)$")  # firewalld's zone of that name accepts all
+_DROP_VERDICTS = ("drop", "reject")
+_ACCEPT_RULE = re.compile(r"\b(accept|\S*trusted)$")  # firewalld's zone of that name accepts all
 
 
-class Obstacle(msgspec.Struct, frozen=True):
+class BlockingChain(msgspec.Struct, frozen=True):
     """A chain that drops what its table's `rules` do not accept."""
 
     family: str
@@ -36,16 +36,16 @@ class Obstacle(msgspec.Struct, frozen=True):
     chain: str
     rules: tuple[str, ...]
 
-    def stops(self, network: BridgeRules) -> bool:
+    def blocks_network(self, network: BridgeRules) -> bool:
         versions = {"ip": {4}, "ip6": {6}}.get(self.family, {4, 6})
         concerned = any(subnet.version in versions for subnet in network.subnets)
-        return concerned and not all(self._opens(way, network.interface) for way in ("iifname", "oifname"))
+        return concerned and not all(self._accepts_interface(way, network.interface) for way in ("iifname", "oifname"))
 
-    def _opens(self, way: str, interface: str) -> bool:
-        patterns = (re.search(rf'{way} "([^"]+)"', rule) for rule in self.rules if _OPENS.search(rule))
+    def _accepts_interface(self, way: str, interface: str) -> bool:
+        patterns = (re.search(rf'{way} "([^"]+)"', rule) for rule in self.rules if _ACCEPT_RULE.search(rule))
         return any(found and fnmatchcase(interface, found[1]) for found in patterns)
 
-    def remedy(self, interface: str) -> str:
+    def fix_command(self, interface: str) -> str:
         """The command that opens the chain for a bridge, in the words of the program whose chain it is."""
         if self.table == "firewalld":
             return f"firewall-cmd --permanent --zone=trusted --add-interface={interface} && firewall-cmd --reload"
@@ -58,7 +58,7 @@ class Obstacle(msgspec.Struct, frozen=True):
         return " && ".join(f"{rule} {way}ifname {interface} accept" for way in ("i", "o"))
 
 
-def found(listing: str) -> Iterator[Obstacle]:
+def parse_blocking_chains(listing: str) -> Iterator[BlockingChain]:
     """Those of one table, as nft lists it."""
     family, table, chain, last = "", "", "", ""
     ending: dict[str, str] = {}  # by base chain, what becomes of a packet that no rule of it accepts
@@ -74,13 +74,13 @@ def found(listing: str) -> Iterator[Obstacle]:
             last = ""
         elif last:
             rules.append(line)
-            if chain in ending and line.split()[0] in _ENDS:
+            if chain in ending and line.split()[0] in _DROP_VERDICTS:
                 ending[chain] = "drop"
-    yield from (Obstacle(family, table, name, tuple(rules)) for name, end in ending.items() if end == "drop")
+    yield from (BlockingChain(family, table, name, tuple(rules)) for name, end in ending.items() if end == "drop")
 
 
-class Obstacles:
-    def __init__(self, catalog: Catalog) -> None:
+class ForeignFirewallChecks:
+    def __init__(self, catalog: NetworkCatalog) -> None:
         self._catalog = catalog
 
     def checks(self) -> Iterator[Check]:
@@ -90,30 +90,32 @@ class Obstacles:
                     name=f"other firewalls around {network.options.interface}",
                     networks=frozenset({network.id}),
                     wanted=dict,
-                    read=partial(_read, network.name, network.rules),
-                    repair=_nothing,
+                    read=partial(_read_blocking_facts, network.name, network.rules),
+                    repair=_skip_repair,
                     automatic=False,
                 )
 
 
-def _read(name: str, network: BridgeRules) -> Facts:
-    what = BLOCK + " in chain {0.chain} of table {0.family} {0.table}"
+def _read_blocking_facts(name: str, network: BridgeRules) -> Facts:
+    what = FORWARDING_BLOCKED + " in chain {0.chain} of table {0.family} {0.table}"
     why = "another program's, and `{}` lets containers through"
     return {
-        Thing(name, what.format(obstacle)): why.format(obstacle.remedy(network.interface))
-        for obstacle in _there(os.stat("/proc/thread-self/ns/net").st_ino, generation())
-        if obstacle.stops(network)
+        Resource(name, what.format(obstacle)): why.format(obstacle.fix_command(network.interface))
+        for obstacle in _load_blocking_chains(os.stat("/proc/thread-self/ns/net").st_ino, ruleset_generation())
+        if obstacle.blocks_network(network)
     }
 
 
 @lru_cache(maxsize=1)
-def _there(namespace: int, generation: int) -> tuple[Obstacle, ...]:
+def _load_blocking_chains(namespace: int, generation: int) -> tuple[BlockingChain, ...]:
     """Those of the calling thread's namespace, read once for all networks until some table changes."""
-    tables = _tables(nft.apply_here("list chains\n"))
-    return tuple(obstacle for table in tables for obstacle in found(nft.apply_here(f"list table {table}\n")))
+    tables = _forwarding_tables(nft.apply_script("list chains\n"))
+    return tuple(
+        obstacle for table in tables for obstacle in parse_blocking_chains(nft.apply_script(f"list table {table}\n"))
+    )
 
 
-def _tables(chains: str) -> list[str]:
+def _forwarding_tables(chains: str) -> list[str]:
     """Those with a chain of the hook, by the listing of all chains' heads."""
     table, wanted = "", []
     for line in map(str.strip, chains.splitlines()):
@@ -124,5 +126,5 @@ def _tables(chains: str) -> list[str]:
     return wanted
 
 
-async def _nothing() -> None:
+async def _skip_repair() -> None:
     """The remedy is the administrator's."""

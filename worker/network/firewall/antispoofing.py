@@ -15,16 +15,16 @@ from typing import NamedTuple
 
 import structlog
 
-from worker.network.checks import Table
+from worker.network.checks import NftTable
 from worker.network.kernel import expressions as nf
-from worker.network.kernel.netlink import NETLINK_NETFILTER, Message, Socket
-from worker.network.kernel.nft import Nft, NftError
+from worker.network.kernel.netlink import NETLINK_NETFILTER, Message, NetlinkSocket
+from worker.network.kernel.nft import NftContext, NftError
 from worker.network.model.records import Endpoint
 
 log = structlog.get_logger()
 
 
-def table(name: str) -> str:
+def table_script(name: str) -> str:
     """The table with its chains and empty sets, replacing what may be there under that name."""
     return f"""table bridge {name}
 delete table bridge {name}
@@ -59,17 +59,17 @@ table bridge {name} {{
 """
 
 
-class _Value(NamedTuple):
+class _NftValue(NamedTuple):
     """As nft's language has it, and as the kernel does."""
 
     text: str
     packed: bytes
 
 
-class _Element(NamedTuple):
+class _SetElement(NamedTuple):
     set: str
-    key: tuple[_Value, ...]
-    value: _Value = _Value("", b"")  # in a map
+    key: tuple[_NftValue, ...]
+    value: _NftValue = _NftValue("", b"")  # in a map
 
     @property
     def text(self) -> str:
@@ -80,39 +80,42 @@ class _Element(NamedTuple):
         return [part.packed for part in self.key]
 
 
-def elements(name: str, endpoints: Iterable[Endpoint]) -> str:
+def element_commands(name: str, endpoints: Iterable[Endpoint]) -> str:
     """Commands that guard the endpoints' ports."""
     sets: dict[str, list[str]] = {}
-    for element in _elements(endpoints):
+    for element in _endpoint_elements(endpoints):
         sets.setdefault(element.set, []).append(element.text)
     return "".join(f"add element bridge {name} {kind} {{ {', '.join(found)} }}\n" for kind, found in sets.items())
 
 
-def _elements(endpoints: Iterable[Endpoint]) -> Iterator[_Element]:
+def _endpoint_elements(endpoints: Iterable[Endpoint]) -> Iterator[_SetElement]:
     for endpoint in endpoints:
-        port, mac = _Value(f'"{endpoint.host_interface}"', nf.interface(endpoint.host_interface)), _mac(endpoint.mac)
-        yield _Element("ports", (port,))
-        yield _Element("macs", (port, mac))
-        if usual := endpoint.usual_mac:
-            yield _Element("chosen", (port, _mac(usual)), mac)
+        port, mac = (
+            _NftValue(f'"{endpoint.host_interface}"', nf.pack_interface_name(endpoint.host_interface)),
+            _mac_value(endpoint.mac),
+        )
+        yield _SetElement("ports", (port,))
+        yield _SetElement("macs", (port, mac))
+        if usual := endpoint.derived_mac:
+            yield _SetElement("chosen", (port, _mac_value(usual)), mac)
         for interface in endpoint.addresses:
             if interface.version == 4:
-                yield _Element("own4", (port, mac, _Value(str(interface.ip), interface.packed)))
-        for address in _addresses6(endpoint):
-            yield _Element("own6", (port, _Value(str(address), address.packed)))
-            yield _Element("told6", (port, _Value(f"0x{address.packed.hex()}", address.packed)))
+                yield _SetElement("own4", (port, mac, _NftValue(str(interface.ip), interface.packed)))
+        for address in _ipv6_addresses(endpoint):
+            yield _SetElement("own6", (port, _NftValue(str(address), address.packed)))
+            yield _SetElement("told6", (port, _NftValue(f"0x{address.packed.hex()}", address.packed)))
 
 
-def _mac(text: str) -> _Value:
-    return _Value(text, bytes.fromhex(text.replace(":", "")))
+def _mac_value(text: str) -> _NftValue:
+    return _NftValue(text, bytes.fromhex(text.replace(":", "")))
 
 
-def _addresses6(endpoint: Endpoint) -> list[IPv6Address]:
+def _ipv6_addresses(endpoint: Endpoint) -> list[IPv6Address]:
     """With the link-local one that follows from the MAC address."""
     own = [IPv6Address(interface.ip.packed) for interface in endpoint.addresses if interface.version == 6]
     if not endpoint.ipv6:
         return own
-    mac = _mac(endpoint.mac).packed
+    mac = _mac_value(endpoint.mac).packed
     local = bytes((mac[0] ^ 2, *mac[1:3], 0xFF, 0xFE, *mac[3:]))
     return [*own, IPv6Address(b"\xfe\x80" + bytes(6) + local)]
 
@@ -122,36 +125,37 @@ class AntiSpoofing:
 
     def __init__(self, name: str) -> None:
         self._name = name
-        self._nft = Nft()
+        self._nft = NftContext()
         # For what each container's start and end do: by nft that takes five times as long.
-        self._socket = Socket(NETLINK_NETFILTER)
-        self._guarded: dict[str, Endpoint] = {}  # by the port's name
-        self._able = True
+        self._socket = NetlinkSocket(NETLINK_NETFILTER)
+        self._endpoints: dict[str, Endpoint] = {}  # by the port's name
+        self._supported = True
 
     def rebuild(self, endpoints: Iterable[Endpoint]) -> None:
         """Replace the table by one that guards exactly these, without a moment in between."""
-        self._guarded = {endpoint.host_interface: endpoint for endpoint in endpoints}
+        self._endpoints = {endpoint.host_interface: endpoint for endpoint in endpoints}
         try:
             self._nft.apply(f"table bridge {self._name}\n")
         except NftError as error:
-            self._able = False
+            self._supported = False
             log.error("containers can use the addresses of others: this kernel cannot prevent it", error=str(error))
             return
-        self._nft.apply(self._whole())
+        self._nft.apply(self._full_script())
 
     def add(self, endpoints: Iterable[Endpoint]) -> None:
-        new = {e.host_interface: e for e in endpoints if e.host_interface not in self._guarded}
-        if new and self._able:
+        new = {e.host_interface: e for e in endpoints if e.host_interface not in self._endpoints}
+        if new and self._supported:
             self._send(
-                nf.new_element(nf.BRIDGE, self._name, e.set, e.packed, e.value.packed) for e in _elements(new.values())
+                nf.new_element(nf.BRIDGE, self._name, e.set, e.packed, e.value.packed)
+                for e in _endpoint_elements(new.values())
             )
-            self._guarded |= new
+            self._endpoints |= new
 
     def remove(self, endpoints: Iterable[Endpoint]) -> None:
         """Idempotent."""
-        gone = [self._guarded.pop(e.host_interface) for e in endpoints if e.host_interface in self._guarded]
-        if gone and self._able:
-            self._send(nf.delete_element(nf.BRIDGE, self._name, e.set, e.packed) for e in _elements(gone))
+        gone = [self._endpoints.pop(e.host_interface) for e in endpoints if e.host_interface in self._endpoints]
+        if gone and self._supported:
+            self._send(nf.delete_element(nf.BRIDGE, self._name, e.set, e.packed) for e in _endpoint_elements(gone))
 
     def _send(self, messages: Iterable[Message]) -> None:
         try:
@@ -159,15 +163,15 @@ class AntiSpoofing:
         except OSError as error:
             raise NftError(f"the table bridge {self._name} cannot be changed: {error.strerror}") from None
 
-    def table(self) -> Table | None:
+    def desired_table(self) -> NftTable | None:
         """What the kernel should have; None where it cannot."""
-        return Table(self._name, self._whole(), family="bridge") if self._able else None
+        return NftTable(self._name, self._full_script(), family="bridge") if self._supported else None
 
     async def repair(self) -> None:
-        self._nft.apply(self._whole())
+        self._nft.apply(self._full_script())
 
-    def _whole(self) -> str:
-        return table(self._name) + elements(self._name, self._guarded.values())
+    def _full_script(self) -> str:
+        return table_script(self._name) + element_commands(self._name, self._endpoints.values())
 
     def close(self) -> None:
         """Leave the table as it is: containers go on without the daemon."""

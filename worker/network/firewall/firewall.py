@@ -19,11 +19,11 @@ from collections.abc import Collection, Iterable, Sequence
 
 import msgspec
 
-from worker.network.kernel.nft import Nft
+from worker.network.kernel.nft import NftContext
 from worker.network.model.live import BridgeRules
 
 
-class Publication(msgspec.Struct, frozen=True):
+class PortForward(msgspec.Struct, frozen=True):
     """One published port towards one address. `host_ip` "": any address of the container address's IP version."""
 
     protocol: str
@@ -34,7 +34,7 @@ class Publication(msgspec.Struct, frozen=True):
     version: int
 
 
-def table(name: str) -> str:
+def table_script(name: str) -> str:
     """The table with its chains and empty sets, replacing what may be there under that name."""
     return f"""table inet {name}
 delete table inet {name}
@@ -117,18 +117,18 @@ table inet {name} {{
 def network_elements(name: str, rules: BridgeRules, verb: str = "add") -> str:
     """Commands that add (or delete) one network's elements."""
     interface = f'"{rules.interface}"'
-    lines = [_element(verb, name, "bridges", [interface])]
+    lines = [_element_command(verb, name, "bridges", [interface])]
     if rules.internal:
-        lines.append(_element(verb, name, "internal", [interface]))
+        lines.append(_element_command(verb, name, "internal", [interface]))
     for version in (4, 6):
         subnets = [str(s) for s in rules.subnets if s.version == version]
-        lines.append(_element(verb, name, f"own{version}", subnets))
+        lines.append(_element_command(verb, name, f"own{version}", subnets))
         if rules.masquerade and not rules.internal:
-            lines.append(_element(verb, name, f"masquerade{version}", subnets))
+            lines.append(_element_command(verb, name, f"masquerade{version}", subnets))
     return "".join(lines)
 
 
-def port_elements(name: str, ports: Iterable[Publication], verb: str = "add") -> str:
+def port_elements(name: str, ports: Iterable[PortForward], verb: str = "add") -> str:
     """Commands that publish (or withdraw) ports."""
     maps: dict[str, list[str]] = {}
     for port in ports:
@@ -137,7 +137,7 @@ def port_elements(name: str, ports: Iterable[Publication], verb: str = "add") ->
             key = f"{port.host_ip} . {key}"
         kind = f"{'at' if port.host_ip else 'any'}{port.version}"
         maps.setdefault(kind, []).append(f"{key} : {port.address} . {port.port}" if verb == "add" else key)
-    return "".join(_element(verb, name, kind, elements) for kind, elements in maps.items())
+    return "".join(_element_command(verb, name, kind, elements) for kind, elements in maps.items())
 
 
 def host_elements(name: str, hosts: Iterable[tuple[str, int]], verb: str = "add") -> str:
@@ -145,18 +145,18 @@ def host_elements(name: str, hosts: Iterable[tuple[str, int]], verb: str = "add"
     by_version: dict[int, list[str]] = {}
     for address, port in sorted(hosts):
         by_version.setdefault(6 if ":" in address else 4, []).append(f"{address} . {port}")
-    return "".join(_element(verb, name, f"hosts{version}", found) for version, found in by_version.items())
+    return "".join(_element_command(verb, name, f"hosts{version}", found) for version, found in by_version.items())
 
 
 def _tunnel_ports(hosts: Iterable[tuple[str, int]]) -> set[int]:
     return {port for _, port in hosts}
 
 
-def _texts(ports: Iterable[int]) -> list[str]:
+def _port_strings(ports: Iterable[int]) -> list[str]:
     return [str(port) for port in sorted(ports)]
 
 
-def _element(verb: str, name: str, kind: str, elements: Sequence[str]) -> str:
+def _element_command(verb: str, name: str, kind: str, elements: Sequence[str]) -> str:
     return f"{verb} element inet {name} {kind} {{ {', '.join(elements)} }}\n" if elements else ""
 
 
@@ -165,20 +165,22 @@ class Firewall:
 
     def __init__(self, name: str) -> None:
         self._name = name
-        self._nft = Nft()
-        self._hosts: frozenset[tuple[str, int]] = frozenset()
-        self._served: frozenset[int] = frozenset()
+        self._nft = NftContext()
+        self._data_paths: frozenset[tuple[str, int]] = frozenset()
+        self._listening_ports: frozenset[int] = frozenset()
 
-    def whole(self, networks: Iterable[BridgeRules], ports: Iterable[Publication]) -> str:
+    def full_script(self, networks: Iterable[BridgeRules], ports: Iterable[PortForward]) -> str:
         """The text of the table with exactly these networks and ports."""
         elements = "".join(network_elements(self._name, rules) for rules in networks)
-        elements += host_elements(self._name, self._hosts) + _element("add", self._name, "served", _texts(self._served))
-        elements += _element("add", self._name, "tunnel_ports", _texts(_tunnel_ports(self._hosts)))
-        return table(self._name) + elements + port_elements(self._name, ports)
+        elements += host_elements(self._name, self._data_paths) + _element_command(
+            "add", self._name, "served", _port_strings(self._listening_ports)
+        )
+        elements += _element_command("add", self._name, "tunnel_ports", _port_strings(_tunnel_ports(self._data_paths)))
+        return table_script(self._name) + elements + port_elements(self._name, ports)
 
-    def rebuild(self, networks: Iterable[BridgeRules], ports: Iterable[Publication]) -> None:
+    def rebuild(self, networks: Iterable[BridgeRules], ports: Iterable[PortForward]) -> None:
         """Replace the table by exactly these networks and ports, without a moment in between."""
-        self._nft.apply(self.whole(networks, ports))
+        self._nft.apply(self.full_script(networks, ports))
 
     def add_network(self, rules: BridgeRules) -> None:
         self._nft.apply(network_elements(self._name, rules))
@@ -186,24 +188,24 @@ class Firewall:
     def remove_network(self, rules: BridgeRules) -> None:
         self._nft.apply(network_elements(self._name, rules, "delete"))
 
-    def shield(self, hosts: frozenset[tuple[str, int]]) -> None:
+    def set_data_paths(self, hosts: frozenset[tuple[str, int]]) -> None:
         """The (address, UDP port) of all data paths of the cluster."""
-        gone, new = self._hosts - hosts, hosts - self._hosts
+        gone, new = self._data_paths - hosts, hosts - self._data_paths
         if script := host_elements(self._name, gone, "delete") + host_elements(self._name, new):
             script += f"flush set inet {self._name} tunnel_ports\n"
-            script += _element("add", self._name, "tunnel_ports", _texts(_tunnel_ports(hosts)))
+            script += _element_command("add", self._name, "tunnel_ports", _port_strings(_tunnel_ports(hosts)))
             self._nft.apply(script)
-            self._hosts = hosts
+            self._data_paths = hosts
 
-    def serve(self, ports: Collection[int]) -> None:
+    def set_listening_ports(self, ports: Collection[int]) -> None:
         """The TCP ports at which this node itself answers for services, which is nothing for internal networks."""
-        gone, new = self._served.difference(ports), set(ports) - self._served
-        script = _element("delete", self._name, "served", _texts(gone))
-        if script := script + _element("add", self._name, "served", _texts(new)):
+        gone, new = self._listening_ports.difference(ports), set(ports) - self._listening_ports
+        script = _element_command("delete", self._name, "served", _port_strings(gone))
+        if script := script + _element_command("add", self._name, "served", _port_strings(new)):
             self._nft.apply(script)
-            self._served = frozenset(ports)
+            self._listening_ports = frozenset(ports)
 
-    def replace(self, withdrawn: Iterable[Publication], published: Iterable[Publication]) -> None:
+    def update_forwards(self, withdrawn: Iterable[PortForward], published: Iterable[PortForward]) -> None:
         script = port_elements(self._name, withdrawn, "delete") + port_elements(self._name, published)
         if script:
             self._nft.apply(script)

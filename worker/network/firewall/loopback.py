@@ -10,69 +10,71 @@ import socket
 from contextlib import suppress
 from typing import Any
 
-MOST = 50  # clients of a port that have a socket at 127.0.0.1: the one that was silent for longest gives its own up
-AT_ONCE = 50  # datagrams until others get their turn
-LARGEST = 65535  # bytes
+MAX_CLIENTS = (
+    50  # clients of a port that have a socket at 127.0.0.1: the one that was silent for longest gives its own up
+)
+BATCH_SIZE = 50  # datagrams until others get their turn
+MAX_DATAGRAM_SIZE = 65535  # bytes
 
 
-class Loopback:
+class UdpLoopbackRelay:
     """For the UDP port that `holder` holds at all addresses. What comes to others than ::1 is left to it: nobody reads that."""
 
     def __init__(self, holder: socket.socket, port: int) -> None:
         self._loop = asyncio.get_running_loop()
         self._port = port
-        self._ways: dict[Any, socket.socket] = {}  # by client; who spoke last is the last one
-        self._socket = _beside(holder, port)
-        self._loop.add_reader(self._socket, self._read)
+        self._upstreams: dict[Any, socket.socket] = {}  # by client; who spoke last is the last one
+        self._socket = _bind_ipv6_loopback(holder, port)
+        self._loop.add_reader(self._socket, self._relay_requests)
 
     def close(self) -> None:
-        for sock in (self._socket, *self._ways.values()):
+        for sock in (self._socket, *self._upstreams.values()):
             self._loop.remove_reader(sock)
             sock.close()
-        self._ways.clear()
+        self._upstreams.clear()
 
-    def _read(self) -> None:
+    def _relay_requests(self) -> None:
         with suppress(BlockingIOError):
-            for _ in range(AT_ONCE):
-                data, client = self._socket.recvfrom(LARGEST)
+            for _ in range(BATCH_SIZE):
+                data, client = self._socket.recvfrom(MAX_DATAGRAM_SIZE)
                 with suppress(OSError):  # lost, as datagrams may be
-                    self._way(client).send(data)
+                    self._upstream_socket(client).send(data)
 
-    def _way(self, client: Any) -> socket.socket:
-        way = self._ways.pop(client, None)
+    def _upstream_socket(self, client: Any) -> socket.socket:
+        way = self._upstreams.pop(client, None)
         if way is None:
             way = socket.socket(socket.AF_INET, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
             way.connect(("127.0.0.1", self._port))
-            self._loop.add_reader(way, self._answer, way, client)
-        self._ways[client] = way
-        if len(self._ways) > MOST:
-            silent = self._ways.pop(next(iter(self._ways)))
+            self._loop.add_reader(way, self._relay_responses, way, client)
+        self._upstreams[client] = way
+        if len(self._upstreams) > MAX_CLIENTS:
+            silent = self._upstreams.pop(next(iter(self._upstreams)))
             self._loop.remove_reader(silent)
             silent.close()
         return way
 
-    def _answer(self, way: socket.socket, client: Any) -> None:
+    def _relay_responses(self, way: socket.socket, client: Any) -> None:
         with suppress(OSError):  # there is no more, or nobody listens at the port
-            for _ in range(AT_ONCE):
-                self._socket.sendto(way.recv(LARGEST), client)
+            for _ in range(BATCH_SIZE):
+                self._socket.sendto(way.recv(MAX_DATAGRAM_SIZE), client)
 
 
-def _beside(holder: socket.socket, port: int) -> socket.socket:
+def _bind_ipv6_loopback(holder: socket.socket, port: int) -> socket.socket:
     """A socket at ::1 alone. Only while it is bound may two have the port."""
     made = socket.socket(socket.AF_INET6, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
     try:
-        _share(1, holder, made)
+        _set_reuse_address(1, holder, made)
         made.bind(("::1", port))
     except OSError:
         made.close()
         raise
     else:
-        _share(0, made)
+        _set_reuse_address(0, made)
         return made
     finally:
-        _share(0, holder)
+        _set_reuse_address(0, holder)
 
 
-def _share(value: int, *sockets: socket.socket) -> None:
+def _set_reuse_address(value: int, *sockets: socket.socket) -> None:
     for sock in sockets:
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, value)

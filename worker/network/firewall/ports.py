@@ -13,17 +13,17 @@ from contextlib import suppress
 
 from common.errors import Forbidden, InvalidArgument, ShoalError, Unsupported
 from worker.network.base import PortMapping
-from worker.network.firewall.loopback import Loopback
+from worker.network.firewall.loopback import UdpLoopbackRelay
 
-_KINDS = {
+_SOCKET_TYPES = {
     "tcp": (socket.SOCK_STREAM, 0),
     "udp": (socket.SOCK_DGRAM, 0),
     "sctp": (socket.SOCK_STREAM, socket.IPPROTO_SCTP),
 }
-ANY = {4: "0.0.0.0", 6: "::"}
-_OURS = " to another container or service: `shoal ps` and `shoal service ls` show which"
-_ANOTHERS = " to another program of this machine: `ss -lntup` shows which"
-_TRIES = 20  # for an ephemeral port that is free at all of its addresses
+WILDCARD_ADDRESSES = {4: "0.0.0.0", 6: "::"}
+_USED_BY_SHOAL_HINT = " to another container or service: `shoal ps` and `shoal service ls` show which"
+_USED_BY_OTHER_HINT = " to another program of this machine: `ss -lntup` shows which"
+_EPHEMERAL_ATTEMPTS = 20  # for an ephemeral port that is free at all of its addresses
 
 
 class HostPorts:
@@ -31,75 +31,75 @@ class HostPorts:
     or "" where that is not known. `yielded`: whether what the daemon itself listens for gave way."""
 
     def __init__(self, user: Callable[[str, int], str], yielded: Callable[[str, int], bool]) -> None:
-        self._user = user
-        self._yielded = yielded
-        self._held: dict[tuple[str, str, int], socket.socket | None] = {}
-        self._loopbacks: dict[int, Loopback] = {}  # by UDP port
-        self._promised: set[tuple[str, int]] = set()
+        self._describe_owner = user
+        self._yield_port = yielded
+        self._reservations: dict[tuple[str, str, int], socket.socket | None] = {}
+        self._loopbacks: dict[int, UdpLoopbackRelay] = {}  # by UDP port
+        self._blocked: set[tuple[str, int]] = set()
 
-    def take(self, protocol: str, addresses: Iterable[str], port: int, last: int = 0) -> int:
+    def reserve(self, protocol: str, addresses: Iterable[str], port: int, last: int = 0) -> int:
         """Hold `port` (0: a free one; with `last` the first free one up to it) at all addresses, all or none; return it.
 
         Raises InvalidArgument (an address that is not this host's), ShoalError with Docker's text where it is taken.
         """
         wanted = list(addresses)
         refusal = None
-        for candidate in _candidates(port, last):
-            if (protocol, candidate) in self._promised:
-                refusal = _taken(wanted[0], candidate, _OURS)
+        for candidate in _candidate_ports(port, last):
+            if (protocol, candidate) in self._blocked:
+                refusal = _port_in_use_error(wanted[0], candidate, _USED_BY_SHOAL_HINT)
             else:
                 try:
-                    return self._take(protocol, wanted, candidate)
-                except _Taken as error:
+                    return self._reserve_all(protocol, wanted, candidate)
+                except _PortInUse as error:
                     refusal = error
-            if user := self._user(protocol, candidate):
-                refusal = _taken(wanted[0], candidate, f" to {user}")
-        raise _taken(wanted[0], f"{port}-{last}") if last > port or refusal is None else refusal
+            if user := self._describe_owner(protocol, candidate):
+                refusal = _port_in_use_error(wanted[0], candidate, f" to {user}")
+        raise _port_in_use_error(wanted[0], f"{port}-{last}") if last > port or refusal is None else refusal
 
-    def _take(self, protocol: str, addresses: list[str], port: int) -> int:
+    def _reserve_all(self, protocol: str, addresses: list[str], port: int) -> int:
         held: list[str] = []
         try:
             for address in addresses:
-                port = self._hold(protocol, address, port)
+                port = self._reserve_one(protocol, address, port)
                 held.append(address)
         except BaseException:
-            self.give(protocol, held, port)
+            self.release(protocol, held, port)
             raise
         return port
 
-    def _hold(self, protocol: str, address: str, port: int) -> int:
-        if port and self._is_held(protocol, address, port):
-            raise _taken(address, port, _OURS)
+    def _reserve_one(self, protocol: str, address: str, port: int) -> int:
+        if port and self._is_reserved(protocol, address, port):
+            raise _port_in_use_error(address, port, _USED_BY_SHOAL_HINT)
         try:
             holder = _bind(protocol, address, port)
-        except _Taken:
-            if not self._yielded(protocol, port):
+        except _PortInUse:
+            if not self._yield_port(protocol, port):
                 raise
             holder = _bind(protocol, address, port)
         if holder:
             port = holder.getsockname()[1]
-        self._held[protocol, address, port] = holder
-        if holder and (protocol, address) == ("udp", ANY[6]):
+        self._reservations[protocol, address, port] = holder
+        if holder and (protocol, address) == ("udp", WILDCARD_ADDRESSES[6]):
             with suppress(OSError):  # the loopback has no IPv6
-                self._loopbacks[port] = Loopback(holder, port)
+                self._loopbacks[port] = UdpLoopbackRelay(holder, port)
         return port
 
-    def try_take(self, protocol: str, addresses: Iterable[str], port: int) -> bool:
+    def try_reserve(self, protocol: str, addresses: Iterable[str], port: int) -> bool:
         """Hold the port where it is free; say whether it is held now."""
         try:
-            self._take(protocol, [*addresses], port)
+            self._reserve_all(protocol, [*addresses], port)
         except ShoalError:
             return False
         return True
 
-    def is_anothers(self, protocol: str, port: int) -> bool:
+    def is_used_externally(self, protocol: str, port: int) -> bool:
         """Whether a program that is not Shoal's has the port, at whatever address of this host."""
-        if any((held, number) == (protocol, port) for held, _, number in self._held):
+        if any((held, number) == (protocol, port) for held, _, number in self._reservations):
             return False
-        for address in ANY.values():
+        for address in WILDCARD_ADDRESSES.values():
             try:
                 holder = _bind(protocol, address, port)
-            except _Taken:
+            except _PortInUse:
                 return True
             except ShoalError:
                 continue  # the host has no such addresses
@@ -107,53 +107,53 @@ class HostPorts:
                 holder.close()
         return False
 
-    def promise(self, ports: Iterable[tuple[str, int]]) -> None:
+    def set_blocked(self, ports: Iterable[tuple[str, int]]) -> None:
         """These (protocol, port) are nobody's who asks from now on, though others of this host have them still."""
-        self._promised = set(ports)
+        self._blocked = set(ports)
 
-    def hold_again(self, protocol: str, addresses: Iterable[str], port: int) -> None:
+    def restore_reservation(self, protocol: str, addresses: Iterable[str], port: int) -> None:
         """After a restart: hold what containers already have, where the host still lets us."""
         for address in addresses:
             try:
-                self._hold(protocol, address, port)
+                self._reserve_one(protocol, address, port)
             except ShoalError:
-                self._held.setdefault((protocol, address, port), None)
+                self._reservations.setdefault((protocol, address, port), None)
 
-    def give(self, protocol: str, addresses: Iterable[str], port: int) -> None:
+    def release(self, protocol: str, addresses: Iterable[str], port: int) -> None:
         for address in addresses:
-            holder = self._held.pop((protocol, address, port), None)
+            holder = self._reservations.pop((protocol, address, port), None)
             if holder:
                 holder.close()
-            if (protocol, address) == ("udp", ANY[6]) and port in self._loopbacks:
+            if (protocol, address) == ("udp", WILDCARD_ADDRESSES[6]) and port in self._loopbacks:
                 self._loopbacks.pop(port).close()
 
     def close(self) -> None:
         for loopback in self._loopbacks.values():
             loopback.close()
         self._loopbacks.clear()
-        for holder in self._held.values():
+        for holder in self._reservations.values():
             if holder:
                 holder.close()
-        self._held.clear()
+        self._reservations.clear()
 
-    def _is_held(self, protocol: str, address: str, port: int) -> bool:
+    def _is_reserved(self, protocol: str, address: str, port: int) -> bool:
         """The kernel judges by sockets; this also knows ports that could not be held by one."""
         wildcard = "::" if ":" in address else "0.0.0.0"
         if address == wildcard:
-            return any(p == protocol and n == port and (":" in a) == (":" in address) for p, a, n in self._held)
-        return (protocol, address, port) in self._held or (protocol, wildcard, port) in self._held
+            return any(p == protocol and n == port and (":" in a) == (":" in address) for p, a, n in self._reservations)
+        return (protocol, address, port) in self._reservations or (protocol, wildcard, port) in self._reservations
 
 
-def _candidates(port: int, last: int) -> Iterable[int]:
+def _candidate_ports(port: int, last: int) -> Iterable[int]:
     """What to try, in this order; 0 lets the kernel choose."""
     if last > port:
         return range(port, last + 1)
-    return [port] if port else [0] * _TRIES
+    return [port] if port else [0] * _EPHEMERAL_ATTEMPTS
 
 
 def check_mapping(mapping: PortMapping) -> None:
     """Raises InvalidArgument, Unsupported."""
-    if mapping.protocol not in _KINDS:
+    if mapping.protocol not in _SOCKET_TYPES:
         raise Unsupported(f"protocol {mapping.protocol!r} cannot be published: tcp, udp and sctp can")
     fits = 0 <= mapping.host_port < 65536 and 0 <= mapping.last_host_port < 65536
     if not 0 < mapping.container_port < 65536 or not fits:
@@ -162,7 +162,7 @@ def check_mapping(mapping: PortMapping) -> None:
 
 def _bind(protocol: str, address: str, port: int) -> socket.socket | None:
     """A bound socket, or None where the kernel has no such protocol for programs (it may still forward it)."""
-    kind, number = _KINDS[protocol]
+    kind, number = _SOCKET_TYPES[protocol]
     try:
         holder = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, kind, number)
     except OSError:
@@ -170,14 +170,14 @@ def _bind(protocol: str, address: str, port: int) -> socket.socket | None:
     try:
         if ":" in address:
             holder.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
-        _bind_over_leftovers(holder, address, port)
+        _bind_ignoring_time_wait(holder, address, port)
     except OSError as error:
         holder.close()
-        raise _refusal(error, address, port) from None
+        raise _translate_bind_error(error, address, port) from None
     return holder
 
 
-def _bind_over_leftovers(holder: socket.socket, address: str, port: int) -> None:
+def _bind_ignoring_time_wait(holder: socket.socket, address: str, port: int) -> None:
     """Closed connections that wait out their time block a plain bind, but no new server: neither should they block us."""
     try:
         holder.bind((address, port))
@@ -188,18 +188,18 @@ def _bind_over_leftovers(holder: socket.socket, address: str, port: int) -> None
         holder.bind((address, port))
 
 
-def _refusal(error: OSError, address: str, port: int) -> ShoalError:
+def _translate_bind_error(error: OSError, address: str, port: int) -> ShoalError:
     if error.errno == errno.EADDRINUSE:
-        return _taken(address, port, _ANOTHERS)
+        return _port_in_use_error(address, port, _USED_BY_OTHER_HINT)
     if error.errno == errno.EADDRNOTAVAIL:
         return InvalidArgument(f"cannot publish port {port} at {address}: this host does not have that address")
     return Forbidden(f"cannot publish port {port} at {address}: {error.strerror}")
 
 
-class _Taken(ShoalError):
+class _PortInUse(ShoalError):
     """Docker answers 500 here, and clients match on its text."""
 
 
-def _taken(address: str, port: int | str, holder: str = "") -> _Taken:
+def _port_in_use_error(address: str, port: int | str, holder: str = "") -> _PortInUse:
     where = f"[{address}]" if ":" in address else address
-    return _Taken(f"Bind for {where}:{port} failed: port is already allocated{holder}")
+    return _PortInUse(f"Bind for {where}:{port} failed: port is already allocated{holder}")

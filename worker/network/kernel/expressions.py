@@ -14,11 +14,11 @@ from worker.network.kernel.netlink import (
     CREATE,
     NETLINK_NETFILTER,
     Message,
-    Socket,
+    NetlinkSocket,
     attribute,
-    attributes,
     nested,
-    text,
+    parse_attributes,
+    string_attribute,
 )
 
 INET, NETDEV, BRIDGE = 1, 5, 7
@@ -34,91 +34,98 @@ _REGISTER = 1  # 16 bytes
 _NAME_SIZE = 16
 _EQUAL, _NOT_EQUAL = 0, 1
 _LINK_LAYER = 0
-_OF_CHAINS = (3, 4, 5, 7)  # name, hook, policy, type
-_OF_RULES = (2, 4)  # chain, expressions
+_CHAIN_ATTRIBUTES = (3, 4, 5, 7)  # name, hook, policy, type
+_RULE_ATTRIBUTES = (2, 4)  # chain, expressions
 
 
-def rule(family: int, table: str, chain: str, *expressions: bytes) -> Message:
+def append_rule(family: int, table: str, chain: str, *expressions: bytes) -> Message:
     """For `Socket.send_batch`: one more rule at the chain's end."""
-    body = struct.pack(">BBH", family, 0, 0) + text(1, table) + text(2, chain) + nested(4, *expressions)
+    body = (
+        struct.pack(">BBH", family, 0, 0)
+        + string_attribute(1, table)
+        + string_attribute(2, chain)
+        + nested(4, *expressions)
+    )
     return Message(_NEW_RULE, body, CREATE | _APPEND)
 
 
 def new_element(family: int, table: str, name: str, key: Sequence[bytes], value: bytes = b"") -> Message:
     """For `Socket.send_batch`: one more in the set, or with a value in the map, of this name. `key`: the parts of a concatenation."""
     data = (nested(2, attribute(1, value)),) if value else ()
-    return Message(_NEW_ELEMENT, _element(family, table, name, key, *data), CREATE)
+    return Message(_NEW_ELEMENT, _element_body(family, table, name, key, *data), CREATE)
 
 
 def delete_element(family: int, table: str, name: str, key: Sequence[bytes]) -> Message:
-    return Message(_DELETE_ELEMENT, _element(family, table, name, key))
+    return Message(_DELETE_ELEMENT, _element_body(family, table, name, key))
 
 
-def _element(family: int, table: str, name: str, key: Sequence[bytes], *more: bytes) -> bytes:
+def _element_body(family: int, table: str, name: str, key: Sequence[bytes], *more: bytes) -> bytes:
     joined = b"".join(part + bytes(-len(part) % 4) for part in key)  # each begins a register
     element = nested(1, nested(1, attribute(1, joined)), *more)
-    return struct.pack(">BBH", family, 0, 0) + text(1, table) + text(2, name) + nested(3, element)
+    return (
+        struct.pack(">BBH", family, 0, 0) + string_attribute(1, table) + string_attribute(2, name) + nested(3, element)
+    )
 
 
 def load_meta(key: int) -> bytes:
-    return _expression("meta", _number(1, _REGISTER), _number(2, key))
+    return _expression("meta", _be32_attribute(1, _REGISTER), _be32_attribute(2, key))
 
 
 def load_ct(key: int) -> bytes:
-    return _expression("ct", _number(1, _REGISTER), _number(2, key))
+    return _expression("ct", _be32_attribute(1, _REGISTER), _be32_attribute(2, key))
 
 
 def load_link_layer(offset: int, length: int) -> bytes:
     """Bytes of the frame's header, in the order in which they are there."""
-    return _expression("payload", _number(1, _REGISTER), *_place(offset, length))
+    return _expression("payload", _be32_attribute(1, _REGISTER), *_payload_location(offset, length))
 
 
-def is_equal(value: bytes) -> bytes:
+def match_equal(value: bytes) -> bytes:
     return _compare(_EQUAL, value)
 
 
-def is_other_than(value: bytes) -> bytes:
+def match_not_equal(value: bytes) -> bytes:
     return _compare(_NOT_EQUAL, value)
 
 
 def store_ct(key: int, *, original: bool = False) -> bytes:
     """`original`: for that direction alone, where the key (a zone) knows directions."""
     direction = (attribute(3, ORIGINAL),) if original else ()
-    return _expression("ct", _number(2, key), *direction, _number(4, _REGISTER))
+    return _expression("ct", _be32_attribute(2, key), *direction, _be32_attribute(4, _REGISTER))
 
 
 def store_link_layer(offset: int, length: int) -> bytes:
-    return _expression("payload", _number(5, _REGISTER), *_place(offset, length))
+    return _expression("payload", _be32_attribute(5, _REGISTER), *_payload_location(offset, length))
 
 
-def interface(name: str) -> bytes:
+def pack_interface_name(name: str) -> bytes:
     """An interface's name as a register holds it."""
     return name.encode().ljust(_NAME_SIZE, b"\0")
 
 
-def read(family: int, table: str) -> Iterator[tuple[bytes, ...]]:
+def read_ruleset(family: int, table: str) -> Iterator[tuple[bytes, ...]]:
     """The chains and rules that the calling thread's namespace has in a table, as the kernel gives them back: what does not depend
     on when they were made, and nothing of how nft shows them."""
     header = struct.pack(">BBH", family, 0, 0)
-    with Socket(NETLINK_NETFILTER) as sock:
-        for kind, parts in ((_GET_CHAIN, _OF_CHAINS), (_GET_RULE, _OF_RULES)):
-            for payload in sock.dump(Message(kind, header + text(1, table))):
-                found = attributes(payload[4:])
+    with NetlinkSocket(NETLINK_NETFILTER) as sock:
+        for kind, parts in ((_GET_CHAIN, _CHAIN_ATTRIBUTES), (_GET_RULE, _RULE_ATTRIBUTES)):
+            for payload in sock.dump(Message(kind, header + string_attribute(1, table))):
+                found = parse_attributes(payload[4:])
                 if found[1] == table.encode() + b"\0":
                     yield tuple(found.get(part, b"") for part in parts)
 
 
 def _compare(how: int, value: bytes) -> bytes:
-    return _expression("cmp", _number(1, _REGISTER), _number(2, how), nested(3, attribute(1, value)))
+    return _expression("cmp", _be32_attribute(1, _REGISTER), _be32_attribute(2, how), nested(3, attribute(1, value)))
 
 
-def _place(offset: int, length: int) -> tuple[bytes, ...]:
-    return _number(2, _LINK_LAYER), _number(3, offset), _number(4, length)
+def _payload_location(offset: int, length: int) -> tuple[bytes, ...]:
+    return _be32_attribute(2, _LINK_LAYER), _be32_attribute(3, offset), _be32_attribute(4, length)
 
 
 def _expression(name: str, *parts: bytes) -> bytes:
-    return nested(1, text(1, name), nested(2, *parts))
+    return nested(1, string_attribute(1, name), nested(2, *parts))
 
 
-def _number(kind: int, value: int) -> bytes:
+def _be32_attribute(kind: int, value: int) -> bytes:
     return attribute(kind, struct.pack(">I", value))

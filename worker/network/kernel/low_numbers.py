@@ -15,67 +15,67 @@ import socket
 from collections.abc import Callable
 from typing import TypeVar
 
-from worker.network.kernel.netlink import NETLINK_NETFILTER, OPENING
+from worker.network.kernel.netlink import NETFILTER_OPEN_LOCK, NETLINK_NETFILTER
 
 T = TypeVar("T")
-LIMIT = 1024  # FD_SETSIZE
-KEPT = 128  # more than there are threads that open contexts, and some to lose
+FD_SETSIZE = 1024  # FD_SETSIZE
+RESERVED_FD_COUNT = 128  # more than there are threads that open contexts, and some to lose
 _libc = ctypes.PyDLL(None)  # its calls keep the interpreter's lock
 
 
-class LowNumbers:
+class LowFdPool:
     """Any thread may call it."""
 
-    def __init__(self, count: int = KEPT) -> None:
+    def __init__(self, count: int = RESERVED_FD_COUNT) -> None:
         self._count = count
         self._null = os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC)
-        self._kept: list[int] = []
+        self._reserved: list[int] = []
         self._refill()
 
     def open(self, make: Callable[[], T], free: Callable[[T], object]) -> tuple[T, int]:
         """What `make` returns, which opens one socket of netfilter, and its low number. Raises OSError where none is left."""
-        with OPENING:  # so a socket of netfilter with that number is the new one
+        with NETFILTER_OPEN_LOCK:  # so a socket of netfilter with that number is the new one
             while True:
-                number = self._free()
+                number = self._free_low_fd()
                 made = make()
                 if _is_netfilter(number):
                     return made, number
                 free(made)
 
-    def give_back(self, number: int, free: Callable[[], object]) -> None:
+    def release(self, number: int, free: Callable[[], object]) -> None:
         """`free` closes the socket with this number. The kernel's wait for the socket's end comes when the number is kept again."""
-        with OPENING:
-            last = _libc.fcntl(number, fcntl.F_DUPFD_CLOEXEC, LIMIT)
+        with NETFILTER_OPEN_LOCK:
+            last = _libc.fcntl(number, fcntl.F_DUPFD_CLOEXEC, FD_SETSIZE)
             free()
             self._refill()
         if last >= 0:
             os.close(last)
 
     def close(self) -> None:
-        while self._kept:
-            os.close(self._kept.pop())
+        while self._reserved:
+            os.close(self._reserved.pop())
         os.close(self._null)
 
     def _refill(self) -> None:
         """Keep as many as there should be, as far as there are free ones."""
-        while len(self._kept) < self._count and (number := self._lowest()) is not None:
-            self._kept.append(number)
+        while len(self._reserved) < self._count and (number := self._reserve_lowest()) is not None:
+            self._reserved.append(number)
 
-    def _free(self) -> int:
+    def _free_low_fd(self) -> int:
         """The number that the next file gets."""
-        if (number := self._lowest()) is None:
-            if not self._kept:
-                raise OSError(errno.EMFILE, f"no file number below {LIMIT} is free")
-            number = self._kept.pop()
+        if (number := self._reserve_lowest()) is None:
+            if not self._reserved:
+                raise OSError(errno.EMFILE, f"no file number below {FD_SETSIZE} is free")
+            number = self._reserved.pop()
         _libc.close(number)
         return number
 
-    def _lowest(self) -> int | None:
+    def _reserve_lowest(self) -> int | None:
         """Take the lowest free number, if that is a low one."""
         number: int = _libc.fcntl(self._null, fcntl.F_DUPFD_CLOEXEC, 0)
-        if number >= LIMIT:
+        if number >= FD_SETSIZE:
             _libc.close(number)
-        return number if 0 <= number < LIMIT else None
+        return number if 0 <= number < FD_SETSIZE else None
 
 
 def _is_netfilter(number: int) -> bool:

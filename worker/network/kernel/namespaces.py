@@ -14,14 +14,14 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import TypeVar
 
-from worker.node.users import make_network
+from worker.node.users import create_owned_netns
 
 T = TypeVar("T")
 
 _NEWNET = 0x40000000
 _MS_BIND, _MNT_DETACH = 0x1000, 2
-_THREADS = 8
-_HERE = "/proc/thread-self/ns/net"
+_POOL_SIZE = 8
+_THREAD_NAMESPACE = "/proc/thread-self/ns/net"
 
 _libc = ctypes.CDLL(None, use_errno=True)
 
@@ -30,8 +30,8 @@ class NamespaceThreads:
     """Threads that may enter namespaces."""
 
     def __init__(self) -> None:
-        self._pool = ThreadPoolExecutor(_THREADS, thread_name_prefix="netns")
-        self._line = ThreadPoolExecutor(1, thread_name_prefix="netns-line")
+        self._pool = ThreadPoolExecutor(_POOL_SIZE, thread_name_prefix="netns")
+        self._serial_pool = ThreadPoolExecutor(1, thread_name_prefix="netns-line")
 
     async def run(
         self, function: Callable[[], T], undo: Callable[[T], None] = lambda _: None, *, in_line: bool = False
@@ -41,7 +41,7 @@ class NamespaceThreads:
         `in_line`: one after another, for work of many short system calls that waits for nothing but the kernel's one lock for links.
         Side by side, threads would hand each other the interpreter's lock at every call, which costs more than the calls.
         """
-        future = asyncio.get_running_loop().run_in_executor(self._line if in_line else self._pool, function)
+        future = asyncio.get_running_loop().run_in_executor(self._serial_pool if in_line else self._pool, function)
         try:
             return await asyncio.shield(future)
         except asyncio.CancelledError:
@@ -51,7 +51,7 @@ class NamespaceThreads:
             raise
 
     def close(self) -> None:
-        self._line.shutdown(wait=True)
+        self._serial_pool.shutdown(wait=True)
         self._pool.shutdown(wait=True)
 
 
@@ -62,15 +62,15 @@ def create(path: Path, inside: Callable[[], T], users: str = "") -> T:
     """
     path.touch(mode=0o444, exist_ok=False)
     if users:
-        make_network(users, path)
+        create_owned_netns(users, path)
         return run_in(path, inside)
 
     def enter() -> T:
-        _check(_libc.unshare(_NEWNET))
-        _check(_libc.mount(_HERE.encode(), os.fsencode(path), b"none", _MS_BIND, None))
+        _check_errno(_libc.unshare(_NEWNET))
+        _check_errno(_libc.mount(_THREAD_NAMESPACE.encode(), os.fsencode(path), b"none", _MS_BIND, None))
         return inside()
 
-    return _away(enter)
+    return _run_and_switch_back(enter)
 
 
 def run_in(path: Path, function: Callable[[], T]) -> T:
@@ -79,22 +79,22 @@ def run_in(path: Path, function: Callable[[], T]) -> T:
     def enter() -> T:
         descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         try:
-            _check(_libc.setns(descriptor, _NEWNET))
+            _check_errno(_libc.setns(descriptor, _NEWNET))
         finally:
             os.close(descriptor)
         return function()
 
-    return _away(enter)
+    return _run_and_switch_back(enter)
 
 
 def run_in_new(function: Callable[[], T]) -> T:
     """Run `function` inside a namespace that ends with it. Pool threads only."""
 
     def enter() -> T:
-        _check(_libc.unshare(_NEWNET))
+        _check_errno(_libc.unshare(_NEWNET))
         return function()
 
-    return _away(enter)
+    return _run_and_switch_back(enter)
 
 
 def remove(path: Path) -> None:
@@ -112,8 +112,8 @@ def is_pinned(path: Path) -> bool:
         return False
 
 
-def _away(function: Callable[[], T]) -> T:
-    home = os.open(_HERE, os.O_RDONLY | os.O_CLOEXEC)
+def _run_and_switch_back(function: Callable[[], T]) -> T:
+    home = os.open(_THREAD_NAMESPACE, os.O_RDONLY | os.O_CLOEXEC)
     try:
         return function()
     finally:
@@ -122,7 +122,7 @@ def _away(function: Callable[[], T]) -> T:
         os.close(home)
 
 
-def _check(result: int) -> None:
+def _check_errno(result: int) -> None:
     if result:
         number = ctypes.get_errno()
         raise OSError(number, os.strerror(number))

@@ -17,7 +17,7 @@ from types import TracebackType
 
 NETLINK_ROUTE = 0
 NETLINK_NETFILTER = 12
-OPENING = threading.Lock()  # of whoever opens a socket of netfilter: low_numbers.py says why
+NETFILTER_OPEN_LOCK = threading.Lock()  # of whoever opens a socket of netfilter: low_numbers.py says why
 
 REQUEST, ACK, DUMP = 0x1, 0x4, 0x300
 EXCL, CREATE, REPLACE = 0x200, 0x400, 0x100
@@ -29,8 +29,8 @@ _BATCH_BEGIN, _BATCH_END = 0x10, 0x11
 _NESTED = 0x8000
 _TYPE_MASK = 0x3FFF
 _SOL_NETLINK, _CAP_ACK = 270, 10
-_BUFFER = 1 << 18
-_AT_ONCE = 200  # messages: the answers to more of them do not fit into a socket of the usual size
+_RECEIVE_SIZE = 1 << 18
+_MAX_MESSAGES_PER_WRITE = 200  # messages: the answers to more of them do not fit into a socket of the usual size
 
 
 def attribute(kind: int, data: bytes) -> bytes:
@@ -43,7 +43,7 @@ def nested(kind: int, *parts: bytes) -> bytes:
     return attribute(kind | _NESTED, b"".join(parts))
 
 
-def text(kind: int, value: str) -> bytes:
+def string_attribute(kind: int, value: str) -> bytes:
     return attribute(kind, value.encode() + b"\0")
 
 
@@ -55,12 +55,12 @@ def u8(kind: int, value: int) -> bytes:
     return attribute(kind, bytes((value,)))
 
 
-def attributes(data: bytes) -> dict[int, bytes]:
+def parse_attributes(data: bytes) -> dict[int, bytes]:
     """Decode a run of attributes; of repeated ones the last wins."""
-    return dict(runs(data))
+    return dict(iter_attributes(data))
 
 
-def runs(data: bytes) -> Iterator[tuple[int, bytes]]:
+def iter_attributes(data: bytes) -> Iterator[tuple[int, bytes]]:
     """The same one by one: lists repeat their kind."""
     offset = 0
     while offset + 4 <= len(data):
@@ -84,11 +84,11 @@ class Message:
         return data + b"\0" * (-len(data) % 4)
 
 
-class Socket:
+class NetlinkSocket:
     """A netlink socket of the calling thread's namespace. Blocking, for one thread at a time; closes with its `with`."""
 
     def __init__(self, protocol: int = NETLINK_ROUTE) -> None:
-        with OPENING if protocol == NETLINK_NETFILTER else nullcontext():
+        with NETFILTER_OPEN_LOCK if protocol == NETLINK_NETFILTER else nullcontext():
             self._socket = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, protocol)
         try:
             self._socket.bind((0, 0))
@@ -97,7 +97,7 @@ class Socket:
             self._socket.close()
             raise
 
-    def __enter__(self) -> Socket:
+    def __enter__(self) -> NetlinkSocket:
         return self
 
     def __exit__(self, *exception: type[BaseException] | BaseException | TracebackType | None) -> None:
@@ -124,8 +124,8 @@ class Socket:
         """Send any number, in as few goes as the kernel's buffers for the answers allow; raise OSError with the first error that
         is not in `ignore`. All are done."""
         first = 0
-        for start in range(0, len(messages), _AT_ONCE):
-            for number in self._exchange(messages[start : start + _AT_ONCE]):
+        for start in range(0, len(messages), _MAX_MESSAGES_PER_WRITE):
+            for number in self._exchange(messages[start : start + _MAX_MESSAGES_PER_WRITE]):
                 if number and number not in ignore:
                     first = first or number
         if first:
@@ -137,10 +137,10 @@ class Socket:
         begin, end = (Message(kind, edge).pack(0, REQUEST) for kind in (_BATCH_BEGIN, _BATCH_END))
         packed = [message.pack(number, REQUEST) for number, message in enumerate(messages, 1)]
         self._socket.send(b"".join((begin, *packed, end)))
-        if errors := list(self._complaints()):
+        if errors := list(self._read_batch_errors()):
             raise OSError(errors[0], os.strerror(errors[0]))
 
-    def _complaints(self) -> Iterator[int]:
+    def _read_batch_errors(self) -> Iterator[int]:
         """Error numbers. The kernel is done with a batch when it is sent, and has answered what failed, each by itself."""
         while True:
             try:
@@ -175,7 +175,7 @@ class Socket:
         raise OSError("netlink gave no answer")
 
     def _receive(self, flags: int = 0) -> Iterator[tuple[int, bytes]]:
-        data, offset = self._socket.recv(_BUFFER, flags), 0
+        data, offset = self._socket.recv(_RECEIVE_SIZE, flags), 0
         while offset + 16 <= len(data):
             length, kind, _, _, _ = _HEADER.unpack_from(data, offset)
             yield kind, data[offset + 16 : offset + length]

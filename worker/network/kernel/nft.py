@@ -11,7 +11,7 @@ from ctypes import c_char_p, c_int, c_uint32, c_void_p
 from functools import cache, partial
 
 from common.errors import ShoalError
-from worker.network.kernel.low_numbers import LowNumbers
+from worker.network.kernel.low_numbers import LowFdPool
 
 _LIBRARY = "libnftables.so.1"
 _lock = threading.Lock()
@@ -21,14 +21,14 @@ class NftError(ShoalError):
     """The kernel or the library refused a text; the message is nft's own."""
 
 
-class Nft:
+class NftContext:
     """One context: 0.6 ms to open, 0.2 ms for a small change. Any thread may call it."""
 
     def __init__(self) -> None:
-        self._library, locked = _load(ctypes.CDLL), _load(ctypes.PyDLL)
+        self._library, locked = _load_library(ctypes.CDLL), _load_library(ctypes.PyDLL)
         self._free = locked.nft_ctx_free
         with _lock:
-            self._context, self._number = _numbers().open(partial(locked.nft_ctx_new, 0), self._free)
+            self._context, self._fd = _low_fd_pool().open(partial(locked.nft_ctx_new, 0), self._free)
             self._library.nft_ctx_buffer_output(self._context)
             self._library.nft_ctx_buffer_error(self._context)
 
@@ -52,31 +52,31 @@ class Nft:
     def close(self) -> None:
         """Waits up to 20 ms for the kernel where something was deleted. Without the lock: freeing shares no state."""
         if self._context:
-            _numbers().give_back(self._number, partial(self._free, self._context))
+            _low_fd_pool().release(self._fd, partial(self._free, self._context))
             self._context = None
 
 
-def apply_here(script: str) -> str:
+def apply_script(script: str) -> str:
     """Apply `script` in the calling thread's namespace."""
-    nft = Nft()
+    nft = NftContext()
     try:
         return nft.apply(script)
     finally:
         nft.close()
 
 
-def prepare() -> None:
+def reserve_low_fds() -> None:
     """To be called before a process opens many files."""
-    _numbers()
+    _low_fd_pool()
 
 
 @cache
-def _numbers() -> LowNumbers:
-    return LowNumbers()
+def _low_fd_pool() -> LowFdPool:
+    return LowFdPool()
 
 
 @cache
-def _load(kind: type[ctypes.CDLL]) -> ctypes.CDLL:
+def _load_library(kind: type[ctypes.CDLL]) -> ctypes.CDLL:
     """Calls of a PyDLL keep the interpreter's lock, as low_numbers.py wants it."""
     library = kind(_LIBRARY)
     library.nft_ctx_new.restype = c_void_p

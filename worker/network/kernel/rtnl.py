@@ -27,11 +27,11 @@ from worker.network.kernel.netlink import (
     EXCL,
     REPLACE,
     Message,
-    Socket,
+    NetlinkSocket,
     attribute,
-    attributes,
     nested,
-    text,
+    parse_attributes,
+    string_attribute,
     u8,
     u32,
 )
@@ -73,35 +73,57 @@ def _ifinfo(index: int = 0, flags: int = 0, change: int = 0, family: int = 0) ->
     return _IFINFO.pack(family, 0, index, flags, change)
 
 
-def _mac(address: str) -> bytes:
+def _pack_mac(address: str) -> bytes:
     return bytes.fromhex(address.replace(":", ""))
 
 
 def new_bridge(name: str, mac: str, mtu: int) -> Message:
-    body = _ifinfo(flags=_UP, change=_UP) + text(_IFLA_IFNAME, name) + attribute(_IFLA_ADDRESS, _mac(mac))
-    body += u32(_IFLA_MTU, mtu) + nested(_IFLA_LINKINFO, text(1, "bridge"))
+    body = (
+        _ifinfo(flags=_UP, change=_UP) + string_attribute(_IFLA_IFNAME, name) + attribute(_IFLA_ADDRESS, _pack_mac(mac))
+    )
+    body += u32(_IFLA_MTU, mtu) + nested(_IFLA_LINKINFO, string_attribute(1, "bridge"))
     return Message(_NEWLINK, body, CREATE | EXCL)
 
 
 def new_veth(host_name: str, master: int, mtu: int, *, peer_name: str, peer_mac: str, peer_namespace: int) -> Message:
     """A pair: one end on the bridge `master` of the socket's namespace, the other in the namespace of a descriptor."""
-    peer = _ifinfo() + text(_IFLA_IFNAME, peer_name) + attribute(_IFLA_ADDRESS, _mac(peer_mac)) + u32(_IFLA_MTU, mtu)
+    peer = (
+        _ifinfo()
+        + string_attribute(_IFLA_IFNAME, peer_name)
+        + attribute(_IFLA_ADDRESS, _pack_mac(peer_mac))
+        + u32(_IFLA_MTU, mtu)
+    )
     peer += u32(_IFLA_NET_NS_FD, peer_namespace) + _ONE_QUEUE
-    body = _ifinfo() + text(_IFLA_IFNAME, host_name) + u32(_IFLA_MTU, mtu) + u32(_IFLA_MASTER, master) + _ONE_QUEUE
-    body += nested(_IFLA_LINKINFO, text(1, "veth"), nested(2, attribute(1 | 0x8000, peer)))
+    body = (
+        _ifinfo()
+        + string_attribute(_IFLA_IFNAME, host_name)
+        + u32(_IFLA_MTU, mtu)
+        + u32(_IFLA_MASTER, master)
+        + _ONE_QUEUE
+    )
+    body += nested(_IFLA_LINKINFO, string_attribute(1, "veth"), nested(2, attribute(1 | 0x8000, peer)))
     return Message(_NEWLINK, body, CREATE | EXCL)
 
 
 def new_macvlan(name: str, parent: int, mode: int, mtu: int, *, mac: str, namespace: int) -> Message:
     """An interface with a MAC address of its own on the network of the device `parent`, in the namespace of a descriptor."""
-    body = _ifinfo() + text(_IFLA_IFNAME, name) + attribute(_IFLA_ADDRESS, _mac(mac)) + u32(_IFLA_MTU, mtu)
+    body = (
+        _ifinfo()
+        + string_attribute(_IFLA_IFNAME, name)
+        + attribute(_IFLA_ADDRESS, _pack_mac(mac))
+        + u32(_IFLA_MTU, mtu)
+    )
     body += u32(_IFLA_LINK, parent) + u32(_IFLA_NET_NS_FD, namespace)
-    return Message(_NEWLINK, body + nested(_IFLA_LINKINFO, text(1, "macvlan"), nested(2, u32(1, mode))), CREATE | EXCL)
+    return Message(
+        _NEWLINK, body + nested(_IFLA_LINKINFO, string_attribute(1, "macvlan"), nested(2, u32(1, mode))), CREATE | EXCL
+    )
 
 
 def new_link(name: str, kind: str) -> Message:
     return Message(
-        _NEWLINK, _ifinfo() + text(_IFLA_IFNAME, name) + nested(_IFLA_LINKINFO, text(1, kind)), CREATE | EXCL
+        _NEWLINK,
+        _ifinfo() + string_attribute(_IFLA_IFNAME, name) + nested(_IFLA_LINKINFO, string_attribute(1, kind)),
+        CREATE | EXCL,
     )
 
 
@@ -115,18 +137,20 @@ def new_vxlan(name: str, mtu: int, *, vni: int, port: int, local: Address | None
     elif link:
         data += attribute(16, bytes(16)) + u32(3, link)
     data += u8(7, 0) + u8(11, 1) + attribute(15, port.to_bytes(2, "big"))  # no learning, proxy
-    body = _ifinfo() + text(_IFLA_IFNAME, name) + u32(_IFLA_MTU, mtu)
-    return Message(_NEWLINK, body + nested(_IFLA_LINKINFO, text(1, "vxlan"), nested(2, data)), CREATE | EXCL)
+    body = _ifinfo() + string_attribute(_IFLA_IFNAME, name) + u32(_IFLA_MTU, mtu)
+    return Message(
+        _NEWLINK, body + nested(_IFLA_LINKINFO, string_attribute(1, "vxlan"), nested(2, data)), CREATE | EXCL
+    )
 
 
-def flood_no_unicast(index: int) -> Message:
+def disable_learning_and_flooding(index: int) -> Message:
     """Let a bridge port learn no addresses, and get what it is known to lead to, and broadcasts, only."""
     body = _ifinfo(index, family=_AF_BRIDGE) + nested(_IFLA_PROTINFO, u8(8, 0), u8(9, 0))
     return Message(_SETLINK, body)
 
 
 def set_mac(index: int, mac: str) -> Message:
-    return Message(_SETLINK, _ifinfo(index) + attribute(_IFLA_ADDRESS, _mac(mac)))
+    return Message(_SETLINK, _ifinfo(index) + attribute(_IFLA_ADDRESS, _pack_mac(mac)))
 
 
 def set_mtu(index: int, mtu: int) -> Message:
@@ -144,22 +168,22 @@ def set_up(index: int) -> Message:
 
 def set_up_port(name: str, master: int = 0) -> Message:
     """Bring a bridge port up (of the bridge `master`, which it then joins)."""
-    body = _ifinfo(flags=_UP, change=_UP) + text(_IFLA_IFNAME, name)
+    body = _ifinfo(flags=_UP, change=_UP) + string_attribute(_IFLA_IFNAME, name)
     return Message(_SETLINK, body + (u32(_IFLA_MASTER, master) if master else b""))
 
 
 def set_down(name: str) -> Message:
-    return Message(_SETLINK, _ifinfo(change=_UP) + text(_IFLA_IFNAME, name))
+    return Message(_SETLINK, _ifinfo(change=_UP) + string_attribute(_IFLA_IFNAME, name))
 
 
-def isolate(index: int) -> Message:
+def isolate_port(index: int) -> Message:
     """Let a bridge port talk with the bridge itself only, not with other isolated ports."""
     body = _ifinfo(index, family=_AF_BRIDGE) + nested(_IFLA_PROTINFO, u8(_BRPORT_ISOLATED, 1))
     return Message(_SETLINK, body)
 
 
 def delete_link(name: str) -> Message:
-    return Message(_DELLINK, _ifinfo() + text(_IFLA_IFNAME, name))
+    return Message(_DELLINK, _ifinfo() + string_attribute(_IFLA_IFNAME, name))
 
 
 def new_address(index: int, address: Interface) -> Message:
@@ -179,47 +203,47 @@ def delete_address(index: int, address: Interface) -> Message:
     return Message(_DELADDR, body + attribute(2, address.ip.packed) + attribute(1, address.ip.packed))
 
 
-def default_route(gateway: Address, index: int) -> Message:
+def replace_default_route(gateway: Address, index: int) -> Message:
     """Replace the default route of the gateway's family."""
     family = socket.AF_INET if gateway.version == 4 else socket.AF_INET6
     body = struct.pack("=BBBBBBBBI", family, 0, 0, 0, _MAIN_TABLE, 3, 0, 1, 0)
     return Message(_NEWROUTE, body + attribute(5, gateway.packed) + u32(4, index), CREATE | REPLACE)
 
 
-def route(subnet: IPv6Network, index: int, source: Address, metric: int) -> Message:
+def replace_route(subnet: IPv6Network, index: int, source: Address, metric: int) -> Message:
     """Replace the route of this metric: to the subnet through a device without neighbours, from `source`."""
     body = struct.pack("=BBBBBBBBI", socket.AF_INET6, subnet.prefixlen, 0, 0, _MAIN_TABLE, 3, 0, 1, 0)
     body += attribute(1, subnet.network_address.packed) + u32(4, index) + attribute(7, source.packed)
     return Message(_NEWROUTE, body + u32(6, metric), CREATE | REPLACE)
 
 
-def disable_link_local(sock: Socket, name: str) -> None:
+def disable_link_local(sock: NetlinkSocket, name: str) -> None:
     """Prevent a link from generating an IPv6 link-local address. Call this before the link is brought up.
 
     A link with an MTU below 1280 has no IPv6. The kernel then rejects the whole message, so this setting is sent separately.
     """
-    message = Message(_SETLINK, _ifinfo() + text(_IFLA_IFNAME, name) + _NO_LINK_LOCAL)
+    message = Message(_SETLINK, _ifinfo() + string_attribute(_IFLA_IFNAME, name) + _NO_LINK_LOCAL)
     sock.send_many([message], ignore=(errno.EAFNOSUPPORT,))
 
 
-def link(sock: Socket, name: str) -> Link | None:
-    payload = _get(sock, name)
-    return _link(payload) if payload else None
+def get_link(sock: NetlinkSocket, name: str) -> Link | None:
+    payload = _get_link_payload(sock, name)
+    return _parse_link(payload) if payload else None
 
 
-def _get(sock: Socket, name: str) -> bytes | None:
+def _get_link_payload(sock: NetlinkSocket, name: str) -> bytes | None:
     try:
-        return sock.get(Message(_GETLINK, _ifinfo() + text(_IFLA_IFNAME, name)))
+        return sock.get(Message(_GETLINK, _ifinfo() + string_attribute(_IFLA_IFNAME, name)))
     except OSError as error:
         if error.errno != errno.ENODEV:
             raise
         return None
 
 
-def _link(payload: bytes) -> Link:
+def _parse_link(payload: bytes) -> Link:
     _, _, index, flags, _ = _IFINFO.unpack_from(payload)
-    found = attributes(payload[_IFINFO.size :])
-    info = attributes(found.get(_IFLA_LINKINFO, b""))
+    found = parse_attributes(payload[_IFINFO.size :])
+    info = parse_attributes(found.get(_IFLA_LINKINFO, b""))
     return Link(
         index=index,
         name=found[_IFLA_IFNAME].rstrip(b"\0").decode(),
@@ -232,30 +256,30 @@ def _link(payload: bytes) -> Link:
     )
 
 
-def vxlan(sock: Socket, name: str) -> tuple[int, int, int, str, int] | None:
+def get_vxlan(sock: NetlinkSocket, name: str) -> tuple[int, int, int, str, int] | None:
     """(index, number, port, local address, link) of a VXLAN device; None where there is no link of that name."""
-    payload = _get(sock, name)
+    payload = _get_link_payload(sock, name)
     if payload is None:
         return None
-    info = attributes(attributes(payload[_IFINFO.size :]).get(_IFLA_LINKINFO, b""))
-    data = attributes(info.get(2, b""))
+    info = parse_attributes(parse_attributes(payload[_IFINFO.size :]).get(_IFLA_LINKINFO, b""))
+    data = parse_attributes(info.get(2, b""))
     local = data.get(4) or data.get(17)
     number, port = int.from_bytes(data.get(1, b""), "little"), int.from_bytes(data.get(15, b""), "big")
     link = int.from_bytes(data.get(3, b""), "little")
     return _IFINFO.unpack_from(payload)[2], number, port, str(ip_address(local)) if local else "", link
 
 
-def peer_counters(sock: Socket, name: str) -> dict[str, int] | None:
+def peer_counters(sock: NetlinkSocket, name: str) -> dict[str, int] | None:
     """The counters of a pair's other end, in the words of Docker's stats: what this end sends, the other receives."""
-    payload = _get(sock, name)
+    payload = _get_link_payload(sock, name)
     if payload is None:
         return None
-    values = struct.unpack_from("=8Q", attributes(payload[_IFINFO.size :])[_IFLA_STATS64])
+    values = struct.unpack_from("=8Q", parse_attributes(payload[_IFINFO.size :])[_IFLA_STATS64])
     words = ("tx_packets", "rx_packets", "tx_bytes", "rx_bytes", "tx_errors", "rx_errors", "tx_dropped", "rx_dropped")
     return dict(zip(words, values, strict=True))
 
 
-def is_local_address(sock: Socket, address: IPv4Address) -> bool:
+def is_local_address(sock: NetlinkSocket, address: IPv4Address) -> bool:
     """Return whether the address is assigned to this namespace. The cost does not depend on the number of interfaces."""
     body = struct.pack("=BBBBBBBBI", socket.AF_INET, 32, 0, 0, 0, 0, 0, 0, 0) + attribute(1, address.packed)
     try:
@@ -264,44 +288,44 @@ def is_local_address(sock: Socket, address: IPv4Address) -> bool:
         return False
 
 
-def routed_subnets(sock: Socket) -> Iterator[Subnet]:
+def routed_subnets(sock: NetlinkSocket) -> Iterator[Subnet]:
     """Destinations of the namespace's unicast routes, both families, without default routes."""
     for payload in sock.dump(Message(_GETROUTE, struct.pack("=BBBBBBBBI", 0, 0, 0, 0, 0, 0, 0, 0, 0))):
         length, table, kind = payload[1], payload[4], payload[7]
-        destination = attributes(payload[12:]).get(1)
+        destination = parse_attributes(payload[12:]).get(1)
         if destination and kind == 1 and table == _MAIN_TABLE and length:
             address = ip_address(destination)
             if not address.is_link_local and not address.is_multicast:
                 yield IPv4Network((destination, length)) if address.version == 4 else IPv6Network((destination, length))
 
 
-def links(sock: Socket) -> Iterator[Link]:
+def list_links(sock: NetlinkSocket) -> Iterator[Link]:
     """All links of the namespace."""
-    return (_link(payload) for payload in sock.dump(Message(_GETLINK, _ifinfo())))
+    return (_parse_link(payload) for payload in sock.dump(Message(_GETLINK, _ifinfo())))
 
 
-def default_routes(sock: Socket) -> Iterator[tuple[int, Address]]:
+def default_routes(sock: NetlinkSocket) -> Iterator[tuple[int, Address]]:
     """(link's index, gateway) of the default routes of both families."""
     for payload in sock.dump(Message(_GETROUTE, struct.pack("=BBBBBBBBI", 0, 0, 0, 0, 0, 0, 0, 0, 0))):
-        found = attributes(payload[12:])
+        found = parse_attributes(payload[12:])
         if not payload[1] and payload[4] == _MAIN_TABLE and 5 in found and 4 in found:
             yield int.from_bytes(found[4], "little"), ip_address(found[5])
 
 
-def link_names(sock: Socket) -> dict[int, str]:
+def link_names(sock: NetlinkSocket) -> dict[int, str]:
     """The same: index → name."""
-    return {link.index: link.name for link in links(sock)}
+    return {link.index: link.name for link in list_links(sock)}
 
 
-def addresses(sock: Socket) -> Iterator[tuple[int, Address]]:
+def list_addresses(sock: NetlinkSocket) -> Iterator[tuple[int, Address]]:
     """(link's index, address) of all global addresses of the namespace, both families."""
-    return ((index, interface.ip) for index, interface in interfaces(sock))
+    return ((index, interface.ip) for index, interface in list_prefixed_addresses(sock))
 
 
-def interfaces(sock: Socket) -> Iterator[tuple[int, Interface]]:
+def list_prefixed_addresses(sock: NetlinkSocket) -> Iterator[tuple[int, Interface]]:
     """The same with their prefix lengths."""
     for payload in sock.dump(Message(_GETADDR, struct.pack("=BBBBi", 0, 0, 0, 0, 0))):
         _, length, _, scope, index = struct.unpack_from("=BBBBi", payload)
-        found = attributes(payload[8:])
+        found = parse_attributes(payload[8:])
         if scope == 0:
             yield index, ip_interface((found.get(2) or found[1], length))  # IFA_LOCAL, where there is none IFA_ADDRESS

@@ -10,13 +10,13 @@ from ipaddress import IPv4Network, IPv6Network, ip_address, ip_interface, ip_net
 
 from common.errors import Forbidden, InvalidArgument, Unavailable, Unsupported
 from common.model import IPAM, IPAMPool
-from common.notation.macs import mac_of_packed
+from common.notation.macs import mac_from_ip
 from worker.network.kernel.rtnl import Address, Interface, Subnet
 
-OVERLAP = "invalid pool request: Pool overlaps with other one on this address space"
+OVERLAP_MESSAGE = "invalid pool request: Pool overlaps with other one on this address space"
 
 
-class Pool:
+class AddressPool:
     """The addresses of one subnet. Gives the lowest free one, or the one asked for."""
 
     def __init__(self, config: IPAMPool) -> None:
@@ -27,72 +27,72 @@ class Pool:
         self.taken = {int(ip_address(text)) for text in config.auxiliary_addresses.values()}
         if self.gateway:
             self.taken.add(int(self.gateway))
-        self.taken.update(_unusable(self.subnet))
+        self.taken.update(_reserved_addresses(self.subnet))
         self._next = int(self.range.network_address)
 
-    def take(self) -> Interface | None:
+    def allocate(self) -> Interface | None:
         """The lowest free address of the range, None where there is none."""
         last = int(self.range.broadcast_address)
         while self._next in self.taken:
             self._next += 1
         if self._next > last:
             return None
-        return self._mark(self._next)
+        return self._mark_allocated(self._next)
 
-    def take_this(self, address: Address) -> Interface:
+    def allocate_specific(self, address: Address) -> Interface:
         """Raises Forbidden where the address is taken. It may lie outside the range, but not outside the subnet."""
         if int(address) in self.taken:
             raise Forbidden(f"Address already in use: {address}")
-        return self._mark(int(address))
+        return self._mark_allocated(int(address))
 
-    def give(self, address: Address) -> None:
+    def release(self, address: Address) -> None:
         self.taken.discard(int(address))
         if int(self.range.network_address) <= int(address) < self._next:
             self._next = int(address)
 
-    def _mark(self, number: int) -> Interface:
+    def _mark_allocated(self, number: int) -> Interface:
         self.taken.add(number)
         address = ip_address(number) if self.subnet.version == 4 else ip_address(number.to_bytes(16, "big"))
         return ip_interface((address, self.subnet.prefixlen))
 
 
-class Pools:
+class AddressPools:
     """All subnets of one network."""
 
     def __init__(self, ipam: IPAM) -> None:
-        self._pools = [Pool(config) for config in ipam.config]
+        self._pools = [AddressPool(config) for config in ipam.config]
 
-    def __iter__(self) -> Iterator[Pool]:
+    def __iter__(self) -> Iterator[AddressPool]:
         return iter(self._pools)
 
     def versions(self) -> set[int]:
         return {pool.subnet.version for pool in self._pools}
 
-    def take(self, version: int, network: str) -> tuple[Interface, Address | None]:
+    def allocate(self, version: int, network: str) -> tuple[Interface, Address | None]:
         """The lowest free address and its subnet's gateway. Raises Unavailable where all are taken."""
         for pool in self._pools:
-            if pool.subnet.version == version and (address := pool.take()):
+            if pool.subnet.version == version and (address := pool.allocate()):
                 return address, pool.gateway
         raise Unavailable(
             f"no available IPv{version} addresses on this network's address pools: {network}", ("network", network)
         )
 
-    def take_this(self, address: Address) -> tuple[Interface, Address | None]:
-        pool = self._of(address)
+    def allocate_specific(self, address: Address) -> tuple[Interface, Address | None]:
+        pool = self._find_pool(address)
         if pool is None:
             raise InvalidArgument(f"invalid address {address}: It does not belong to any of this network's subnets")
-        return pool.take_this(address), pool.gateway
+        return pool.allocate_specific(address), pool.gateway
 
-    def give(self, address: Address) -> None:
-        pool = self._of(address)
+    def release(self, address: Address) -> None:
+        pool = self._find_pool(address)
         if pool:
-            pool.give(address)
+            pool.release(address)
 
-    def _of(self, address: Address) -> Pool | None:
+    def _find_pool(self, address: Address) -> AddressPool | None:
         return next((pool for pool in self._pools if address in pool.subnet), None)
 
 
-def _unusable(subnet: Subnet) -> Iterator[int]:
+def _reserved_addresses(subnet: Subnet) -> Iterator[int]:
     """The network's own address and IPv4's broadcast address; /31 and /32 (/127, /128) have neither (RFC 3021)."""
     if subnet.prefixlen < subnet.max_prefixlen - 1:
         yield int(subnet.network_address)
@@ -100,7 +100,7 @@ def _unusable(subnet: Subnet) -> Iterator[int]:
             yield int(subnet.broadcast_address)
 
 
-def complete(
+def resolve_ipam(
     wanted: IPAM | None,
     versions: Collection[int],
     *,
@@ -123,29 +123,29 @@ def complete(
     for config in wanted.config:
         if not config.subnet:
             continue
-        checked = _checked(config)
+        checked = _normalize_pool(config)
         subnet = ip_network(checked.subnet)
         if _overlaps(subnet, others):
-            raise Forbidden(OVERLAP, ("subnet", checked.subnet))
+            raise Forbidden(OVERLAP_MESSAGE, ("subnet", checked.subnet))
         others.append(subnet)
         chosen.append(checked)
-    _refuse_without_subnet(wanted.config)
-    _refuse_other_versions(chosen, versions)
+    _check_subnets_given(wanted.config)
+    _check_ip_versions(chosen, versions)
     busy = [*others, *routed]
     for version in sorted(set(versions) - {ip_network(c.subnet).version for c in chosen}):
-        subnet = choose(pools, version, busy)
+        subnet = choose_subnet(pools, version, busy)
         busy.append(subnet)
-        chosen.append(_checked(IPAMPool(subnet=str(subnet))))
+        chosen.append(_normalize_pool(IPAMPool(subnet=str(subnet))))
     return IPAM(driver="default", options=wanted.options, config=chosen)
 
 
-def choose(pools: Sequence[str], version: int, busy: Sequence[Subnet]) -> Subnet:
+def choose_subnet(pools: Sequence[str], version: int, busy: Sequence[Subnet]) -> Subnet:
     """The first subnet of the pools that overlaps nothing in `busy`."""
     for text in pools:
         base, length = parse_pool(text)
         if base.version != version:
             continue
-        for subnet in _subnets(text, base, length):
+        for subnet in _candidate_subnets(text, base, length):
             if not _overlaps(subnet, busy):
                 return subnet
     raise Unavailable(
@@ -166,7 +166,7 @@ def parse_pool(text: str) -> tuple[Subnet, int]:
     return base, length
 
 
-def _subnets(text: str, base: Subnet, length: int) -> Iterator[Subnet]:
+def _candidate_subnets(text: str, base: Subnet, length: int) -> Iterator[Subnet]:
     """The subnets of a pool from the address it was written with (172.17.0.0/12 starts at 172.17), at most 4,096."""
     first = ip_interface(text.rpartition(":")[0]).ip
     step = 1 << (base.max_prefixlen - length)
@@ -180,23 +180,25 @@ def _overlaps(subnet: Subnet, others: Iterable[Subnet]) -> bool:
     return any(subnet.version == other.version and subnet.overlaps(other) for other in others)
 
 
-def _checked(config: IPAMPool) -> IPAMPool:
+def _normalize_pool(config: IPAMPool) -> IPAMPool:
     """`config` in canonical spelling with a gateway, the first address where none is given."""
-    subnet = _network("subnet", config.subnet)
-    inside = _network("ip-range", config.ip_range) if config.ip_range else None
+    subnet = _parse_subnet("subnet", config.subnet)
+    inside = _parse_subnet("ip-range", config.ip_range) if config.ip_range else None
     if inside and (inside.version != subnet.version or not inside.subnet_of(subnet)):  # type: ignore[arg-type]
         raise InvalidArgument(f"invalid network config: ip-range {inside} is not inside the subnet {subnet}")
-    auxiliary = {name: _inside("aux-address", text, subnet) for name, text in config.auxiliary_addresses.items()}
+    auxiliary = {
+        name: _parse_address_in_subnet("aux-address", text, subnet) for name, text in config.auxiliary_addresses.items()
+    }
     if config.gateway:
-        gateway = _inside("gateway", config.gateway, subnet)
+        gateway = _parse_address_in_subnet("gateway", config.gateway, subnet)
     else:
-        gateway = _first_free(subnet, {ip_address(text) for text in auxiliary.values()})
+        gateway = _default_gateway(subnet, {ip_address(text) for text in auxiliary.values()})
     if gateway in auxiliary.values():
         raise InvalidArgument(f"invalid network config: the gateway {gateway} is also an aux-address")
     return IPAMPool(subnet=str(subnet), ip_range=str(inside or ""), gateway=gateway, auxiliary_addresses=auxiliary)
 
 
-def _network(what: str, text: str) -> Subnet:
+def _parse_subnet(what: str, text: str) -> Subnet:
     try:
         interface = ip_interface(text)
     except ValueError:
@@ -206,7 +208,7 @@ def _network(what: str, text: str) -> Subnet:
     return interface.network
 
 
-def _inside(what: str, text: str, subnet: Subnet) -> str:
+def _parse_address_in_subnet(what: str, text: str, subnet: Subnet) -> str:
     try:
         address = ip_address(text)
     except ValueError:
@@ -216,8 +218,8 @@ def _inside(what: str, text: str, subnet: Subnet) -> str:
     return str(address)
 
 
-def _first_free(subnet: Subnet, taken: Collection[Address]) -> str:
-    unusable = set(_unusable(subnet))
+def _default_gateway(subnet: Subnet, taken: Collection[Address]) -> str:
+    unusable = set(_reserved_addresses(subnet))
     for number in range(int(subnet.network_address), int(subnet.broadcast_address) + 1):
         address = subnet[number - int(subnet.network_address)]
         if number not in unusable and address not in taken:
@@ -225,13 +227,13 @@ def _first_free(subnet: Subnet, taken: Collection[Address]) -> str:
     raise InvalidArgument(f"invalid network config: the subnet {subnet} has no free address for a gateway")
 
 
-def _refuse_without_subnet(configs: Iterable[IPAMPool]) -> None:
+def _check_subnets_given(configs: Iterable[IPAMPool]) -> None:
     for config in configs:
         if not config.subnet and (config.gateway or config.ip_range or config.auxiliary_addresses):
             raise InvalidArgument("invalid network config: a gateway, ip-range or aux-address needs a subnet")
 
 
-def _refuse_other_versions(configs: Iterable[IPAMPool], versions: Collection[int]) -> None:
+def _check_ip_versions(configs: Iterable[IPAMPool], versions: Collection[int]) -> None:
     for config in configs:
         version = ip_network(config.subnet).version
         if version not in versions:
@@ -240,12 +242,12 @@ def _refuse_other_versions(configs: Iterable[IPAMPool], versions: Collection[int
             )
 
 
-def overlap_of(subnets: Iterable[Subnet], others: Iterable[Subnet]) -> Subnet | None:
+def find_overlap(subnets: Iterable[Subnet], others: Iterable[Subnet]) -> Subnet | None:
     """The first of `subnets` that overlaps one of `others`."""
     known = list(others)
     return next((subnet for subnet in subnets if _overlaps(subnet, known)), None)
 
 
-def mac_of(address: Address) -> str:
+def derive_mac(address: Address) -> str:
     """A MAC that follows from the address, so that a moved address keeps its neighbours' entries true."""
-    return mac_of_packed(address.packed)
+    return mac_from_ip(address.packed)

@@ -17,22 +17,22 @@ from common.ids import hex_id
 from common.model import Network, NetworkInspect
 from common.model.container import EndpointIPAMConfig, EndpointSettings
 from common.model.network import EndpointResource, network_status
-from common.notation.macs import mac_taken, owner_of
+from common.notation.macs import ip_from_mac, mac_conflict_message
 from worker.network.base import SandboxSpec
 from worker.network.kernel.rtnl import Address, Interface, Subnet
-from worker.network.model.ipam import Pools, mac_of
+from worker.network.model.ipam import AddressPools, derive_mac
 from worker.network.model.options import (
     DEFAULT_BRIDGE,
     MACVLAN_MODE,
     MACVLAN_MODES,
     PREDEFINED,
-    bridge_options,
     check_endpoint,
-    endpoint_options,
+    parse_bridge_options,
+    parse_endpoint_options,
 )
 from worker.network.model.records import Endpoint, parse_interface
 
-_MODES = {"host": "host", "null": "none", "macvlan": "macvlan"}
+_MODE_BY_DRIVER = {"host": "host", "null": "none", "macvlan": "macvlan"}
 
 
 class BridgeRules(msgspec.Struct, frozen=True):
@@ -55,15 +55,15 @@ class LiveNetwork:
     def __init__(self, model: Network, *, cluster: bool = False) -> None:
         self.model = model
         self.cluster = cluster
-        self.mode = _MODES.get(model.spec.driver, "bridge")
-        self.options = bridge_options(model)
-        self.pools = Pools(model.ipam)
+        self.mode = _MODE_BY_DRIVER.get(model.spec.driver, "bridge")
+        self.options = parse_bridge_options(model)
+        self.pools = AddressPools(model.ipam)
         self.endpoints: dict[str, Endpoint] = {}
         self.container_names: dict[str, str] = {}
         self.index = 0
         self.mtu = self.options.mtu
-        self.own: tuple[Interface, ...] | None = None
-        self.leaving = False
+        self.node_addresses: tuple[Interface, ...] | None = None
+        self.removing = False
         self.lock = asyncio.Lock()
 
     @property
@@ -88,7 +88,7 @@ class LiveNetwork:
         return self.mode in ("bridge", "macvlan") and not self.predefined
 
     @property
-    def macvlan(self) -> int:
+    def macvlan_mode(self) -> int:
         """The kernel's number of the mode of a macvlan network, 0 for others."""
         mode = self.model.spec.options.get(MACVLAN_MODE) or "bridge"
         return MACVLAN_MODES[mode] if self.mode == "macvlan" else 0
@@ -114,57 +114,58 @@ class LiveNetwork:
         """
         if spec.container_id in self.endpoints:
             raise Forbidden(f"container {spec.name} is already connected to network {self.name}", ("network", self.id))
-        self._check(settings)
-        name, sysctls = endpoint_options(settings.driver_opts)
+        self._check_settings(settings)
+        name, sysctls = parse_endpoint_options(settings.driver_opts)
         if name in taken_names:
             raise InvalidArgument(f"two networks of container {spec.name} ask for the interface name {name!r}")
-        given = self._addresses(settings.ipam_config or EndpointIPAMConfig())
+        given = self._allocate_addresses(settings.ipam_config or EndpointIPAMConfig())
         endpoint_id = hex_id()
         endpoint = Endpoint(
             network_id=self.id,
             endpoint_id=endpoint_id,
-            interface=name or _free_name(self.options.prefix, taken_names),
+            interface=name or _next_interface_name(self.options.prefix, taken_names),
             host_interface=f"veth{endpoint_id[:7]}" if self.mode == "bridge" else "",
-            mac=settings.mac_address.lower().replace("-", ":") or mac_of(min(given.values(), key=_version)[0].ip),
+            mac=settings.mac_address.lower().replace("-", ":")
+            or derive_mac(min(given.values(), key=_ip_version)[0].ip),
             ipv4=str(given[4][0]) if 4 in given else "",
             ipv6=str(given[6][0]) if 6 in given else "",
             gateway4=self._gateway(given, 4),
             gateway6=self._gateway(given, 6),
             sysctls=sysctls,
-            dns_names=names_of(spec, settings) if self.embedded_dns else [],
+            dns_names=container_dns_names(spec, settings) if self.embedded_dns else [],
             settings=settings,
         )
-        self._add(spec, endpoint)
+        self._store_endpoint(spec, endpoint)
         return endpoint
 
-    def join(self, spec: SandboxSpec, settings: EndpointSettings) -> Endpoint:
+    def add_addressless_endpoint(self, spec: SandboxSpec, settings: EndpointSettings) -> Endpoint:
         """Host and none: a place in the list of containers, and nothing else."""
         endpoint = Endpoint(
             network_id=self.id, endpoint_id=hex_id(), interface="", host_interface="", mac="", settings=settings
         )
-        self._add(spec, endpoint)
+        self._store_endpoint(spec, endpoint)
         return endpoint
 
     def rename(self, container_id: str, endpoint: Endpoint, spec: SandboxSpec) -> Endpoint:
         """The endpoint with the names of the renamed container."""
-        names = names_of(spec, endpoint.settings) if self.embedded_dns else []
+        names = container_dns_names(spec, endpoint.settings) if self.embedded_dns else []
         renamed = msgspec.structs.replace(endpoint, dns_names=names)
-        self._add(spec, renamed)
+        self._store_endpoint(spec, renamed)
         return renamed
 
     def restore(self, spec: SandboxSpec, endpoint: Endpoint) -> None:
         """Mark what a recorded endpoint has as taken."""
         for text in (endpoint.ipv4, endpoint.ipv6):
             if text:
-                self.pools.take_this(parse_interface(text).ip)
-        self._add(spec, endpoint)
+                self.pools.allocate_specific(parse_interface(text).ip)
+        self._store_endpoint(spec, endpoint)
 
     def release(self, container_id: str) -> None:
         """Idempotent."""
         endpoint = self.endpoints.pop(container_id, None)
         self.container_names.pop(container_id, None)
         if endpoint:
-            self._give(parse_interface(text).ip for text in (endpoint.ipv4, endpoint.ipv6) if text)
+            self._release_addresses(parse_interface(text).ip for text in (endpoint.ipv4, endpoint.ipv6) if text)
 
     def inspect(self) -> NetworkInspect:
         spec = self.model.spec
@@ -180,13 +181,13 @@ class LiveNetwork:
             internal=spec.internal,
             attachable=spec.attachable,
             ingress=spec.ingress,
-            containers={id: self._resource(id, endpoint) for id, endpoint in self.endpoints.items()},
+            containers={id: self._endpoint_resource(id, endpoint) for id, endpoint in self.endpoints.items()},
             options=spec.options,
             labels=spec.labels,
             status=UNSET if self.cluster else network_status(self.pools),
         )
 
-    def settings_of(self, endpoint: Endpoint) -> EndpointSettings:
+    def endpoint_settings(self, endpoint: Endpoint) -> EndpointSettings:
         """What the container asked for together with what it got, as `docker inspect` shows it."""
         asked = endpoint.settings
         ipv4 = parse_interface(endpoint.ipv4) if endpoint.ipv4 else None
@@ -209,11 +210,11 @@ class LiveNetwork:
             dns_names=endpoint.dns_names or None,
         )
 
-    def _add(self, spec: SandboxSpec, endpoint: Endpoint) -> None:
+    def _store_endpoint(self, spec: SandboxSpec, endpoint: Endpoint) -> None:
         self.endpoints[spec.container_id] = endpoint
         self.container_names[spec.container_id] = spec.name
 
-    def _check(self, settings: EndpointSettings) -> None:
+    def _check_settings(self, settings: EndpointSettings) -> None:
         check_endpoint(settings)
         if self.cluster and settings.mac_address:
             self._check_mac(settings.mac_address.lower().replace("-", ":"), settings.ipam_config)
@@ -222,25 +223,25 @@ class LiveNetwork:
 
     def _check_mac(self, mac: str, config: EndpointIPAMConfig | None) -> None:
         """Frames to one that follows from an IP address on the network are for who has that."""
-        owner = owner_of(mac, self.subnets)
+        owner = ip_from_mac(mac, self.subnets)
         if owner and (config is None or str(owner) not in (config.ipv4_address, config.ipv6_address)):
-            raise InvalidArgument(mac_taken(mac, owner, self.name))
+            raise InvalidArgument(mac_conflict_message(mac, owner, self.name))
 
-    def _addresses(self, config: EndpointIPAMConfig) -> dict[int, tuple[Interface, Address | None]]:
+    def _allocate_addresses(self, config: EndpointIPAMConfig) -> dict[int, tuple[Interface, Address | None]]:
         """IP version → (address, gateway): fixed ones first, so that a free one never takes a fixed one's place."""
         given: dict[int, tuple[Interface, Address | None]] = {}
         try:
             for version, text in ((4, config.ipv4_address), (6, config.ipv6_address)):
                 if text:
-                    given[version] = self.pools.take_this(self._fixed(version, text))
+                    given[version] = self.pools.allocate_specific(self._parse_static_address(version, text))
             for version in sorted(self.pools.versions() - set(given)):
-                given[version] = self.pools.take(version, self.name)
+                given[version] = self.pools.allocate(version, self.name)
         except BaseException:
-            self._give(address.ip for address, _ in given.values())
+            self._release_addresses(address.ip for address, _ in given.values())
             raise
         return given
 
-    def _fixed(self, version: int, text: str) -> Address:
+    def _parse_static_address(self, version: int, text: str) -> Address:
         try:
             address = ip_address(text)
         except ValueError:
@@ -249,13 +250,13 @@ class LiveNetwork:
             raise InvalidArgument(f"invalid IPv{version} address: {text}")
         if self.predefined:
             raise InvalidArgument("user-specified IP address is supported on user defined networks only")
-        if not self.cluster and not self._user_subnet(version):
+        if not self.cluster and not self._has_user_subnet(version):
             raise InvalidArgument(
                 "user-specified IP address is supported only when connecting to networks with user configured subnets"
             )
         return address
 
-    def _user_subnet(self, version: int) -> bool:
+    def _has_user_subnet(self, version: int) -> bool:
         wanted = self.model.spec.ipam.config if self.model.spec.ipam else []
         return any(c.subnet and ip_network(c.subnet, strict=False).version == version for c in wanted)
 
@@ -263,11 +264,11 @@ class LiveNetwork:
         gateway = given[version][1] if version in given else None
         return str(gateway) if gateway and not self.model.spec.internal else ""
 
-    def _give(self, addresses: Iterable[Address]) -> None:
+    def _release_addresses(self, addresses: Iterable[Address]) -> None:
         for address in addresses:
-            self.pools.give(address)
+            self.pools.release(address)
 
-    def _resource(self, container_id: str, endpoint: Endpoint) -> EndpointResource:
+    def _endpoint_resource(self, container_id: str, endpoint: Endpoint) -> EndpointResource:
         return EndpointResource(
             name=self.container_names[container_id],
             endpoint_id=endpoint.endpoint_id,
@@ -277,15 +278,15 @@ class LiveNetwork:
         )
 
 
-def _version(given: tuple[Interface, Address | None]) -> int:
+def _ip_version(given: tuple[Interface, Address | None]) -> int:
     return given[0].version
 
 
-def _free_name(prefix: str, taken: set[str]) -> str:
+def _next_interface_name(prefix: str, taken: set[str]) -> str:
     return next(name for number in range(len(taken) + 1) if (name := f"{prefix}{number}") not in taken)
 
 
-def names_of(spec: SandboxSpec, settings: EndpointSettings) -> list[str]:
+def container_dns_names(spec: SandboxSpec, settings: EndpointSettings) -> list[str]:
     """The container's names on this network, without repetitions: name, aliases, short id, hostname."""
     names = [spec.name, *(settings.aliases or []), spec.container_id[:12], spec.hostname]
     return list(dict.fromkeys(name for name in names if name))

@@ -15,7 +15,7 @@ from common.errors import Forbidden, InvalidArgument, NotAcceptable, NotFound, U
 from common.ids import check_name
 from common.model import Network, NetworkSpec
 from common.model.container import EndpointSettings
-from common.mtu import MTU, SHORT, chosen_mtu
+from common.mtu import MTU_OPTION, MTU_OPTION_ALIAS, configured_mtu
 
 PREDEFINED = {"bridge": "bridge", "host": "host", "none": "null"}  # name → driver
 DEFAULT_BRIDGE = "com.docker.network.bridge.default_bridge"
@@ -24,7 +24,7 @@ ICC = "com.docker.network.bridge.enable_icc"
 MASQUERADE = "com.docker.network.bridge.enable_ip_masquerade"
 HOST_BINDING = "com.docker.network.bridge.host_binding_ipv4"
 SPOOFING = "shoal.bridge.allow_spoofing"
-PREFIX = "com.docker.network.container_iface_prefix"
+INTERFACE_PREFIX = "com.docker.network.container_iface_prefix"
 IFNAME = "com.docker.network.endpoint.ifname"
 SYSCTLS = "com.docker.network.endpoint.sysctls"
 
@@ -33,7 +33,7 @@ MACVLAN_MODES = {"private": 1, "vepa": 2, "bridge": 4, "passthru": 8}  # as the 
 BRIDGE_MTU, OVERLAY_MTU = 1500, 1450  # the second where no other node shows what fits
 _INTERFACE = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
 _MAC = re.compile(r"([0-9a-fA-F]{2}[:-]){5}[0-9a-fA-F]{2}")
-_KNOWN = {BRIDGE_NAME, ICC, MASQUERADE, HOST_BINDING, MTU, SHORT, PREFIX, SPOOFING}
+_BRIDGE_OPTIONS = {BRIDGE_NAME, ICC, MASQUERADE, HOST_BINDING, MTU_OPTION, MTU_OPTION_ALIAS, INTERFACE_PREFIX, SPOOFING}
 
 
 class BridgeOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -49,24 +49,24 @@ class BridgeOptions(msgspec.Struct, frozen=True, kw_only=True):
     prefix: str = "eth"
 
 
-def bridge_options(network: Network) -> BridgeOptions:
+def parse_bridge_options(network: Network) -> BridgeOptions:
     """Raises InvalidArgument, Unsupported."""
     options = network.spec.options
     overlay = network.spec.driver != "bridge"
     if not overlay:
         for name in options:
-            if name not in _KNOWN and name != DEFAULT_BRIDGE:
+            if name not in _BRIDGE_OPTIONS and name != DEFAULT_BRIDGE:
                 raise Unsupported(
                     f"network option {name!r} is not supported by the driver 'bridge'", ("network", network.id)
                 )
     return BridgeOptions(
-        interface=interface_name(options.get(BRIDGE_NAME) or f"br-{network.id[:12]}"),
-        icc=_boolean(options, ICC, True),
-        masquerade=_boolean(options, MASQUERADE, True),
-        spoofing=not overlay and _boolean(options, SPOOFING, False),
-        host_binding=_ipv4(options, HOST_BINDING),
-        mtu=chosen_mtu(options) or (OVERLAY_MTU if overlay else BRIDGE_MTU),
-        prefix=interface_name(options.get(PREFIX) or "eth", longest=12),
+        interface=validate_interface_name(options.get(BRIDGE_NAME) or f"br-{network.id[:12]}"),
+        icc=_parse_bool_option(options, ICC, True),
+        masquerade=_parse_bool_option(options, MASQUERADE, True),
+        spoofing=not overlay and _parse_bool_option(options, SPOOFING, False),
+        host_binding=_parse_ipv4_option(options, HOST_BINDING),
+        mtu=configured_mtu(options) or (OVERLAY_MTU if overlay else BRIDGE_MTU),
+        prefix=validate_interface_name(options.get(INTERFACE_PREFIX) or "eth", longest=12),
     )
 
 
@@ -95,16 +95,16 @@ def check_spec(spec: NetworkSpec) -> None:
 
 def _check_macvlan(spec: NetworkSpec) -> None:
     for name in spec.options:
-        if name not in (PARENT, MACVLAN_MODE, MTU, SHORT):
+        if name not in (PARENT, MACVLAN_MODE, MTU_OPTION, MTU_OPTION_ALIAS):
             raise Unsupported(f"network option {name!r} is not supported by the driver 'macvlan'")
     if not spec.options.get(PARENT):
         raise InvalidArgument("a macvlan network needs the host's interface that it is on: --opt parent=eth0")
-    interface_name(spec.options[PARENT])
+    validate_interface_name(spec.options[PARENT])
     if (mode := spec.options.get(MACVLAN_MODE) or "bridge") not in MACVLAN_MODES:
         raise InvalidArgument(f"invalid macvlan mode {mode!r}: use {', '.join(MACVLAN_MODES)}")
 
 
-def versions(spec: NetworkSpec) -> set[int]:
+def enabled_ip_versions(spec: NetworkSpec) -> set[int]:
     """The IP versions of a network; an IPv6 subnet brings its own unless IPv6 was refused. Raises InvalidArgument where none is left."""
     pools = spec.ipam.config if spec.ipam else ()
     six = any(":" in pool.subnet for pool in pools) if spec.enable_ipv6 is None else spec.enable_ipv6
@@ -114,7 +114,7 @@ def versions(spec: NetworkSpec) -> set[int]:
     return found
 
 
-def interface_name(name: str, longest: int = 15) -> str:
+def validate_interface_name(name: str, longest: int = 15) -> str:
     if len(name) > longest or not _INTERFACE.fullmatch(name):
         raise InvalidArgument(f"invalid interface name {name!r}: at most {longest} of a-z, A-Z, 0-9, '_', '.', '-'")
     return name
@@ -128,7 +128,7 @@ def check_endpoint(settings: EndpointSettings) -> None:
         _check_link_local(text)
     if settings.mac_address and not _MAC.fullmatch(settings.mac_address):
         raise InvalidArgument(f"invalid MAC address {settings.mac_address!r}")
-    endpoint_options(settings.driver_opts)
+    parse_endpoint_options(settings.driver_opts)
 
 
 def _check_link_local(text: str) -> None:
@@ -149,7 +149,7 @@ def parse_link(text: str) -> tuple[str, str]:
     return name, alias
 
 
-def endpoint_options(options: dict[str, str] | None) -> tuple[str, dict[str, str]]:
+def parse_endpoint_options(options: dict[str, str] | None) -> tuple[str, dict[str, str]]:
     """(interface name or "", sysctls by path below /proc/sys, with IFNAME where the interface's name goes).
 
     Other drivers' options mean nothing here, as in Docker.
@@ -157,25 +157,25 @@ def endpoint_options(options: dict[str, str] | None) -> tuple[str, dict[str, str
     name, sysctls = "", {}
     for key, value in (options or {}).items():
         if key == IFNAME:
-            name = interface_name(value)
+            name = validate_interface_name(value)
         elif key == SYSCTLS:
-            sysctls = dict(_sysctl(part) for part in value.split(",") if part)
+            sysctls = dict(_parse_sysctl(part) for part in value.split(",") if part)
     return name, sysctls
 
 
-def _sysctl(text: str) -> tuple[str, str]:
+def _parse_sysctl(text: str) -> tuple[str, str]:
     key, equals, value = text.strip().partition("=")
     parts = key.split(".")
-    if not equals or len(parts) != 5 or parts[0] != "net" or parts[3] != "IFNAME" or not _plain(parts):
+    if not equals or len(parts) != 5 or parts[0] != "net" or parts[3] != "IFNAME" or not _is_safe_sysctl_path(parts):
         raise InvalidArgument(f"invalid endpoint sysctl {text!r}: write it as net.ipv4.conf.IFNAME.log_martians=1")
     return "/".join(parts), value
 
 
-def _plain(parts: list[str]) -> bool:
+def _is_safe_sysctl_path(parts: list[str]) -> bool:
     return all(re.fullmatch(r"[a-zA-Z0-9_]+", part) for part in parts)
 
 
-def _boolean(options: dict[str, str], name: str, default: bool) -> bool:
+def _parse_bool_option(options: dict[str, str], name: str, default: bool) -> bool:
     text = options.get(name, "")
     if not text:
         return default
@@ -186,7 +186,7 @@ def _boolean(options: dict[str, str], name: str, default: bool) -> bool:
     raise InvalidArgument(f"invalid value {text!r} of network option {name!r}: use true or false")
 
 
-def _ipv4(options: dict[str, str], name: str) -> str:
+def _parse_ipv4_option(options: dict[str, str], name: str) -> str:
     """An address, "" for any."""
     text = options.get(name, "")
     try:

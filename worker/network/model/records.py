@@ -17,12 +17,12 @@ from typing import TypeVar
 
 import msgspec
 
-from common.durable import private_folder, write_file
+from common.durable import ensure_private_dir, write_file
 from common.model import Network
 from common.model.container import EndpointSettings
 from common.settings import Settings
 from worker.network.base import PortMapping, SandboxSpec
-from worker.network.model.ipam import mac_of
+from worker.network.model.ipam import derive_mac
 
 T = TypeVar("T")
 Interface = IPv4Interface | IPv6Interface
@@ -51,10 +51,10 @@ class Endpoint(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     settings: EndpointSettings = EndpointSettings()  # as asked for
 
     @property
-    def usual_mac(self) -> str:
+    def derived_mac(self) -> str:
         """The one that follows from its IP address, by which other nodes know it, where it has another one; else ""."""
         first = self.ipv4 or self.ipv6
-        usual = mac_of(parse_interface(first).ip) if first and self.mac else self.mac
+        usual = derive_mac(parse_interface(first).ip) if first and self.mac else self.mac
         return "" if usual == self.mac else usual
 
     @property
@@ -78,69 +78,69 @@ class SandboxRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
         return self.spec.container_id
 
 
-class Records:
+class NetworkRecords:
     """The folders and files of the network."""
 
     def __init__(self, settings: Settings) -> None:
-        self._networks = settings.root / "networks"
-        self._cluster = settings.root / "networks" / "cluster"
-        self._sandboxes = settings.state / "network" / "sandboxes"
+        self._networks_dir = settings.root / "networks"
+        self._cluster_dir = settings.root / "networks" / "cluster"
+        self._sandboxes_dir = settings.state / "network" / "sandboxes"
         # By this name programs in containers find their id in /proc/self/mountinfo.
-        self._files = settings.state / "network" / "containers"
+        self._etc_dir = settings.state / "network" / "containers"
         # The last release's; running containers have them mounted.
-        self._former_files = settings.state / "network" / "files"
-        self._namespaces = settings.state / "netns"
-        self.resolver = settings.state / "network"  # where the resolver's socket is
+        self._legacy_etc_dir = settings.state / "network" / "files"
+        self._namespaces_dir = settings.state / "netns"
+        self.resolver_dir = settings.state / "network"  # where the resolver's socket is
 
-    def make_folders(self) -> None:
-        for folder in (self.resolver, self._namespaces):
-            private_folder(folder)
-        for folder in (self._networks, self._cluster, self._sandboxes, self._files):
+    def create_directories(self) -> None:
+        for folder in (self.resolver_dir, self._namespaces_dir):
+            ensure_private_dir(folder)
+        for folder in (self._networks_dir, self._cluster_dir, self._sandboxes_dir, self._etc_dir):
             folder.mkdir(parents=True, exist_ok=True)
-        for files in self._former_files.glob("*"):
+        for files in self._legacy_etc_dir.glob("*"):
             with suppress(OSError):  # newer ones are there
-                files.rename(self._files / files.name)
+                files.rename(self._etc_dir / files.name)
 
     @property
-    def pins(self) -> Path:
+    def namespaces_dir(self) -> Path:
         """Where sandboxes' namespaces are."""
-        return self._namespaces
+        return self._namespaces_dir
 
-    def namespace(self, container_id: str) -> Path:
-        return self._namespaces / container_id
+    def namespace_path(self, container_id: str) -> Path:
+        return self._namespaces_dir / container_id
 
-    def namespaces(self) -> list[str]:
-        return sorted(os.listdir(self._namespaces))
+    def list_namespaces(self) -> list[str]:
+        return sorted(os.listdir(self._namespaces_dir))
 
-    def files(self, container_id: str) -> Path:
+    def etc_dir(self, container_id: str) -> Path:
         """The folder of a sandbox's resolv.conf, hosts and hostname."""
-        return self._files / container_id
+        return self._etc_dir / container_id
 
-    def file_folders(self) -> list[str]:
-        return sorted(os.listdir(self._files))
+    def list_etc_dirs(self) -> list[str]:
+        return sorted(os.listdir(self._etc_dir))
 
-    def networks(self, *, cluster: bool) -> Iterator[Network]:
-        return _load(self._cluster if cluster else self._networks, Network)
+    def load_networks(self, *, cluster: bool) -> Iterator[Network]:
+        return _load_records(self._cluster_dir if cluster else self._networks_dir, Network)
 
     def save_network(self, network: Network, *, cluster: bool) -> None:
-        folder = self._cluster if cluster else self._networks
+        folder = self._cluster_dir if cluster else self._networks_dir
         write_file(folder / f"{network.id}.json", msgspec.json.encode(network))
 
     def remove_network(self, network_id: str, *, cluster: bool) -> None:
-        folder = self._cluster if cluster else self._networks
+        folder = self._cluster_dir if cluster else self._networks_dir
         (folder / f"{network_id}.json").unlink(missing_ok=True)
 
-    def sandboxes(self) -> Iterator[SandboxRecord]:
-        return _load(self._sandboxes, SandboxRecord)
+    def load_sandboxes(self) -> Iterator[SandboxRecord]:
+        return _load_records(self._sandboxes_dir, SandboxRecord)
 
     def save_sandbox(self, record: SandboxRecord) -> None:
-        write_file(self._sandboxes / f"{record.id}.json", msgspec.json.encode(record), durable=False)
+        write_file(self._sandboxes_dir / f"{record.id}.json", msgspec.json.encode(record), durable=False)
 
     def remove_sandbox(self, container_id: str) -> None:
-        (self._sandboxes / f"{container_id}.json").unlink(missing_ok=True)
+        (self._sandboxes_dir / f"{container_id}.json").unlink(missing_ok=True)
 
 
-def _load(folder: Path, kind: type[T]) -> Iterator[T]:
+def _load_records(folder: Path, kind: type[T]) -> Iterator[T]:
     """All records of a folder; remains of interrupted writes are removed."""
     for path in sorted(folder.iterdir()):
         if path.name.startswith("."):

@@ -11,10 +11,10 @@ from typing import Any
 
 from common.wire import Backend, Peer, ServiceEndpoint
 from worker.network.model.records import Endpoint, parse_interface
-from worker.network.resolver.names import KINDS, checksum
+from worker.network.resolver.names import RECORD_KINDS, checksum
 
-Told = dict[str, dict[str, dict[str, Any]]]  # network → kind → key → value, None where it is gone
-Layer = dict[str, dict[str, dict[str, Any]]]
+RecordChanges = dict[str, dict[str, dict[str, Any]]]  # network → kind → key → value, None where it is gone
+RecordLayer = dict[str, dict[str, dict[str, Any]]]
 
 
 class NameTable:
@@ -23,20 +23,20 @@ class NameTable:
     def __init__(self) -> None:
         self._containers: dict[str, dict[str, dict[str, list[str]]]] = {}  # network, name, container → addresses
         self._owners: dict[str, dict[str, str]] = {}  # network, address → the container's name
-        self._services: Layer = {}
-        self._guests: Layer = {}
-        self._marks: dict[tuple[str, str, str], None] = {}
+        self._services: RecordLayer = {}
+        self._remote_containers: RecordLayer = {}
+        self._dirty_keys: dict[tuple[str, str, str], None] = {}
 
     def add(self, container_id: str, endpoint: Endpoint) -> None:
-        addresses = _addresses(endpoint)
+        addresses = _endpoint_addresses(endpoint)
         names = self._containers.setdefault(endpoint.network_id, {})
         for name in map(str.lower, endpoint.dns_names):
             names.setdefault(name, {})[container_id] = addresses
-            self._mark(endpoint.network_id, "names", name)
+            self._mark_dirty(endpoint.network_id, "names", name)
         if endpoint.dns_names:
             owners = self._owners.setdefault(endpoint.network_id, {})
             owners.update(dict.fromkeys(addresses, endpoint.dns_names[0]))
-            self._mark(endpoint.network_id, "owners", *addresses)
+            self._mark_dirty(endpoint.network_id, "owners", *addresses)
 
     def remove(self, container_id: str, endpoint: Endpoint) -> None:
         names = self._containers.get(endpoint.network_id, {})
@@ -45,84 +45,84 @@ class NameTable:
             owners.pop(container_id, None)
             if not owners:
                 names.pop(name, None)
-            self._mark(endpoint.network_id, "names", name)
-        for address in _addresses(endpoint):
+            self._mark_dirty(endpoint.network_id, "names", name)
+        for address in _endpoint_addresses(endpoint):
             self._owners.get(endpoint.network_id, {}).pop(address, None)
-            self._mark(endpoint.network_id, "owners", address)
+            self._mark_dirty(endpoint.network_id, "owners", address)
 
     def set_services(self, endpoints: Iterable[ServiceEndpoint]) -> None:
         """Replace all services' names."""
-        layer: Layer = {}
+        layer: RecordLayer = {}
         for endpoint in endpoints:
-            known = layer.setdefault(endpoint.network_id, {kind: {} for kind in KINDS})
+            known = layer.setdefault(endpoint.network_id, {kind: {} for kind in RECORD_KINDS})
             for name, addresses in _service_names(endpoint):
                 found = known["names"].setdefault(name.lower(), [])
                 found += [address for address in addresses if address not in found]
-            known["owners"].update(_service_owners(endpoint))
-            known["targets"].update(_service_targets(endpoint))
+            known["owners"].update(_reverse_records(endpoint))
+            known["targets"].update(_srv_records(endpoint))
             if endpoint.vip:
                 known["vips"][endpoint.vip] = endpoint.service_name
         self._mark_differences(self._services, layer)
         self._services = layer
 
-    def set_guests(self, peers: Iterable[Peer]) -> None:
+    def set_remote_containers(self, peers: Iterable[Peer]) -> None:
         """Replace the names of users' containers on other nodes."""
-        layer: Layer = {}
+        layer: RecordLayer = {}
         for peer in peers:
             if not peer.names:
                 continue
-            known = layer.setdefault(peer.network_id, {kind: {} for kind in KINDS})
+            known = layer.setdefault(peer.network_id, {kind: {} for kind in RECORD_KINDS})
             for name in map(str.lower, peer.names):
                 known["names"].setdefault(name, []).extend(peer.addresses)
             known["owners"].update(dict.fromkeys(peer.addresses, peer.names[0]))
-        self._mark_differences(self._guests, layer)
-        self._guests = layer
+        self._mark_differences(self._remote_containers, layer)
+        self._remote_containers = layer
 
     def addresses(self, network: str, name: str) -> list[str]:
-        found: list[str] = self._value(network, "names", name.lower()) or []
+        found: list[str] = self._merged_value(network, "names", name.lower()) or []
         return found
 
-    def sums(self) -> dict[str, int]:
+    def checksums(self) -> dict[str, int]:
         """What each network's names add up to in a resolver that knows all that was taken."""
-        marks, self._marks = self._marks, {}
-        told, self._marks = self.all(), marks
+        marks, self._dirty_keys = self._dirty_keys, {}
+        told, self._dirty_keys = self.pop_full_state(), marks
         return {network: checksum(kinds) for network, kinds in told.items()}
 
-    def take(self) -> Told:
+    def pop_changes(self) -> RecordChanges:
         """What looks different since the last time."""
-        marks, self._marks = self._marks, {}
-        return self._told(marks)
+        marks, self._dirty_keys = self._dirty_keys, {}
+        return self._build_changes(marks)
 
-    def all(self) -> Told:
+    def pop_full_state(self) -> RecordChanges:
         """Everything; it counts as taken."""
-        self._marks = {}
+        self._dirty_keys = {}
         for network, names in self._containers.items():
-            self._mark(network, "names", *names)
+            self._mark_dirty(network, "names", *names)
         for network, owners in self._owners.items():
-            self._mark(network, "owners", *owners)
-        for layer in (self._services, self._guests):
+            self._mark_dirty(network, "owners", *owners)
+        for layer in (self._services, self._remote_containers):
             self._mark_differences({}, layer)
-        return self.take()
+        return self.pop_changes()
 
-    def _told(self, marks: Iterable[tuple[str, str, str]]) -> Told:
-        told: Told = {}
+    def _build_changes(self, marks: Iterable[tuple[str, str, str]]) -> RecordChanges:
+        told: RecordChanges = {}
         for network, kind, key in marks:
-            told.setdefault(network, {}).setdefault(kind, {})[key] = self._value(network, kind, key)
+            told.setdefault(network, {}).setdefault(kind, {})[key] = self._merged_value(network, kind, key)
         return told
 
-    def _mark(self, network: str, kind: str, *keys: str) -> None:
+    def _mark_dirty(self, network: str, kind: str, *keys: str) -> None:
         for key in keys:
-            self._marks[network, kind, key] = None
+            self._dirty_keys[network, kind, key] = None
 
-    def _mark_differences(self, before: Layer, after: Layer) -> None:
+    def _mark_differences(self, before: RecordLayer, after: RecordLayer) -> None:
         for network in before.keys() | after.keys():
-            for kind in KINDS:
+            for kind in RECORD_KINDS:
                 old, new = (layer.get(network, {}).get(kind, {}) for layer in (before, after))
                 if old != new:
-                    self._mark(network, kind, *(k for k in old.keys() | new.keys() if old.get(k) != new.get(k)))
+                    self._mark_dirty(network, kind, *(k for k in old.keys() | new.keys() if old.get(k) != new.get(k)))
 
-    def _value(self, network: str, kind: str, key: str) -> Any:
-        layered = [layer.get(network, {}).get(kind, {}).get(key) for layer in (self._services, self._guests)]
+    def _merged_value(self, network: str, kind: str, key: str) -> Any:
+        layered = [layer.get(network, {}).get(kind, {}).get(key) for layer in (self._services, self._remote_containers)]
         if kind == "names":
             own = self._containers.get(network, {}).get(key)
             lists = [*own.values()] if own is not None else []
@@ -133,14 +133,14 @@ class NameTable:
         return next((value for value in layered if value is not None), None)
 
 
-def _addresses(endpoint: Endpoint) -> list[str]:
+def _endpoint_addresses(endpoint: Endpoint) -> list[str]:
     return [str(parse_interface(text).ip) for text in (endpoint.ipv4, endpoint.ipv6) if text]
 
 
 def _service_names(endpoint: ServiceEndpoint) -> Iterator[tuple[str, list[str]]]:
     """A service's own names lead to its VIP, or to its tasks where it has none; tasks.NAME to the tasks."""
     ready = [backend for backend in endpoint.backends if backend.ready and backend.address]
-    tasks = [address for backend in ready for address in _addresses_of(backend)]
+    tasks = [address for backend in ready for address in _backend_addresses(backend)]
     for name in (endpoint.service_name, *endpoint.aliases):
         yield name, [endpoint.vip] if endpoint.vip else tasks
         yield f"tasks.{name}", tasks
@@ -156,33 +156,35 @@ def _task_names(endpoint: ServiceEndpoint, ready: Sequence[Backend]) -> Iterator
         names = [backend.container_name, *backend.aliases]
         if backend.slot:
             names += [f"{backend.slot}.{name}" for name in (endpoint.service_name, *endpoint.aliases)]
-        yield from ((name, _addresses_of(backend)) for name in names if name)
+        yield from ((name, _backend_addresses(backend)) for name in names if name)
 
 
-def _addresses_of(backend: Backend) -> list[str]:
+def _backend_addresses(backend: Backend) -> list[str]:
     return [address for address in (backend.address, backend.address6) if address]
 
 
-def _service_owners(endpoint: ServiceEndpoint) -> Mapping[str, str]:
+def _reverse_records(endpoint: ServiceEndpoint) -> Mapping[str, str]:
     """Also tasks that are not ready: what an address is does not depend on that."""
     owners = {endpoint.vip: endpoint.service_name} if endpoint.vip else {}
     for backend in endpoint.backends:
-        name = _name_of_task(endpoint, backend.container_name, backend.slot)
+        name = _task_dns_name(endpoint, backend.container_name, backend.slot)
         owners |= {address: name for address in (backend.address, backend.address6) if address}
     return owners
 
 
-def _service_targets(endpoint: ServiceEndpoint) -> dict[str, list[tuple[int, str]]]:
+def _srv_records(endpoint: ServiceEndpoint) -> dict[str, list[tuple[int, str]]]:
     """For SRV: the service's ports by their names and numbers, such as "_http._tcp.web" and "_80._tcp.web"."""
     ready = [backend for backend in endpoint.backends if backend.ready and backend.address]
     found = {}
     for port in endpoint.exposed:
-        tasks = [(port.target_port, _name_of_task(endpoint, backend.container_name, backend.slot)) for backend in ready]
+        tasks = [
+            (port.target_port, _task_dns_name(endpoint, backend.container_name, backend.slot)) for backend in ready
+        ]
         for label in filter(None, (port.name, str(port.target_port))):
             for name in (endpoint.service_name, *endpoint.aliases):
                 found[f"_{label}._{port.protocol}.{name}".lower()] = tasks
     return found
 
 
-def _name_of_task(endpoint: ServiceEndpoint, container_name: str, slot: int) -> str:
+def _task_dns_name(endpoint: ServiceEndpoint, container_name: str, slot: int) -> str:
     return container_name or (f"{slot}.{endpoint.service_name}" if slot else f"tasks.{endpoint.service_name}")

@@ -9,42 +9,44 @@ from pathlib import Path
 from common.settings import Settings
 from worker.network.base import SandboxSpec
 from worker.network.model.live import LiveNetwork
-from worker.network.model.records import Endpoint, Records, parse_interface
+from worker.network.model.records import Endpoint, NetworkRecords, parse_interface
 from worker.network.names import files
-from worker.network.names.files import Resolver
+from worker.network.names.files import ResolvConf
 
 
 class EtcFiles:
-    def __init__(self, settings: Settings, records: Records) -> None:
+    def __init__(self, settings: Settings, records: NetworkRecords) -> None:
         self._settings = settings
         self._records = records
 
-    def resolver(self, spec: SandboxSpec) -> Resolver:
+    def effective_resolv_conf(self, spec: SandboxSpec) -> ResolvConf:
         """What the container asked for, over the daemon's settings, over the host's resolv.conf."""
         dns = spec.dns or tuple(self._settings.dns)
-        return files.merged(files.host_resolver(), dns=dns, search=spec.dns_search, options=spec.dns_options)
+        return files.apply_overrides(
+            files.read_host_resolv_conf(), dns=dns, search=spec.dns_search, options=spec.dns_options
+        )
 
     def write(
         self, spec: SandboxSpec, endpoints: Sequence[Endpoint], networks: Sequence[LiveNetwork], mode: str
     ) -> None:
-        folder = self._records.files(spec.container_id)
+        folder = self._records.etc_dir(spec.container_id)
         folder.mkdir(exist_ok=True)
         files.write(folder / "hostname", spec.hostname + "\n")
-        files.write(folder / "resolv.conf", self._resolv_conf(spec, networks, mode))
-        files.write(folder / "hosts", self._hosts(spec, endpoints, networks, mode))
+        files.write(folder / "resolv.conf", self._render_resolv_conf(spec, networks, mode))
+        files.write(folder / "hosts", self._render_hosts(spec, endpoints, networks, mode))
 
-    def _resolv_conf(self, spec: SandboxSpec, networks: Sequence[LiveNetwork], mode: str) -> str:
-        resolver = self.resolver(spec)
+    def _render_resolv_conf(self, spec: SandboxSpec, networks: Sequence[LiveNetwork], mode: str) -> str:
+        resolver = self.effective_resolv_conf(spec)
         if any(network.embedded_dns for network in networks):
-            resolver = files.embedded(resolver)
+            resolver = files.with_embedded_dns(resolver)
         elif mode != "host":
-            resolver = files.plain(resolver)
-        return files.resolv_conf(resolver)
+            resolver = files.without_loopback_servers(resolver)
+        return files.render_resolv_conf(resolver)
 
-    def _hosts(
+    def _render_hosts(
         self, spec: SandboxSpec, endpoints: Sequence[Endpoint], networks: Sequence[LiveNetwork], mode: str
     ) -> str:
-        extra = [files.extra_host(text) for text in spec.extra_hosts]
+        extra = [files.parse_extra_host(text) for text in spec.extra_hosts]
         gateways = chain(
             (e.gateway4 or e.gateway6 for e in endpoints), (str(b.ip) for n in networks for b in n.gateways)
         )
@@ -58,11 +60,11 @@ class EtcFiles:
         ]
         resolved += [(" ".join(link.names), link.address) for link in spec.links]
         if mode == "host":
-            return _host_file() + "".join(f"{address}\t{name}\n" for name, address in resolved)
-        return files.hosts(_own(spec, endpoints), resolved)
+            return _read_etc_hosts() + "".join(f"{address}\t{name}\n" for name, address in resolved)
+        return files.render_hosts(_own_host_entries(spec, endpoints), resolved)
 
 
-def _own(spec: SandboxSpec, endpoints: Sequence[Endpoint]) -> Iterator[tuple[str, list[str]]]:
+def _own_host_entries(spec: SandboxSpec, endpoints: Sequence[Endpoint]) -> Iterator[tuple[str, list[str]]]:
     full = ".".join(filter(None, (spec.hostname, spec.domainname)))
     names = dict.fromkeys((full, full.partition(".")[0]))
     for endpoint in endpoints:
@@ -71,7 +73,7 @@ def _own(spec: SandboxSpec, endpoints: Sequence[Endpoint]) -> Iterator[tuple[str
                 yield str(parse_interface(text).ip), [name for name in names if name]
 
 
-def _host_file() -> str:
+def _read_etc_hosts() -> str:
     try:
         return Path("/etc/hosts").read_text(errors="replace")
     except OSError:

@@ -12,15 +12,15 @@ from pathlib import Path
 
 import msgspec
 
-from common.container_checks import check_line
+from common.container_checks import check_single_line
 from common.durable import write_in_place
 from common.errors import InvalidArgument
 from common.model.container import ContainerConfig, HostConfig
 
-EMBEDDED = "127.0.0.11"
+EMBEDDED_DNS_ADDRESS = "127.0.0.11"
 HOST_GATEWAY = "host-gateway"
-_RESOLVED = ("/etc/resolv.conf", "/run/systemd/resolve/resolv.conf")
-_HOSTS = """127.0.0.1\tlocalhost
+_RESOLV_CONF_PATHS = ("/etc/resolv.conf", "/run/systemd/resolve/resolv.conf")
+_DEFAULT_HOSTS = """127.0.0.1\tlocalhost
 ::1\tlocalhost ip6-localhost ip6-loopback
 fe00::\tip6-localnet
 ff00::\tip6-mcastprefix
@@ -29,7 +29,7 @@ ff02::2\tip6-allrouters
 """
 
 
-class Resolver(msgspec.Struct, frozen=True):
+class ResolvConf(msgspec.Struct, frozen=True):
     """The parts of a resolv.conf."""
 
     servers: tuple[str, ...] = ()
@@ -38,7 +38,7 @@ class Resolver(msgspec.Struct, frozen=True):
 
 
 @lru_cache(maxsize=8)  # each container's start asks for the same
-def parse_resolv_conf(text: str) -> Resolver:
+def parse_resolv_conf(text: str) -> ResolvConf:
     servers: list[str] = []
     search: tuple[str, ...] = ()
     options: list[str] = []
@@ -52,13 +52,13 @@ def parse_resolv_conf(text: str) -> Resolver:
             search = tuple(words[1:])
         elif words[0] == "options":
             options += words[1:]
-    return Resolver(tuple(servers), search, tuple(options))
+    return ResolvConf(tuple(servers), search, tuple(options))
 
 
-def host_resolver() -> Resolver:
+def read_host_resolv_conf() -> ResolvConf:
     """The host's resolv.conf, or what systemd-resolved forwards to where that names only its stub."""
-    stub = parse_resolv_conf(_read(_RESOLVED[0]))
-    if stub.servers == ("127.0.0.53",) and (behind := parse_resolv_conf(_read(_RESOLVED[1]))).servers:
+    stub = parse_resolv_conf(_read(_RESOLV_CONF_PATHS[0]))
+    if stub.servers == ("127.0.0.53",) and (behind := parse_resolv_conf(_read(_RESOLV_CONF_PATHS[1]))).servers:
         return behind
     return stub
 
@@ -70,7 +70,7 @@ def is_loopback(server: str) -> bool:
         return False
 
 
-def resolv_conf(resolver: Resolver) -> str:
+def render_resolv_conf(resolver: ResolvConf) -> str:
     lines = [f"nameserver {server}" for server in resolver.servers]
     if resolver.search:
         lines.append("search " + " ".join(resolver.search))
@@ -79,39 +79,41 @@ def resolv_conf(resolver: Resolver) -> str:
     return "\n".join(lines) + "\n"
 
 
-def merged(host: Resolver, *, dns: Sequence[str], search: Sequence[str], options: Sequence[str]) -> Resolver:
+def apply_overrides(
+    host: ResolvConf, *, dns: Sequence[str], search: Sequence[str], options: Sequence[str]
+) -> ResolvConf:
     """The host's resolver with what the container asked for instead; a search domain "." asks for none."""
-    return Resolver(
+    return ResolvConf(
         tuple(dns) or host.servers,
         tuple(domain for domain in search if domain != ".") if search else host.search,
         tuple(options) or host.options,
     )
 
 
-def plain(resolver: Resolver) -> Resolver:
+def without_loopback_servers(resolver: ResolvConf) -> ResolvConf:
     """For a container without embedded DNS: the host's loopback resolvers would be its own loopback, so without them."""
     servers = tuple(server for server in resolver.servers if not is_loopback(server))
-    return Resolver(servers, resolver.search, resolver.options)
+    return ResolvConf(servers, resolver.search, resolver.options)
 
 
-def embedded(resolver: Resolver) -> Resolver:
+def with_embedded_dns(resolver: ResolvConf) -> ResolvConf:
     """For a container with embedded DNS, which forwards to `resolver.servers`."""
     options = resolver.options
     if not any(option.startswith("ndots:") for option in options):
         options = (*options, "ndots:0")
-    return Resolver((EMBEDDED,), resolver.search, options)
+    return ResolvConf((EMBEDDED_DNS_ADDRESS,), resolver.search, options)
 
 
-def check(config: ContainerConfig, host: HostConfig) -> None:
+def check_dns_options(config: ContainerConfig, host: HostConfig) -> None:
     """What a user wants in these files. Raises InvalidArgument."""
-    check_line("domain name", config.domainname)
+    check_single_line("domain name", config.domainname)
     for domain in host.dns_search:
-        check_line("DNS search domain", domain)
+        check_single_line("DNS search domain", domain)
     for option in host.dns_options:
-        check_line("DNS option", option)
+        check_single_line("DNS option", option)
     check_servers(host.dns)
     for text in host.extra_hosts or ():
-        extra_host(text)
+        parse_extra_host(text)
 
 
 def check_servers(servers: Iterable[str]) -> None:
@@ -122,7 +124,7 @@ def check_servers(servers: Iterable[str]) -> None:
             raise InvalidArgument(f"{server!r} is not an IP address: --dns needs one") from None
 
 
-def extra_host(text: str) -> tuple[str, str]:
+def parse_extra_host(text: str) -> tuple[str, str]:
     """ "name:address" or "name=address" → (name, address or host-gateway). Raises InvalidArgument."""
     separator = "=" if "=" in text else ":"
     name, found, address = text.partition(separator)
@@ -137,11 +139,11 @@ def extra_host(text: str) -> tuple[str, str]:
     return name, address
 
 
-def hosts(own: Iterable[tuple[str, Sequence[str]]], extra: Iterable[tuple[str, str]]) -> str:
+def render_hosts(own: Iterable[tuple[str, Sequence[str]]], extra: Iterable[tuple[str, str]]) -> str:
     """`own`: (address, names) of the container's interfaces; `extra`: (name, address)."""
     lines = [f"{address}\t{name}\n" for name, address in extra]
     lines += [f"{address}\t{' '.join(names)}\n" for address, names in own if names]
-    return _HOSTS + "".join(lines)
+    return _DEFAULT_HOSTS + "".join(lines)
 
 
 def write(path: Path, text: str) -> None:

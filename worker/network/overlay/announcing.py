@@ -13,16 +13,16 @@ import struct
 from collections.abc import Iterable
 from ipaddress import IPv4Address, IPv6Address
 
-from worker.network.kernel.netlink import Socket
+from worker.network.kernel.netlink import NetlinkSocket
 from worker.network.overlay import forwarding
 
-_ALL = b"\xff" * 6
-_ALL_NODES, _GROUP = IPv6Address("ff02::1").packed, b"\x33\x33\x00\x00\x00\x01"
+_BROADCAST_MAC = b"\xff" * 6
+_ALL_NODES, _ALL_NODES_MAC = IPv6Address("ff02::1").packed, b"\x33\x33\x00\x00\x00\x01"
 _ARP, _IPV6, _ICMPV6 = b"\x08\x06", b"\x86\xdd", 58
 _ADVERTISEMENT, _OVERRIDE, _TARGET_MAC = 136, 0x20000000, 2
 
 
-def announce(bridge: str, addresses: Iterable[IPv4Address | IPv6Address], mac: str) -> None:
+def announce_mac(bridge: str, addresses: Iterable[IPv4Address | IPv6Address], mac: str) -> None:
     """Containers hear it by the bridge; the node's own entries are removed. Nothing happens where the bridge is gone."""
     found = [*addresses]
     try:
@@ -30,26 +30,29 @@ def announce(bridge: str, addresses: Iterable[IPv4Address | IPv6Address], mac: s
         with socket.socket(socket.AF_PACKET, socket.SOCK_RAW) as sender:
             sender.bind((bridge, 0))
             for address in found:
-                sender.send(frame(address, bytes.fromhex(mac.replace(":", ""))))
+                sender.send(build_announcement(address, bytes.fromhex(mac.replace(":", ""))))
     except OSError:
         return
-    with Socket() as sock:
-        sock.send_many([forwarding.no_neighbour(index, str(address)) for address in found], ignore=(errno.ENOENT,))
+    with NetlinkSocket() as sock:
+        sock.send_many([forwarding.delete_neighbor(index, str(address)) for address in found], ignore=(errno.ENOENT,))
 
 
-def frame(address: IPv4Address | IPv6Address, mac: bytes) -> bytes:
+def build_announcement(address: IPv4Address | IPv6Address, mac: bytes) -> bytes:
     """An ARP answer, or a neighbour advertisement, that nobody asked for."""
     own = address.packed
     if isinstance(address, IPv4Address):
-        return _ALL + mac + _ARP + struct.pack("!HHBBH", 1, 0x0800, 6, 4, 2) + (mac + own) * 2
+        return _BROADCAST_MAC + mac + _ARP + struct.pack("!HHBBH", 1, 0x0800, 6, 4, 2) + (mac + own) * 2
     body = struct.pack("!I", _OVERRIDE) + own + struct.pack("!BB", _TARGET_MAC, 1) + mac
     size = len(body) + 4
     pseudo = own + _ALL_NODES + struct.pack("!II", size, _ICMPV6)
-    message = struct.pack("!BBH", _ADVERTISEMENT, 0, _sum(pseudo + bytes([_ADVERTISEMENT, 0, 0, 0]) + body)) + body
-    return _GROUP + mac + _IPV6 + struct.pack("!IHBB", 6 << 28, size, _ICMPV6, 255) + own + _ALL_NODES + message
+    message = (
+        struct.pack("!BBH", _ADVERTISEMENT, 0, _internet_checksum(pseudo + bytes([_ADVERTISEMENT, 0, 0, 0]) + body))
+        + body
+    )
+    return _ALL_NODES_MAC + mac + _IPV6 + struct.pack("!IHBB", 6 << 28, size, _ICMPV6, 255) + own + _ALL_NODES + message
 
 
-def _sum(data: bytes) -> int:
+def _internet_checksum(data: bytes) -> int:
     total = sum(struct.unpack(f"!{len(data) // 2}H", data))
     while total >> 16:
         total = (total & 0xFFFF) + (total >> 16)

@@ -10,12 +10,12 @@ from collections.abc import Iterable
 from functools import partial
 
 from common.errors import InvalidArgument, ShoalError
-from common.mtu import MIN_IPV6_MTU, chosen_mtu
+from common.mtu import MIN_IPV6_MTU, configured_mtu
 from worker.network.kernel import links
-from worker.network.kernel.links import Bridge
+from worker.network.kernel.links import BridgeSpec
 from worker.network.kernel.namespaces import NamespaceThreads
 from worker.network.kernel.rtnl import Interface
-from worker.network.model.ipam import mac_of
+from worker.network.model.ipam import derive_mac
 from worker.network.model.live import LiveNetwork
 from worker.network.model.options import PARENT
 from worker.network.overlay.overlays import Overlays
@@ -25,11 +25,11 @@ class Bridges:
     """`mark`: how the aliases of this daemon's devices begin."""
 
     def __init__(self, mark: str, threads: NamespaceThreads, overlays: Overlays) -> None:
-        self._mark = mark
+        self._alias_prefix = mark
         self._threads = threads
         self._overlays = overlays
 
-    async def realise(self, network: LiveNetwork, *, fresh: bool = False, recovering: bool = False) -> int:
+    async def set_up(self, network: LiveNetwork, *, fresh: bool = False, recovering: bool = False) -> int:
         """Make the network's bridge, or repair it, once; return its index. `fresh`: Conflict where its name is in use.
 
         Raises InvalidArgument if the MTU is too small for IPv6, unless the daemon is `recovering` an existing network.
@@ -37,16 +37,16 @@ class Bridges:
         async with network.lock:
             if not recovering:
                 await self._check_ipv6_mtu(network)
-            return await self._realise(network, fresh=fresh)
+            return await self._set_up(network, fresh=fresh)
 
-    async def follow(self, networks: Iterable[LiveNetwork]) -> None:
+    async def sync_peers(self, networks: Iterable[LiveNetwork]) -> None:
         """Bring those that are realised to what is known of other nodes now. One that fails holds up no other; raises why the last did."""
         failure: Exception | None = None
         for network in networks:
             async with network.lock:
                 if network.index:
                     try:
-                        await self._realise(network, fresh=False)
+                        await self._set_up(network, fresh=False)
                     except (ShoalError, OSError) as error:
                         failure = error
         if failure:
@@ -56,28 +56,28 @@ class Bridges:
         """Bring a network that is realised to what it should be, whatever happened to it."""
         async with network.lock:
             if network.index:
-                self._overlays.doubt(network)
+                self._overlays.invalidate(network)
                 network.index = 0
-                await self._realise(network, fresh=False)
+                await self._set_up(network, fresh=False)
 
-    async def unrealise(self, network: LiveNetwork) -> None:
+    async def tear_down(self, network: LiveNetwork) -> None:
         """Idempotent."""
         async with network.lock:
-            await self._unrealise(network)
+            await self._tear_down(network)
 
-    async def rest(self, network: LiveNetwork) -> None:
+    async def tear_down_if_unused(self, network: LiveNetwork) -> None:
         """The same where no container is on the network."""
         async with network.lock:
             if network.index and not network.endpoints:
-                await self._unrealise(network)
+                await self._tear_down(network)
 
     async def _check_ipv6_mtu(self, network: LiveNetwork) -> None:
         if not any(subnet.version == 6 for subnet in network.subnets):
             return
-        if network.macvlan:
+        if network.macvlan_mode:
             _, mtu = await self._find_macvlan_parent(network)
         else:
-            mtu = network.mtu if network.index else await self._overlays.mtu(network)
+            mtu = network.mtu if network.index else await self._overlays.compute_mtu(network)
         if mtu < MIN_IPV6_MTU:
             raise InvalidArgument(
                 f"network {network.name} has an MTU of {mtu} on this node, but IPv6 requires at least {MIN_IPV6_MTU}: "
@@ -87,37 +87,42 @@ class Bridges:
 
     async def _find_macvlan_parent(self, network: LiveNetwork) -> tuple[int, int]:
         """Return the index of the parent interface and the MTU of the network."""
-        index, mtu = await self._threads.run(partial(links.existing, network.model.spec.options[PARENT]))
-        return index, chosen_mtu(network.model.spec.options) or mtu
+        index, mtu = await self._threads.run(partial(links.get_index_and_mtu, network.model.spec.options[PARENT]))
+        return index, configured_mtu(network.model.spec.options) or mtu
 
-    async def _realise(self, network: LiveNetwork, *, fresh: bool) -> int:
-        if network.macvlan:
+    async def _set_up(self, network: LiveNetwork, *, fresh: bool) -> int:
+        if network.macvlan_mode:
             network.index, network.mtu = await self._find_macvlan_parent(network)
             return network.index
-        own = self._overlays.own(network) if network.cluster else None
-        if not network.index or network.own != own:
-            network.mtu = await self._overlays.mtu(network)
+        own = self._overlays.node_addresses(network) if network.cluster else None
+        if not network.index or network.node_addresses != own:
+            network.mtu = await self._overlays.compute_mtu(network)
             network.index = await self._threads.run(
-                partial(links.make_bridge, bridge(network, own, alias=f"{self._mark}{network.name}", fresh=fresh))
+                partial(
+                    links.ensure_bridge,
+                    build_bridge_spec(network, own, alias=f"{self._alias_prefix}{network.name}", fresh=fresh),
+                )
             )
-            network.own = own
+            network.node_addresses = own
         if network.cluster:
             await self._overlays.connect(network)
         return network.index
 
-    async def _unrealise(self, network: LiveNetwork) -> None:
-        network.index, network.own = 0, None
-        if network.macvlan:
+    async def _tear_down(self, network: LiveNetwork) -> None:
+        network.index, network.node_addresses = 0, None
+        if network.macvlan_mode:
             return  # the parent is the host's
         await self._overlays.disconnect(network)
         await self._threads.run(partial(links.remove_link, network.options.interface))
 
 
-def bridge(network: LiveNetwork, own: tuple[Interface, ...] | None, *, alias: str = "", fresh: bool = False) -> Bridge:
+def build_bridge_spec(
+    network: LiveNetwork, own: tuple[Interface, ...] | None, *, alias: str = "", fresh: bool = False
+) -> BridgeSpec:
     """A node with an address of its own on the network takes in under the MAC address that follows from it, as others expect."""
     gateways = network.gateways
-    mac = mac_of((own or gateways)[0].ip) if own or gateways else _mac_of_id(network.id)
-    return Bridge(
+    mac = derive_mac((own or gateways)[0].ip) if own or gateways else _mac_from_network_id(network.id)
+    return BridgeSpec(
         name=network.options.interface,
         mac=mac,
         mtu=network.mtu,
@@ -128,5 +133,5 @@ def bridge(network: LiveNetwork, own: tuple[Interface, ...] | None, *, alias: st
     )
 
 
-def _mac_of_id(network_id: str) -> str:
+def _mac_from_network_id(network_id: str) -> str:
     return "02:42:" + hashlib.sha256(network_id.encode()).digest()[:4].hex(":")

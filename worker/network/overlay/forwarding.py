@@ -15,9 +15,9 @@ from ipaddress import ip_address
 
 import msgspec
 
-from common.notation.macs import mac_of_packed
+from common.notation.macs import mac_from_ip
 from common.wire import Peer
-from worker.network.kernel.netlink import CREATE, REPLACE, Message, Socket, attribute, attributes
+from worker.network.kernel.netlink import CREATE, REPLACE, Message, NetlinkSocket, attribute, parse_attributes
 
 _NEWNEIGH, _DELNEIGH, _GETNEIGH = 28, 29, 30
 _NDMSG = struct.Struct("=BxxxiHBB")  # family, interface, state, flags, type
@@ -28,49 +28,49 @@ _PERMANENT = 0x80
 _SELF, _MASTER = 0x02, 0x04
 
 
-class Forwarding(msgspec.Struct, frozen=True):
+class ForwardingEntries(msgspec.Struct, frozen=True):
     """`fdb`: MAC address → host; `neighbours`: IP address → MAC address."""
 
     fdb: dict[str, str] = {}
     neighbours: dict[str, str] = {}
 
 
-def wanted(peers: Iterable[Peer]) -> Forwarding:
+def desired_entries(peers: Iterable[Peer]) -> ForwardingEntries:
     """Containers' MAC addresses follow from the first of their IP addresses, as live.py gives them."""
     fdb, neighbours = {}, {}
     for peer in peers:
         if not peer.addresses:
             continue
-        mac = _mac_of(min(peer.addresses, key=_family) if len(peer.addresses) > 1 else peer.addresses[0])
+        mac = _derive_mac(min(peer.addresses, key=_family) if len(peer.addresses) > 1 else peer.addresses[0])
         fdb[mac] = peer.host
         for address in peer.addresses:
             neighbours[address] = mac
-    return Forwarding(fdb, neighbours)
+    return ForwardingEntries(fdb, neighbours)
 
 
-def additions(index: int, before: Forwarding, after: Forwarding) -> list[Message]:
+def add_messages(index: int, before: ForwardingEntries, after: ForwardingEntries) -> list[Message]:
     """What is new or different, for the tunnel `index`. Idempotent."""
-    fdb = (_fdb_entry(index, mac, host) for mac, host in after.fdb.items() if before.fdb.get(mac) != host)
+    fdb = (_new_fdb_entry(index, mac, host) for mac, host in after.fdb.items() if before.fdb.get(mac) != host)
     neighbours = (
-        _neighbour(index, ip, mac) for ip, mac in after.neighbours.items() if before.neighbours.get(ip) != mac
+        _new_neighbor(index, ip, mac) for ip, mac in after.neighbours.items() if before.neighbours.get(ip) != mac
     )
     return [*fdb, *neighbours]
 
 
-def removals(index: int, before: Forwarding, after: Forwarding) -> list[Message]:
+def delete_messages(index: int, before: ForwardingEntries, after: ForwardingEntries) -> list[Message]:
     """What is gone. Parts of it may be gone already."""
     return [
-        *(m for mac in before.fdb.keys() - after.fdb.keys() for m in _no_fdb_entry(index, mac)),
-        *(no_neighbour(index, ip) for ip in before.neighbours.keys() - after.neighbours.keys()),
+        *(m for mac in before.fdb.keys() - after.fdb.keys() for m in _delete_fdb_entry(index, mac)),
+        *(delete_neighbor(index, ip) for ip in before.neighbours.keys() - after.neighbours.keys()),
     ]
 
 
-def read(sock: Socket, index: int) -> Forwarding:
+def read_entries(sock: NetlinkSocket, index: int) -> ForwardingEntries:
     """What the tunnel has now. A station that only one of tunnel and bridge knows is shown with the host "" or not at all, so
     that it differs from any that is wanted."""
     hosts: dict[str, str] = {}
     bridged = set()
-    for flags, found in _entries(sock, _AF_BRIDGE, index):
+    for flags, found in _dump_static_entries(sock, _AF_BRIDGE, index):
         mac = found[_LLADDR].hex(":")
         if _DST in found:
             hosts[mac] = str(ip_address(found[_DST]))
@@ -79,60 +79,64 @@ def read(sock: Socket, index: int) -> Forwarding:
     fdb = {mac: host if mac in bridged else "" for mac, host in hosts.items()}
     neighbours = {}
     for family in (socket.AF_INET, socket.AF_INET6):
-        for _, found in _entries(sock, family, index):
+        for _, found in _dump_static_entries(sock, family, index):
             if _LLADDR in found:
                 neighbours[str(ip_address(found[_DST]))] = found[_LLADDR].hex(":")
-    return Forwarding(fdb, neighbours)
+    return ForwardingEntries(fdb, neighbours)
 
 
-def _entries(sock: Socket, family: int, index: int) -> Iterator[tuple[int, dict[int, bytes]]]:
+def _dump_static_entries(sock: NetlinkSocket, family: int, index: int) -> Iterator[tuple[int, dict[int, bytes]]]:
     """(flags, attributes) of the interface's entries that were made by hand."""
     for payload in sock.dump(Message(_GETNEIGH, _NDMSG.pack(family, 0, 0, 0, 0))):
         _, interface, state, flags, _ = _NDMSG.unpack_from(payload)
         # The kernel itself notes multicast addresses as neighbours that are never asked for.
         if interface == index and state & (_STATIC | _PERMANENT if family == _AF_BRIDGE else _PERMANENT):
-            yield flags, attributes(payload[_NDMSG.size :])
+            yield flags, parse_attributes(payload[_NDMSG.size :])
 
 
-def _fdb_entry(index: int, mac: str, host: str) -> Message:
+def _new_fdb_entry(index: int, mac: str, host: str) -> Message:
     body = _NDMSG.pack(_AF_BRIDGE, index, _STATIC, _SELF | _MASTER, 0)
-    return Message(_NEWNEIGH, body + attribute(_LLADDR, _mac(mac)) + attribute(_DST, _ip(host)), CREATE | REPLACE)
+    return Message(
+        _NEWNEIGH, body + attribute(_LLADDR, _pack_mac(mac)) + attribute(_DST, _pack_ip(host)), CREATE | REPLACE
+    )
 
 
-def _no_fdb_entry(index: int, mac: str) -> Iterator[Message]:
+def _delete_fdb_entry(index: int, mac: str) -> Iterator[Message]:
     for where in (_SELF, _MASTER):
         body = _NDMSG.pack(_AF_BRIDGE, index, _STATIC, where, 0)
-        yield Message(_DELNEIGH, body + attribute(_LLADDR, _mac(mac)))
+        yield Message(_DELNEIGH, body + attribute(_LLADDR, _pack_mac(mac)))
 
 
-def _neighbour(index: int, ip: str, mac: str) -> Message:
+def _new_neighbor(index: int, ip: str, mac: str) -> Message:
     body = _NDMSG.pack(_family(ip), index, _PERMANENT, 0, 0)
-    return Message(_NEWNEIGH, body + attribute(_DST, _ip(ip)) + attribute(_LLADDR, _mac(mac)), CREATE | REPLACE)
+    return Message(
+        _NEWNEIGH, body + attribute(_DST, _pack_ip(ip)) + attribute(_LLADDR, _pack_mac(mac)), CREATE | REPLACE
+    )
 
 
-def station(port: int, mac: str) -> Message:
+def new_bridge_fdb_entry(port: int, mac: str) -> Message:
     """Of the bridge: the MAC address is behind this port of it."""
     body = _NDMSG.pack(_AF_BRIDGE, port, _STATIC, _MASTER, 0)
-    return Message(_NEWNEIGH, body + attribute(_LLADDR, _mac(mac)), CREATE | REPLACE)
+    return Message(_NEWNEIGH, body + attribute(_LLADDR, _pack_mac(mac)), CREATE | REPLACE)
 
 
-def no_neighbour(index: int, ip: str) -> Message:
+def delete_neighbor(index: int, ip: str) -> Message:
     body = _NDMSG.pack(_family(ip), index, _PERMANENT, 0, 0)
-    return Message(_DELNEIGH, body + attribute(_DST, _ip(ip)))
+    return Message(_DELNEIGH, body + attribute(_DST, _pack_ip(ip)))
 
 
 @lru_cache(1 << 14)  # nearly all peers are the same as the last time
-def _mac_of(ip: str) -> str:
-    return mac_of_packed(_ip(ip))
+def _derive_mac(ip: str) -> str:
+    return mac_from_ip(_pack_ip(ip))
 
 
 def _family(ip: str) -> int:
     return socket.AF_INET6 if ":" in ip else socket.AF_INET
 
 
-def _ip(ip: str) -> bytes:
+def _pack_ip(ip: str) -> bytes:
     return socket.inet_pton(_family(ip), ip)
 
 
-def _mac(mac: str) -> bytes:
+def _pack_mac(mac: str) -> bytes:
     return bytes.fromhex(mac.replace(":", ""))

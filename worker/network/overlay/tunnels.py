@@ -12,14 +12,14 @@ import msgspec
 
 from common.errors import Conflict
 from worker.network.kernel import links, rtnl
-from worker.network.kernel.netlink import Socket
+from worker.network.kernel.netlink import NetlinkSocket
 from worker.network.overlay import forwarding
-from worker.network.overlay.forwarding import Forwarding
+from worker.network.overlay.forwarding import ForwardingEntries
 
-OVERHEAD = {4: 50, 6: 70}  # bytes that a packet grows by, by the IP version between the hosts
+VXLAN_OVERHEAD = {4: 50, 6: 70}  # bytes that a packet grows by, by the IP version between the hosts
 
 
-class Tunnel(msgspec.Struct, frozen=True, kw_only=True):
+class VxlanSpec(msgspec.Struct, frozen=True, kw_only=True):
     """`bridge` is an index, `local` the address at which this node takes packets in, at the UDP port `port`. A tunnel that goes through
     a device of its own (`link`, an index) has that device's address. With neither, the route to each peer selects the source address."""
 
@@ -41,19 +41,19 @@ def select_source_address(advertised: str) -> str:
     address = ip_address(advertised)
     if not isinstance(address, IPv4Address):
         return advertised
-    with Socket() as sock:
+    with NetlinkSocket() as sock:
         return advertised if rtnl.is_local_address(sock, address) else ""
 
 
-def bring(tunnel: Tunnel, before: Forwarding | None, after: Forwarding) -> None:
+def sync_tunnel(tunnel: VxlanSpec, before: ForwardingEntries | None, after: ForwardingEntries) -> None:
     """Make the tunnel, or take over the one that is there, and bring its entries to `after`. `before` is what an earlier call
     brought it to; None where that is not known. Raises Conflict where another device has its number."""
-    with Socket() as sock:
-        if before is None or not (index := _find(sock, tunnel)):
-            index = _make(sock, tunnel)
-            before = forwarding.read(sock, index)
-        sock.send_many(forwarding.removals(index, before, after), ignore=(errno.ENOENT,))
-        sock.send_many(forwarding.additions(index, before, after))
+    with NetlinkSocket() as sock:
+        if before is None or not (index := _find_index(sock, tunnel)):
+            index = _ensure_device(sock, tunnel)
+            before = forwarding.read_entries(sock, index)
+        sock.send_many(forwarding.delete_messages(index, before, after), ignore=(errno.ENOENT,))
+        sock.send_many(forwarding.add_messages(index, before, after))
 
 
 def remove(interface: str) -> None:
@@ -61,29 +61,29 @@ def remove(interface: str) -> None:
     links.remove_link(interface)
 
 
-def _find(sock: Socket, tunnel: Tunnel) -> int:
+def _find_index(sock: NetlinkSocket, tunnel: VxlanSpec) -> int:
     """Its index; 0 where it is missing, or another one has its name."""
-    index, *kind = rtnl.vxlan(sock, tunnel.interface) or (0,)
+    index, *kind = rtnl.get_vxlan(sock, tunnel.interface) or (0,)
     return index if kind == [tunnel.vni, tunnel.port, tunnel.local, tunnel.link] else 0
 
 
-def _make(sock: Socket, tunnel: Tunnel) -> int:
-    index = _find(sock, tunnel)
+def _ensure_device(sock: NetlinkSocket, tunnel: VxlanSpec) -> int:
+    index = _find_index(sock, tunnel)
     if not index:
         links.remove_link(tunnel.interface)
-        _new(sock, tunnel)
-        index = _find(sock, tunnel)
+        _create_device(sock, tunnel)
+        index = _find_index(sock, tunnel)
     rtnl.disable_link_local(sock, tunnel.interface)
     sock.send(
         rtnl.set_alias(index, tunnel.alias),
         rtnl.set_mtu(index, tunnel.mtu),
         rtnl.set_up_port(tunnel.interface, tunnel.bridge),
-        rtnl.flood_no_unicast(index),
+        rtnl.disable_learning_and_flooding(index),
     )
     return index
 
 
-def _new(sock: Socket, tunnel: Tunnel) -> None:
+def _create_device(sock: NetlinkSocket, tunnel: VxlanSpec) -> None:
     local = ip_address(tunnel.local) if tunnel.local else None
     try:
         sock.send(

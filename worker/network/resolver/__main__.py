@@ -15,16 +15,16 @@ if os.fork():
     os._exit(0)
 os.setsid()
 
-from worker.network.resolver.control import Control  # noqa: E402 - who starts it does not wait for that
-from worker.network.resolver.loop import Loop  # noqa: E402
+from worker.network.resolver.control import ControlServer  # noqa: E402 - who starts it does not wait for that
+from worker.network.resolver.loop import EventLoop  # noqa: E402
 
 
 def main() -> None:
     for number in (signal.SIGINT, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
     gc.freeze()
-    loop = Loop()
-    Control(loop, socket.socket(fileno=os.dup(0)), sys.argv[1])
+    loop = EventLoop()
+    ControlServer(loop, socket.socket(fileno=os.dup(0)), sys.argv[1])
     loop.run()
 
 

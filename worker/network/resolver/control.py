@@ -20,130 +20,130 @@ import os
 import socket
 from contextlib import suppress
 
-from worker.network.resolver.frames import VERSION, Incoming, Message, pack
-from worker.network.resolver.loop import IN, OUT, Loop
-from worker.network.resolver.names import Names
-from worker.network.resolver.server import Client, Server
+from worker.network.resolver.frames import PROTOCOL_VERSION, FrameReader, Message, encode_frame
+from worker.network.resolver.loop import READABLE, WRITABLE, EventLoop
+from worker.network.resolver.names import RecordStore
+from worker.network.resolver.server import DnsServer, SandboxClient
 
-LOOK = 5.0  # seconds between looks for sandboxes that are gone while there is no daemon
-ALONE = 10.0  # seconds without daemon and sandboxes after which it ends
+PRUNE_INTERVAL = 5.0  # seconds between looks for sandboxes that are gone while there is no daemon
+IDLE_EXIT_TIMEOUT = 10.0  # seconds without daemon and sandboxes after which it ends
 
 
-class Control:
+class ControlServer:
     """`listener` is where daemons come; `pins`: the folder in which each sandbox has its namespace pinned."""
 
-    def __init__(self, loop: Loop, listener: socket.socket, pins: str) -> None:
-        self._loop, self._listener, self._pins = loop, listener, pins
-        self._names = Names()
-        self._server = Server(loop, self._names, self._ask)
-        self._line: socket.socket | None = None
-        self._incoming = Incoming()
+    def __init__(self, loop: EventLoop, listener: socket.socket, pins: str) -> None:
+        self._loop, self._listener, self._namespaces_dir = loop, listener, pins
+        self._names = RecordStore()
+        self._server = DnsServer(loop, self._names, self._request_vips)
+        self._connection: socket.socket | None = None
+        self._incoming = FrameReader()
         self._outgoing = b""
-        self._alone = 0.0
+        self._idle_seconds = 0.0
         loop.watch(listener.fileno(), self._accept)
-        loop.later(LOOK, self._look)
+        loop.call_later(PRUNE_INTERVAL, self._prune_sandboxes)
 
     def _accept(self) -> None:
         try:
             line, _ = self._listener.accept()
         except OSError:
             return
-        self._hang_up()
+        self._disconnect()
         line.setblocking(False)
-        self._line, self._alone = line, 0.0
+        self._connection, self._idle_seconds = line, 0.0
         self._loop.watch(line.fileno(), self._receive)
-        clients = {id: [*client.ready] for id, client in self._server.clients.items()}
-        self._tell({"tell": "hello", "version": VERSION, "clients": clients})
+        clients = {id: [*client.reachable_vips] for id, client in self._server.clients.items()}
+        self._send_message({"tell": "hello", "version": PROTOCOL_VERSION, "clients": clients})
 
-    def _hang_up(self) -> None:
-        if self._line is not None:
-            self._loop.forget(self._line.fileno())
-            self._line.close()
+    def _disconnect(self) -> None:
+        if self._connection is not None:
+            self._loop.unwatch(self._connection.fileno())
+            self._connection.close()
         self._incoming.close()
-        self._line, self._incoming, self._outgoing = None, Incoming(), b""
+        self._connection, self._incoming, self._outgoing = None, FrameReader(), b""
 
     def _receive(self) -> None:
-        assert self._line is not None
+        assert self._connection is not None
         try:
-            goes_on = self._incoming.read(self._line)
+            goes_on = self._incoming.read(self._connection)
             for message in self._incoming.messages():
-                self._do(message)
+                self._handle_message(message)
         except BlockingIOError:
             return
         except (OSError, ValueError):
             goes_on = False
         if not goes_on:
-            self._hang_up()
+            self._disconnect()
 
-    def _do(self, message: Message) -> None:
+    def _handle_message(self, message: Message) -> None:
         match message["do"]:
             case "names":
-                self._change_names(message)
+                self._update_records(message)
             case "begin":
-                self._names.begin()
+                self._names.begin_replace()
             case "commit":
-                self._names.commit()
-                self._server.forget_vips()
+                self._names.commit_replace()
+                self._server.prune_vips()
             case "serve":
-                self._serve(message)
+                self._add_sandbox(message)
             case "change":
                 if (client := self._server.clients.get(message["id"])) is not None:
-                    client.change(message["zones"], message["upstreams"], message["links"])
+                    client.configure(message["zones"], message["upstreams"], message["links"])
             case "stop":
-                self._server.stop(message["id"])
+                self._server.remove_sandbox(message["id"])
             case "ready":
-                self._server.made_ready(message["id"], message["vips"])
+                self._server.mark_vips_reachable(message["id"], message["vips"])
             case "sync":
-                sums = self._names.sums() if message.get("sums") else {}
-                self._tell({"tell": "synced", "number": message["number"], "sums": sums})
+                sums = self._names.checksums() if message.get("sums") else {}
+                self._send_message({"tell": "synced", "number": message["number"], "sums": sums})
             case "end":
-                self._loop.end()
+                self._loop.stop()
 
-    def _change_names(self, message: Message) -> None:
-        self._names.change(message["network"], message["kind"], message["changed"])
+    def _update_records(self, message: Message) -> None:
+        self._names.apply_changes(message["network"], message["kind"], message["changed"])
         if message["kind"] == "vips":
-            self._server.forget_vips()
+            self._server.prune_vips()
 
-    def _serve(self, message: Message) -> None:
-        udp, tcp, namespace = self._incoming.take_files(3)
-        client = Client(message["id"], socket.socket(fileno=udp), socket.socket(fileno=tcp), namespace)
-        client.change(message["zones"], message["upstreams"], message["links"])
-        self._server.serve(client)
+    def _add_sandbox(self, message: Message) -> None:
+        udp, tcp, namespace = self._incoming.pop_fds(3)
+        client = SandboxClient(message["id"], socket.socket(fileno=udp), socket.socket(fileno=tcp), namespace)
+        client.configure(message["zones"], message["upstreams"], message["links"])
+        self._server.add_sandbox(client)
 
-    def _ask(self, id: str, vips: list[str]) -> bool:
-        if self._line is None:
+    def _request_vips(self, id: str, vips: list[str]) -> bool:
+        if self._connection is None:
             return False
-        self._tell({"tell": "use", "id": id, "vips": vips})
+        self._send_message({"tell": "use", "id": id, "vips": vips})
         return True
 
-    def _tell(self, message: Message) -> None:
-        self._outgoing += pack(message)
-        self._send()
+    def _send_message(self, message: Message) -> None:
+        self._outgoing += encode_frame(message)
+        self._flush()
 
-    def _send(self) -> None:
-        if self._line is None:
+    def _flush(self) -> None:
+        if self._connection is None:
             return
         with suppress(BlockingIOError):
             try:
-                self._outgoing = self._outgoing[self._line.send(self._outgoing) :]
+                self._outgoing = self._outgoing[self._connection.send(self._outgoing) :]
             except BrokenPipeError:
                 return  # reading finds the end
         if self._outgoing:
-            self._loop.watch(self._line.fileno(), self._both, IN | OUT)
+            self._loop.watch(self._connection.fileno(), self._flush_and_receive, READABLE | WRITABLE)
         else:
-            self._loop.watch(self._line.fileno(), self._receive)
+            self._loop.watch(self._connection.fileno(), self._receive)
 
-    def _both(self) -> None:
-        self._send()
-        if self._line is not None:
+    def _flush_and_receive(self) -> None:
+        self._flush()
+        if self._connection is not None:
             self._receive()
 
-    def _look(self) -> None:
+    def _prune_sandboxes(self) -> None:
         """While no daemon does it: let go of sandboxes that are gone, and end after the last."""
-        if self._line is None:
-            for id in [id for id in self._server.clients if not os.path.exists(f"{self._pins}/{id}")]:
-                self._server.stop(id)
-            self._alone = 0.0 if self._server.clients else self._alone + LOOK
-            if self._alone >= ALONE:
-                self._loop.end()
-        self._loop.later(LOOK, self._look)
+        if self._connection is None:
+            for id in [id for id in self._server.clients if not os.path.exists(f"{self._namespaces_dir}/{id}")]:
+                self._server.remove_sandbox(id)
+            self._idle_seconds = 0.0 if self._server.clients else self._idle_seconds + PRUNE_INTERVAL
+            if self._idle_seconds >= IDLE_EXIT_TIMEOUT:
+                self._loop.stop()
+        self._loop.call_later(PRUNE_INTERVAL, self._prune_sandboxes)

@@ -5,83 +5,83 @@ from __future__ import annotations
 import socket
 from collections.abc import Callable
 
-from worker.network.resolver.loop import IN, OUT, Loop
+from worker.network.resolver.loop import READABLE, WRITABLE, EventLoop
 
-IDLE = 10.0  # seconds that it may be silent
-LARGEST = 1 << 16
+IDLE_TIMEOUT = 10.0  # seconds that it may be silent
+READ_SIZE = 1 << 16
 
 
-class Conversation:
+class DnsTcpConnection:
     """`ask` gets a question and what to call with its answer; `over` is called at the end, unless it is cancelled."""
 
     def __init__(
         self,
-        loop: Loop,
+        loop: EventLoop,
         sock: socket.socket,
         ask: Callable[[bytes, Callable[[bytes], None]], None],
         over: Callable[[], None],
     ) -> None:
-        self._loop, self._socket, self._ask, self._over = loop, sock, ask, over
-        self._came, self._going = b"", b""
-        self._asking = False
-        self._timer = loop.later(IDLE, self._end)
+        self._loop, self._socket, self._handle_query, self._on_close = loop, sock, ask, over
+        self._read_buffer, self._write_buffer = b"", b""
+        self._query_pending = False
+        self._timer = loop.call_later(IDLE_TIMEOUT, self._close)
         loop.watch(sock.fileno(), self._receive)
 
     def cancel(self) -> None:
         self._timer.cancel()
-        self._loop.forget(self._socket.fileno())
+        self._loop.unwatch(self._socket.fileno())
         self._socket.close()
 
-    def _end(self) -> None:
+    def _close(self) -> None:
         if self._socket.fileno() >= 0:
             self.cancel()
-            self._over()
+            self._on_close()
 
     def _receive(self) -> None:
         try:
-            data = self._socket.recv(LARGEST)
+            data = self._socket.recv(READ_SIZE)
         except BlockingIOError:
             return
         except OSError:
             data = b""
         if not data:
-            self._end()
+            self._close()
             return
-        self._came += data
-        self._go_on()
+        self._read_buffer += data
+        self._dispatch_next()
 
-    def _go_on(self) -> None:
+    def _dispatch_next(self) -> None:
         """Ask the next question, if it is whole and the last one is answered."""
-        size = int.from_bytes(self._came[:2], "big")
-        if self._asking or self._going or len(self._came) < 2 + size or len(self._came) < 2:
+        size = int.from_bytes(self._read_buffer[:2], "big")
+        if self._query_pending or self._write_buffer or len(self._read_buffer) < 2 + size or len(self._read_buffer) < 2:
             return
-        question, self._came = self._came[2 : 2 + size], self._came[2 + size :]
-        self._asking = True
-        self._ask(question, self._reply)
+        question, self._read_buffer = self._read_buffer[2 : 2 + size], self._read_buffer[2 + size :]
+        self._query_pending = True
+        self._handle_query(question, self._reply)
 
     def _reply(self, answer: bytes) -> None:
         if self._socket.fileno() < 0:
             return  # it ended meanwhile
-        self._asking = False
+        self._query_pending = False
         self._timer.cancel()
-        self._timer = self._loop.later(IDLE, self._end)
-        self._going = len(answer).to_bytes(2, "big") + answer
+        self._timer = self._loop.call_later(IDLE_TIMEOUT, self._close)
+        self._write_buffer = len(answer).to_bytes(2, "big") + answer
         self._send()
 
     def _send(self) -> None:
         try:
-            self._going = self._going[self._socket.send(self._going) :]
+            self._write_buffer = self._write_buffer[self._socket.send(self._write_buffer) :]
         except BlockingIOError:
             pass
         except OSError:
-            self._end()
+            self._close()
             return
-        if self._going:
-            self._loop.watch(self._socket.fileno(), self._send, OUT)
+        if self._write_buffer:
+            self._loop.watch(self._socket.fileno(), self._send, WRITABLE)
         else:
-            self._loop.watch(self._socket.fileno(), self._receive, IN)
-            self._loop.later(0, self._more)
+            self._loop.watch(self._socket.fileno(), self._receive, READABLE)
+            self._loop.call_later(0, self._resume)
 
-    def _more(self) -> None:
+    def _resume(self) -> None:
         if self._socket.fileno() >= 0:
-            self._go_on()
+            self._dispatch_next()

@@ -13,11 +13,11 @@ from contextlib import contextmanager, suppress
 from functools import cache
 
 from worker.network.resolver import wire
-from worker.network.resolver.loop import IN, OUT, Loop
+from worker.network.resolver.loop import READABLE, WRITABLE, EventLoop
 
-TIMEOUT = 2.0  # seconds for one server to answer: the usual client gives up after five
-ROUNDS = 2
-_TRY_NEXT = (wire.SERVFAIL, wire.NOTIMP, wire.REFUSED)
+UPSTREAM_TIMEOUT = 2.0  # seconds for one server to answer: the usual client gives up after five
+ATTEMPTS_PER_SERVER = 2
+_RETRYABLE_RCODES = (wire.SERVFAIL, wire.NOTIMP, wire.REFUSED)
 _NEWNET = 0x40000000
 
 
@@ -32,8 +32,8 @@ class Upstreams:
     def __bool__(self) -> bool:
         return bool(self._servers)
 
-    def turns(self) -> list[tuple[str, bool]]:
-        return self._servers * ROUNDS
+    def attempt_order(self) -> list[tuple[str, bool]]:
+        return self._servers * ATTEMPTS_PER_SERVER
 
     def prefer(self, server: tuple[str, bool]) -> None:
         self._servers = sorted(self._servers, key=lambda other: other != server)
@@ -42,42 +42,42 @@ class Upstreams:
         """A socket on its way to the server. Raises OSError."""
         address, at_home = server
         if at_home:
-            return _connected(address, udp=udp)
-        with inside(self._namespace):
-            return _connected(address, udp=udp)
+            return _start_connection(address, udp=udp)
+        with enter_namespace(self._namespace):
+            return _start_connection(address, udp=udp)
 
 
-class Forward:
+class ForwardedQuery:
     """One question under way. `done` gets the answer, None where no server gives one; never while `begin` runs."""
 
     def __init__(
-        self, loop: Loop, upstreams: Upstreams, query: bytes, done: Callable[[bytes | None], None], *, udp: bool
+        self, loop: EventLoop, upstreams: Upstreams, query: bytes, done: Callable[[bytes | None], None], *, udp: bool
     ) -> None:
-        self._loop, self._upstreams, self._done, self._udp = loop, upstreams, done, udp
+        self._loop, self._upstreams, self._on_done, self._udp = loop, upstreams, done, udp
         self._id = query[:2]
         self._query = os.urandom(2) + query[2:]
-        self._turns = iter(upstreams.turns())
-        self._refusal: bytes | None = None
+        self._attempts = iter(upstreams.attempt_order())
+        self._last_error_response: bytes | None = None
         self._socket: socket.socket | None = None
-        self._came = b""
+        self._read_buffer = b""
 
-    def begin(self) -> None:
-        self._timer = self._loop.later(0, self._next)
+    def start(self) -> None:
+        self._timer = self._loop.call_later(0, self._try_next_server)
 
     def cancel(self) -> None:
         self._timer.cancel()
         self._close()
 
-    def _next(self) -> None:
+    def _try_next_server(self) -> None:
         self._close()
-        for server in self._turns:
+        for server in self._attempts:
             with suppress(OSError):
                 self._socket, self._server = self._upstreams.open(server, udp=self._udp), server
-                self._came = b""
-                self._timer = self._loop.later(TIMEOUT, self._next)
-                self._loop.watch(self._socket.fileno(), self._send, OUT)
+                self._read_buffer = b""
+                self._timer = self._loop.call_later(UPSTREAM_TIMEOUT, self._try_next_server)
+                self._loop.watch(self._socket.fileno(), self._send, WRITABLE)
                 return
-        self._finish(self._refusal)
+        self._finish(self._last_error_response)
 
     def _send(self) -> None:
         """The connection is made, or refused."""
@@ -87,9 +87,9 @@ class Forward:
         try:
             sock.send(data)
         except OSError:
-            self._failed()
+            self._handle_failure()
             return
-        self._loop.watch(sock.fileno(), self._receive, IN)
+        self._loop.watch(sock.fileno(), self._receive, READABLE)
 
     def _receive(self) -> None:
         assert self._socket is not None
@@ -98,45 +98,45 @@ class Forward:
         except BlockingIOError:
             return
         except OSError:
-            self._failed()
+            self._handle_failure()
             return
         if self._udp:
-            if wire.matches(self._query, data):
-                self._answered(data)
+            if wire.is_response_to(self._query, data):
+                self._handle_response(data)
             return
-        self._came += data
-        size = int.from_bytes(self._came[:2], "big")
+        self._read_buffer += data
+        size = int.from_bytes(self._read_buffer[:2], "big")
         if not data:
-            self._failed()
-        elif len(self._came) >= 2 + size > 2:
-            answer = self._came[2 : 2 + size]
-            self._answered(answer) if wire.matches(self._query, answer) else self._failed()
+            self._handle_failure()
+        elif len(self._read_buffer) >= 2 + size > 2:
+            answer = self._read_buffer[2 : 2 + size]
+            self._handle_response(answer) if wire.is_response_to(self._query, answer) else self._handle_failure()
 
-    def _answered(self, data: bytes) -> None:
-        if wire.rcode(data) in _TRY_NEXT:
-            self._refusal = data
-            self._failed()
+    def _handle_response(self, data: bytes) -> None:
+        if wire.rcode(data) in _RETRYABLE_RCODES:
+            self._last_error_response = data
+            self._handle_failure()
             return
         self._upstreams.prefer(self._server)
         self._close()
         self._finish(data)
 
-    def _failed(self) -> None:
+    def _handle_failure(self) -> None:
         self._timer.cancel()
-        self._next()
+        self._try_next_server()
 
     def _finish(self, data: bytes | None) -> None:
         self._timer.cancel()
-        self._done(self._id + data[2:] if data else None)
+        self._on_done(self._id + data[2:] if data else None)
 
     def _close(self) -> None:
         if self._socket is not None:
-            self._loop.forget(self._socket.fileno())
+            self._loop.unwatch(self._socket.fileno())
             self._socket.close()
             self._socket = None
 
 
-def _connected(address: str, *, udp: bool) -> socket.socket:
+def _start_connection(address: str, *, udp: bool) -> socket.socket:
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     sock = socket.socket(family, (socket.SOCK_DGRAM if udp else socket.SOCK_STREAM) | socket.SOCK_NONBLOCK)
     try:
@@ -149,9 +149,9 @@ def _connected(address: str, *, udp: bool) -> socket.socket:
 
 
 @contextmanager
-def inside(namespace: int) -> Iterator[None]:
+def enter_namespace(namespace: int) -> Iterator[None]:
     """In another network namespace for a moment, which is an open file: the process has one thread. Raises OSError."""
-    enter, home = _enter(), _home()
+    enter, home = _load_setns(), _host_namespace_fd()
     if enter(namespace, _NEWNET):
         raise OSError("the namespace cannot be entered")
     try:
@@ -162,12 +162,12 @@ def inside(namespace: int) -> Iterator[None]:
 
 
 @cache
-def _enter() -> Callable[[int, int], int]:
+def _load_setns() -> Callable[[int, int], int]:
     import ctypes  # half a megabyte that is only needed where questions go outside
 
     return ctypes.CDLL(None).setns
 
 
 @cache
-def _home() -> int:
+def _host_namespace_fd() -> int:
     return os.open("/proc/self/ns/net", os.O_RDONLY | os.O_CLOEXEC)

@@ -11,21 +11,21 @@ import socket
 from collections.abc import Iterator
 from typing import Any
 
-VERSION = 2  # of the messages: a daemon replaces a resolver of another one
-LARGEST = 256 << 20
-_SIZE = 4
-_FILES = 64  # that one read takes
-_PIECE = 1 << 16
+PROTOCOL_VERSION = 2  # of the messages: a daemon replaces a resolver of another one
+MAX_MESSAGE_SIZE = 256 << 20
+_LENGTH_PREFIX_SIZE = 4
+_MAX_FDS_PER_READ = 64  # that one read takes
+_READ_SIZE = 1 << 16
 
 Message = dict[str, Any]
 
 
-def pack(message: Message) -> bytes:
+def encode_frame(message: Message) -> bytes:
     data = json.dumps(message, separators=(",", ":")).encode()
-    return len(data).to_bytes(_SIZE, "big") + data
+    return len(data).to_bytes(_LENGTH_PREFIX_SIZE, "big") + data
 
 
-class Incoming:
+class FrameReader:
     """Bytes and files that came, until they are whole messages."""
 
     def __init__(self) -> None:
@@ -34,24 +34,24 @@ class Incoming:
 
     def read(self, sock: socket.socket) -> bool:
         """Take what is there; False at the end of the stream. Raises BlockingIOError, OSError."""
-        data, files, _, _ = socket.recv_fds(sock, _PIECE, _FILES)
+        data, files, _, _ = socket.recv_fds(sock, _READ_SIZE, _MAX_FDS_PER_READ)
         self.files += files
         self._data += data
         return bool(data)
 
     def messages(self) -> Iterator[Message]:
         """Those that are whole. Raises ValueError where the stream makes no sense."""
-        while len(self._data) >= _SIZE:
-            size = int.from_bytes(self._data[:_SIZE], "big")
-            if size > LARGEST:
+        while len(self._data) >= _LENGTH_PREFIX_SIZE:
+            size = int.from_bytes(self._data[:_LENGTH_PREFIX_SIZE], "big")
+            if size > MAX_MESSAGE_SIZE:
                 raise ValueError("a message is too large")
-            if len(self._data) < _SIZE + size:
+            if len(self._data) < _LENGTH_PREFIX_SIZE + size:
                 return
-            message = json.loads(self._data[_SIZE : _SIZE + size])
-            del self._data[: _SIZE + size]
+            message = json.loads(self._data[_LENGTH_PREFIX_SIZE : _LENGTH_PREFIX_SIZE + size])
+            del self._data[: _LENGTH_PREFIX_SIZE + size]
             yield message
 
-    def take_files(self, count: int) -> list[int]:
+    def pop_fds(self, count: int) -> list[int]:
         """The files of a message that says it came with so many: they arrive with its first byte."""
         taken, self.files = self.files[:count], self.files[count:]
         return taken

@@ -7,7 +7,7 @@ import select
 import time
 from collections.abc import Callable
 
-IN, OUT = select.EPOLLIN, select.EPOLLOUT
+READABLE, WRITABLE = select.EPOLLIN, select.EPOLLOUT
 
 
 class Timer:
@@ -25,46 +25,46 @@ class Timer:
         self.call = None
 
 
-class Loop:
+class EventLoop:
     """Calls back when files are ready and when times have come, until `end`."""
 
     def __init__(self) -> None:
         self._epoll = select.epoll()
-        self._calls: dict[int, Callable[[], None]] = {}
+        self._callbacks: dict[int, Callable[[], None]] = {}
         self._timers: list[Timer] = []
-        self._over = False
+        self._stopped = False
 
-    def watch(self, file: int, call: Callable[[], None], events: int = IN) -> None:
+    def watch(self, file: int, call: Callable[[], None], events: int = READABLE) -> None:
         """Also for a file that is watched already."""
-        if file in self._calls:
+        if file in self._callbacks:
             self._epoll.modify(file, events)
         else:
             self._epoll.register(file, events)
-        self._calls[file] = call
+        self._callbacks[file] = call
 
-    def forget(self, file: int) -> None:
+    def unwatch(self, file: int) -> None:
         """Before the file is closed. Idempotent."""
-        if self._calls.pop(file, None) is not None:
+        if self._callbacks.pop(file, None) is not None:
             self._epoll.unregister(file)
 
-    def later(self, seconds: float, call: Callable[[], None]) -> Timer:
+    def call_later(self, seconds: float, call: Callable[[], None]) -> Timer:
         timer = Timer(time.monotonic() + seconds, call)
         heapq.heappush(self._timers, timer)
         return timer
 
-    def end(self) -> None:
-        self._over = True
+    def stop(self) -> None:
+        self._stopped = True
 
     def run(self) -> None:
-        while not self._over:
-            for file, _ in self._epoll.poll(self._wait()):
-                if (call := self._calls.get(file)) is not None:
+        while not self._stopped:
+            for file, _ in self._epoll.poll(self._poll_timeout()):
+                if (call := self._callbacks.get(file)) is not None:
                     call()
             while self._timers and (self._timers[0].call is None or self._timers[0].when <= time.monotonic()):
                 if (due := heapq.heappop(self._timers).call) is not None:
                     due()
 
-    def _wait(self) -> float:
+    def _poll_timeout(self) -> float:
         """Seconds until the next timer; for ever where there is none."""
         while self._timers and self._timers[0].call is None:
             heapq.heappop(self._timers)

@@ -12,8 +12,8 @@ from binascii import crc32
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-KINDS = ("names", "owners", "targets", "vips")
-Networks = dict[str, dict[str, dict[str, Any]]]  # network → kind → key → value
+RECORD_KINDS = ("names", "owners", "targets", "vips")
+RecordsByNetwork = dict[str, dict[str, dict[str, Any]]]  # network → kind → key → value
 
 
 class Zone:
@@ -23,45 +23,45 @@ class Zone:
 
     def __init__(self, id: str, name: str, subnets: Iterable[Sequence[Any]] = ()) -> None:
         self.id, self.name, self.suffix = id, name, "." + name.lower()
-        self._subnets = [(len(data) * 8 - length, data) for data, length in ((_packed(a), n) for a, n in subnets)]
+        self._subnets = [(len(data) * 8 - length, data) for data, length in ((_pack_address(a), n) for a, n in subnets)]
 
     def contains(self, address: str) -> bool:
-        data = _packed(address)
+        data = _pack_address(address)
         return any(
             len(data) == len(subnet) and int.from_bytes(data, "big") >> rest == int.from_bytes(subnet, "big") >> rest
             for rest, subnet in self._subnets
         )
 
 
-class Names:
+class RecordStore:
     def __init__(self) -> None:
-        self._networks: Networks = {}
-        self._next: Networks | None = None
+        self._networks: RecordsByNetwork = {}
+        self._staged: RecordsByNetwork | None = None
 
-    def begin(self) -> None:
+    def begin_replace(self) -> None:
         """From now on changes build another set, which counts with `commit`."""
-        self._next = {}
+        self._staged = {}
 
-    def commit(self) -> None:
-        if self._next is not None:
-            self._networks, self._next = self._next, None
+    def commit_replace(self) -> None:
+        if self._staged is not None:
+            self._networks, self._staged = self._staged, None
 
-    def change(self, network: str, kind: str, changed: dict[str, Any]) -> None:
+    def apply_changes(self, network: str, kind: str, changed: dict[str, Any]) -> None:
         """Values by key; None for what is gone."""
-        networks = self._networks if self._next is None else self._next
-        known = networks.setdefault(network, {kind: {} for kind in KINDS})[kind]
+        networks = self._networks if self._staged is None else self._staged
+        known = networks.setdefault(network, {kind: {} for kind in RECORD_KINDS})[kind]
         for key, value in changed.items():
             if value is None:
                 known.pop(key, None)
             else:
                 known[key] = value
 
-    def sums(self) -> dict[str, int]:
+    def checksums(self) -> dict[str, int]:
         """What each network's names add up to."""
         return {network: checksum(kinds) for network, kinds in self._networks.items() if any(kinds.values())}
 
     def is_vip(self, address: str, zones: Sequence[Zone]) -> bool:
-        return any(address in self._of(zone, "vips") for zone in zones)
+        return any(address in self._records(zone, "vips") for zone in zones)
 
     def resolve(self, name: str, zones: Sequence[Zone]) -> list[str] | None:
         """The addresses of a lower-case name on any of the networks; None where nobody has it.
@@ -70,47 +70,47 @@ class Names:
         """
         found: list[str] | None = None
         for zone in zones:
-            names = self._of(zone, "names")
-            for candidate in _within(name, zone):
+            names = self._records(zone, "names")
+            for candidate in _lookup_candidates(name, zone):
                 here = names.get(candidate)
                 if here is not None:
                     found = here if found is None else [*found, *(a for a in here if a not in found)]
         return found
 
-    def tasks(self, name: str, zones: Sequence[Zone]) -> list[str]:
+    def task_addresses(self, name: str, zones: Sequence[Zone]) -> list[str]:
         """The addresses of the ready tasks of the service that has the name."""
         return self.resolve("tasks." + name, zones) or []
 
-    def targets(self, name: str, zones: Sequence[Zone]) -> list[tuple[int, str]] | None:
+    def srv_targets(self, name: str, zones: Sequence[Zone]) -> list[tuple[int, str]] | None:
         """(port, name) of the tasks behind a port of a service, such as "_http._tcp.web"."""
         for zone in zones:
-            for candidate in _within(name, zone):
-                if (found := self._of(zone, "targets").get(candidate)) is not None:
+            for candidate in _lookup_candidates(name, zone):
+                if (found := self._records(zone, "targets").get(candidate)) is not None:
                     return [(port, target + zone.suffix) for port, target in found]
         return None
 
-    def owner(self, address: str, zones: Sequence[Zone]) -> str | None:
+    def reverse_lookup(self, address: str, zones: Sequence[Zone]) -> str | None:
         for zone in zones:
-            if found := self._of(zone, "owners").get(address):
+            if found := self._records(zone, "owners").get(address):
                 return f"{found}.{zone.name}"
         return None
 
-    def is_ours(self, name: str, zones: Sequence[Zone]) -> bool:
+    def is_reserved_name(self, name: str, zones: Sequence[Zone]) -> bool:
         """Whether nobody else can have the name: what only services have, of one that is known; and "tasks." of any."""
         for zone in zones:
-            for candidate in _within(name, zone):
+            for candidate in _lookup_candidates(name, zone):
                 first, _, rest = candidate.partition(".")
                 service = rest.rpartition(".")[2]
                 if first == "tasks" and rest and "." not in rest:
                     return True
-                if (first.isdecimal() or first.startswith("_")) and service in self._of(zone, "names"):
+                if (first.isdecimal() or first.startswith("_")) and service in self._records(zone, "names"):
                     return True
         return False
 
-    def is_local(self, address: str, zones: Sequence[Zone]) -> bool:
+    def is_in_subnets(self, address: str, zones: Sequence[Zone]) -> bool:
         return any(zone.contains(address) for zone in zones)
 
-    def _of(self, zone: Zone, kind: str) -> dict[str, Any]:
+    def _records(self, zone: Zone, kind: str) -> dict[str, Any]:
         found = self._networks.get(zone.id)
         return found[kind] if found is not None else {}
 
@@ -120,10 +120,10 @@ def checksum(kinds: dict[str, dict[str, Any]]) -> int:
     return crc32(json.dumps({kind: known for kind, known in kinds.items() if known}, sort_keys=True).encode())
 
 
-def _within(name: str, zone: Zone) -> tuple[str, ...]:
+def _lookup_candidates(name: str, zone: Zone) -> tuple[str, ...]:
     """The name, and what it is inside the network whose name it ends with."""
     return (name, name[: -len(zone.suffix)]) if name.endswith(zone.suffix) else (name,)
 
 
-def _packed(address: str) -> bytes:
+def _pack_address(address: str) -> bytes:
     return socket.inet_pton(socket.AF_INET6 if ":" in address else socket.AF_INET, address)

@@ -16,7 +16,7 @@ _EDNS_LIMIT = 1232
 _HEADER = struct.Struct(">6H")
 _QUESTION = struct.Struct(">HH")
 _RECORD = struct.Struct(">HHIH")
-_TO_QUESTION = b"\xc0\x0c"  # a compression pointer to the question's name
+_QUESTION_NAME_POINTER = b"\xc0\x0c"  # a compression pointer to the question's name
 
 
 Record = tuple[int, bytes]  # type, data
@@ -34,38 +34,38 @@ class Query:
         self.question, self.limit, self.edns = question, limit, edns
 
 
-class Malformed(Exception):
+class MalformedQuery(Exception):
     """Not a query that can be answered by more than `answer` (empty: by nothing)."""
 
     def __init__(self, answer: bytes) -> None:
         super().__init__("malformed DNS query")
-        self.answer = answer
+        self.response = answer
 
 
 def parse_query(data: bytes) -> Query:
     """Raises Malformed."""
     if len(data) < _HEADER.size:
-        raise Malformed(b"")
+        raise MalformedQuery(b"")
     id, flags, questions, answers, authorities, additional = _HEADER.unpack_from(data)
     if flags & 0x8000:
-        raise Malformed(b"")  # an answer: answering it could go on for ever
+        raise MalformedQuery(b"")  # an answer: answering it could go on for ever
     if flags & 0x7800:
-        raise Malformed(_bare(id, flags, NOTIMP))
+        raise MalformedQuery(_error_response(id, flags, NOTIMP))
     if questions != 1 or answers or authorities:
-        raise Malformed(_bare(id, flags, FORMERR))
+        raise MalformedQuery(_error_response(id, flags, FORMERR))
     try:
-        name, end = _name(data, _HEADER.size)
+        name, end = _parse_name(data, _HEADER.size)
         kind, class_ = _QUESTION.unpack_from(data, end)
     except (IndexError, struct.error, ValueError):
-        raise Malformed(_bare(id, flags, FORMERR)) from None
+        raise MalformedQuery(_error_response(id, flags, FORMERR)) from None
     end += _QUESTION.size
     if class_ not in (1, 255):
-        raise Malformed(_bare(id, flags, NOTIMP))
+        raise MalformedQuery(_error_response(id, flags, NOTIMP))
     limit = _edns_limit(data, end) if additional else 0
     return Query(id, flags, name, kind, data[_HEADER.size : end], max(limit, UDP_LIMIT), bool(limit))
 
 
-def answer(
+def build_response(
     query: Query,
     records: Sequence[Record],
     *,
@@ -80,19 +80,21 @@ def answer(
     """
     tail = b"\0" + _RECORD.pack(OPT, _EDNS_LIMIT, 0, 0) if query.edns else b""
     left = (query.limit if udp else 65535) - _HEADER.size - len(query.question) - len(tail)
-    body, count = _fitting([_packed(_TO_QUESTION, record, ttl) for record in records], left)
-    more, added = _fitting([_packed(name_data(name), record, ttl) for name, record in extra], left - len(body))
+    body, count = _take_fitting([_encode_record(_QUESTION_NAME_POINTER, record, ttl) for record in records], left)
+    more, added = _take_fitting(
+        [_encode_record(encode_name(name), record, ttl) for name, record in extra], left - len(body)
+    )
     flags = 0x8480 | (query.flags & 0x0110) | rcode | (0x0200 if count < len(records) else 0)
     head = _HEADER.pack(query.id, flags, 1, count, 0, added + int(query.edns))
     return head + query.question + body + more + tail
 
 
-def _packed(name: bytes, record: Record, ttl: int) -> bytes:
+def _encode_record(name: bytes, record: Record, ttl: int) -> bytes:
     kind, data = record
     return name + _RECORD.pack(kind, 1, ttl, len(data)) + data
 
 
-def _fitting(records: Sequence[bytes], size: int) -> tuple[bytes, int]:
+def _take_fitting(records: Sequence[bytes], size: int) -> tuple[bytes, int]:
     """The first of them that fit, and how many they are."""
     taken, count = 0, 0
     for record in records:
@@ -109,21 +111,21 @@ def address_record(address: str) -> Record:
     return A, socket.inet_aton(address)
 
 
-def name_record(name: str) -> Record:
-    return PTR, name_data(name)
+def ptr_record(name: str) -> Record:
+    return PTR, encode_name(name)
 
 
-def service_record(port: int, target: str) -> Record:
-    return SRV, struct.pack(">HHH", 0, 0, port) + name_data(target)
+def srv_record(port: int, target: str) -> Record:
+    return SRV, struct.pack(">HHH", 0, 0, port) + encode_name(target)
 
 
-def name_data(name: str) -> bytes:
+def encode_name(name: str) -> bytes:
     """A name uncompressed. Those that do not fit DNS are cut to what fits."""
     labels = [label.encode("utf-8", "replace")[:63] for label in name.split(".") if label]
     return b"".join(bytes((len(label),)) + label for label in labels)[:254] + b"\0"
 
 
-def reverse_address(name: str) -> str | None:
+def parse_reverse_name(name: str) -> str | None:
     """ "2.0.17.172.in-addr.arpa" → "172.17.0.2"; None for every other name."""
     labels = name.split(".")
     try:
@@ -136,15 +138,15 @@ def reverse_address(name: str) -> str | None:
     return None
 
 
-def matches(query: bytes, response: bytes) -> bool:
+def is_response_to(query: bytes, response: bytes) -> bool:
     """True where `response` answers `query`: same id, same question. Guards against forged and late packets."""
     if len(response) < _HEADER.size or response[:2] != query[:2] or not response[2] & 0x80:
         return False
     if response[4:6] == b"\0\0":
         return True  # errors may come without the question
     try:
-        _, end = _name(query, _HEADER.size)
-        _, other = _name(response, _HEADER.size)
+        _, end = _parse_name(query, _HEADER.size)
+        _, other = _parse_name(response, _HEADER.size)
     except (IndexError, ValueError):
         return False
     return query[_HEADER.size : end + 4].lower() == response[_HEADER.size : other + 4].lower()
@@ -154,7 +156,7 @@ def rcode(response: bytes) -> int:
     return response[3] & 0x0F
 
 
-def _name(data: bytes, offset: int) -> tuple[str, int]:
+def _parse_name(data: bytes, offset: int) -> tuple[str, int]:
     """A name without compression, and where it ends. Raises ValueError, IndexError."""
     labels, start = [], offset
     while length := data[offset]:
@@ -175,5 +177,5 @@ def _edns_limit(data: bytes, offset: int) -> int:
     return min(max(size, UDP_LIMIT), 4096) if root == 0 and kind == OPT else 0
 
 
-def _bare(id: int, flags: int, rcode: int) -> bytes:
+def _error_response(id: int, flags: int, rcode: int) -> bytes:
     return _HEADER.pack(id, 0x8080 | (flags & 0x7900) | rcode, 0, 0, 0, 0)

@@ -16,17 +16,17 @@ import msgspec
 
 from common.errors import Conflict
 from worker.network.kernel import namespaces, rtnl
-from worker.network.kernel.links import remove_link, sysctl
-from worker.network.kernel.netlink import Socket
+from worker.network.kernel.links import remove_link, set_sysctl
+from worker.network.kernel.netlink import NetlinkSocket
 from worker.network.kernel.rtnl import Address
 from worker.network.model.records import Endpoint
 from worker.network.names.dns_sockets import DnsSockets
-from worker.network.overlay.forwarding import station
+from worker.network.overlay.forwarding import new_bridge_fdb_entry
 
-_LOOPBACK = 1  # index of lo in every namespace
+_LOOPBACK_INDEX = 1  # index of lo in every namespace
 
 
-class Wire(msgspec.Struct, frozen=True):
+class InterfaceSpec(msgspec.Struct, frozen=True):
     """An endpoint with what its network adds: the bridge's index, MTU, and whether its port is kept from the others.
 
     With `macvlan`, the kernel's number of a mode, `bridge` is the parent's index.
@@ -39,7 +39,7 @@ class Wire(msgspec.Struct, frozen=True):
     macvlan: int = 0
 
 
-class Route(msgspec.Struct, frozen=True):
+class DefaultRoute(msgspec.Struct, frozen=True):
     """A default route: the interface inside the sandbox, and the gateway behind it."""
 
     interface: str
@@ -47,19 +47,19 @@ class Route(msgspec.Struct, frozen=True):
 
 
 def open_sandbox(
-    path: Path, wires: Sequence[Wire], routes: Sequence[Route], *, dns: bool, users: str = ""
+    path: Path, wires: Sequence[InterfaceSpec], routes: Sequence[DefaultRoute], *, dns: bool, users: str = ""
 ) -> DnsSockets | None:
     """Make and pin the namespace, wire it, and (with `dns`) open the resolver's sockets in it."""
 
-    def inside() -> tuple[Socket, DnsSockets | None]:
-        sock = Socket()
-        sock.send(rtnl.set_up(_LOOPBACK))
-        return sock, DnsSockets.open_here() if dns else None
+    def set_up_namespace() -> tuple[NetlinkSocket, DnsSockets | None]:
+        sock = NetlinkSocket()
+        sock.send(rtnl.set_up(_LOOPBACK_INDEX))
+        return sock, DnsSockets.open_in_current_namespace() if dns else None
 
-    sock, sockets = namespaces.create(path, inside, users)
+    sock, sockets = namespaces.create(path, set_up_namespace, users)
     with sock:
         try:
-            _wire(path, sock, wires, routes)
+            _add_interfaces(path, sock, wires, routes)
         except BaseException:
             if sockets:
                 sockets.close()
@@ -67,37 +67,37 @@ def open_sandbox(
     return sockets
 
 
-def attach(path: Path, wire: Wire, routes: Sequence[Route]) -> None:
+def attach(path: Path, wire: InterfaceSpec, routes: Sequence[DefaultRoute]) -> None:
     """Add an interface to an open sandbox and set its default routes."""
-    with namespaces.run_in(path, Socket) as sock:
-        _wire(path, sock, [wire], routes)
+    with namespaces.run_in(path, NetlinkSocket) as sock:
+        _add_interfaces(path, sock, [wire], routes)
 
 
-def mend(path: Path, wires: Sequence[Wire], routes: Sequence[Route]) -> None:
+def repair_interfaces(path: Path, wires: Sequence[InterfaceSpec], routes: Sequence[DefaultRoute]) -> None:
     """Make of an open sandbox's interfaces what they should be. A pair of which one end is gone is made anew."""
-    with namespaces.run_in(path, Socket) as inside, Socket() as host:
+    with namespaces.run_in(path, NetlinkSocket) as inside, NetlinkSocket() as host:
         for wire in wires:
             endpoint = wire.endpoint
-            port = None if wire.macvlan else rtnl.link(host, endpoint.host_interface)
-            found = rtnl.link(inside, endpoint.interface)
+            port = None if wire.macvlan else rtnl.get_link(host, endpoint.host_interface)
+            found = rtnl.get_link(inside, endpoint.interface)
             if found is None or (port is None and not wire.macvlan):
                 remove(path, endpoint)
-                _wire(path, inside, [wire], ())
+                _add_interfaces(path, inside, [wire], ())
                 continue
             if port is not None:
                 rtnl.disable_link_local(host, endpoint.host_interface)
                 host.send(rtnl.set_up_port(endpoint.host_interface, wire.bridge), rtnl.set_mtu(port.index, wire.mtu))
-                _set_port(host, port.index, wire)
+                _configure_bridge_port(host, port.index, wire)
             inside.send(rtnl.set_mac(found.index, endpoint.mac), rtnl.set_mtu(found.index, wire.mtu))
-            _dress(path, inside, endpoint)
-        _route(inside, routes)
+            _configure_interface(path, inside, endpoint)
+        _set_default_routes(inside, routes)
 
 
-def detach(path: Path, endpoint: Endpoint, routes: Sequence[Route]) -> None:
+def detach(path: Path, endpoint: Endpoint, routes: Sequence[DefaultRoute]) -> None:
     """Take an interface away and set the default routes among those that remain."""
     remove(path, endpoint)
-    with namespaces.run_in(path, Socket) as sock:
-        _route(sock, routes)
+    with namespaces.run_in(path, NetlinkSocket) as sock:
+        _set_default_routes(sock, routes)
 
 
 def remove(path: Path, endpoint: Endpoint) -> None:
@@ -112,35 +112,37 @@ def close_sandbox(path: Path, endpoints: Sequence[Endpoint]) -> None:
     """Idempotent. The interfaces end with the namespace, in the kernel's own time: it collects many in one go, where a
     deletion one by one takes 30 ms each. Taken down, they are out of the way until then: of the bridge, and on a macvlan network of the
     next interface with the same MAC address."""
-    _take_down(endpoint.host_interface for endpoint in endpoints)
+    _set_links_down(endpoint.host_interface for endpoint in endpoints)
     if alone := [endpoint.interface for endpoint in endpoints if not endpoint.host_interface]:
         with suppress(OSError):  # it has no namespace, or none any more
-            namespaces.run_in(path, partial(_take_down, alone))
+            namespaces.run_in(path, partial(_set_links_down, alone))
     namespaces.remove(path)
 
 
-def _take_down(interfaces: Iterable[str]) -> None:
-    with Socket() as sock:
+def _set_links_down(interfaces: Iterable[str]) -> None:
+    with NetlinkSocket() as sock:
         for name in filter(None, interfaces):
             with suppress(OSError):
                 sock.send(rtnl.set_down(name))
 
 
-def _wire(path: Path, inside: Socket, wires: Sequence[Wire], routes: Sequence[Route]) -> None:
+def _add_interfaces(
+    path: Path, inside: NetlinkSocket, wires: Sequence[InterfaceSpec], routes: Sequence[DefaultRoute]
+) -> None:
     if not wires:
         return
     descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
-        with Socket() as host:
+        with NetlinkSocket() as host:
             for wire in wires:
-                _pair(host, descriptor, wire)
+                _create_interface(host, descriptor, wire)
     finally:
         os.close(descriptor)
-    indices = {wire.endpoint.interface: _dress(path, inside, wire.endpoint) for wire in wires}
-    _route(inside, routes, indices)
+    indices = {wire.endpoint.interface: _configure_interface(path, inside, wire.endpoint) for wire in wires}
+    _set_default_routes(inside, routes, indices)
 
 
-def _pair(host: Socket, namespace: int, wire: Wire) -> None:
+def _create_interface(host: NetlinkSocket, namespace: int, wire: InterfaceSpec) -> None:
     endpoint = wire.endpoint
     if wire.macvlan:
         host.send(
@@ -169,36 +171,40 @@ def _pair(host: Socket, namespace: int, wire: Wire) -> None:
         ) from None
     rtnl.disable_link_local(host, endpoint.host_interface)
     host.send(rtnl.set_up_port(endpoint.host_interface))
-    if (wire.isolated or endpoint.usual_mac) and (port := rtnl.link(host, endpoint.host_interface)):
-        _set_port(host, port.index, wire)
+    if (wire.isolated or endpoint.derived_mac) and (port := rtnl.get_link(host, endpoint.host_interface)):
+        _configure_bridge_port(host, port.index, wire)
 
 
-def _set_port(host: Socket, port: int, wire: Wire) -> None:
+def _configure_bridge_port(host: NetlinkSocket, port: int, wire: InterfaceSpec) -> None:
     if wire.isolated:
-        host.send(rtnl.isolate(port))
-    if usual := wire.endpoint.usual_mac:
-        host.send(station(port, usual))
+        host.send(rtnl.isolate_port(port))
+    if usual := wire.endpoint.derived_mac:
+        host.send(new_bridge_fdb_entry(port, usual))
 
 
-def _dress(path: Path, inside: Socket, endpoint: Endpoint) -> int:
+def _configure_interface(path: Path, inside: NetlinkSocket, endpoint: Endpoint) -> int:
     """The interface's index."""
-    index = _index(inside, endpoint.interface)
+    index = _interface_index(inside, endpoint.interface)
     for name, value in endpoint.sysctls.items():
         file = name.replace("IFNAME", endpoint.interface)
-        namespaces.run_in(path, lambda file=file, value=value: sysctl(file, value))  # type: ignore[misc]
+        namespaces.run_in(path, lambda file=file, value=value: set_sysctl(file, value))  # type: ignore[misc]
     if not endpoint.ipv6:
         rtnl.disable_link_local(inside, endpoint.interface)
     inside.send(rtnl.set_up(index), *(rtnl.new_address(index, address) for address in endpoint.addresses))
     return index
 
 
-def _route(inside: Socket, routes: Sequence[Route], known: Mapping[str, int] = {}) -> None:
+def _set_default_routes(inside: NetlinkSocket, routes: Sequence[DefaultRoute], known: Mapping[str, int] = {}) -> None:
     """`known`: indices of interfaces that need not be asked for."""
     for route in routes:
-        inside.send(rtnl.default_route(route.gateway, known.get(route.interface) or _index(inside, route.interface)))
+        inside.send(
+            rtnl.replace_default_route(
+                route.gateway, known.get(route.interface) or _interface_index(inside, route.interface)
+            )
+        )
 
 
-def _index(inside: Socket, interface: str) -> int:
-    found = rtnl.link(inside, interface)
+def _interface_index(inside: NetlinkSocket, interface: str) -> int:
+    found = rtnl.get_link(inside, interface)
     assert found, f"{interface} is missing in a sandbox"
     return found.index

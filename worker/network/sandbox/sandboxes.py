@@ -20,23 +20,23 @@ from common.errors import Forbidden, InvalidArgument, NotFound, ShoalError
 from common.model.container import EndpointSettings
 from worker.network.base import Attachment, ExtraHost, Sandbox, SandboxSpec
 from worker.network.firewall.antispoofing import AntiSpoofing
-from worker.network.firewall.firewall import Publication
-from worker.network.firewall.port_mapping import Publisher, Targets, bindings, publications
+from worker.network.firewall.firewall import PortForward
+from worker.network.firewall.port_mapping import ForwardTargets, PortPublisher, build_forwards, build_port_bindings
 from worker.network.kernel import links, namespaces, rtnl
 from worker.network.kernel.namespaces import NamespaceThreads
-from worker.network.kernel.netlink import Socket
-from worker.network.model.catalog import Catalog
+from worker.network.kernel.netlink import NetlinkSocket
+from worker.network.model.catalog import NetworkCatalog
 from worker.network.model.live import LiveNetwork
-from worker.network.model.records import Endpoint, Records, SandboxRecord, parse_interface
+from worker.network.model.records import Endpoint, NetworkRecords, SandboxRecord, parse_interface
 from worker.network.names.dns_sockets import DnsSockets
 from worker.network.names.etc import EtcFiles
-from worker.network.names.resolving import Resolving
-from worker.network.overlay.announcing import announce
+from worker.network.names.resolving import SandboxDns
+from worker.network.overlay.announcing import announce_mac
 from worker.network.overlay.bridges import Bridges
 from worker.network.sandbox import plumbing
-from worker.network.sandbox.plumbing import Route, Wire
+from worker.network.sandbox.plumbing import DefaultRoute, InterfaceSpec
 from worker.network.services import return_path
-from worker.node.locks import Locks
+from worker.node.locks import KeyedLocks
 
 log = structlog.get_logger()
 
@@ -46,60 +46,60 @@ class Sandboxes:
 
     def __init__(
         self,
-        records: Records,
-        catalog: Catalog,
+        records: NetworkRecords,
+        catalog: NetworkCatalog,
         bridges: Bridges,
-        publisher: Publisher,
+        publisher: PortPublisher,
         guard: AntiSpoofing,
         threads: NamespaceThreads,
         etc: EtcFiles,
-        resolving: Resolving,
+        resolving: SandboxDns,
     ) -> None:
         self._records = records
         self._catalog = catalog
         self._bridges = bridges
         self._publisher = publisher
-        self._guard = guard
+        self._anti_spoofing = guard
         self._threads = threads
         self._etc = etc
-        self._resolving = resolving
-        self._open: dict[str, SandboxRecord] = {}
-        self._standing: set[str] = set()  # those that are whole
-        self._locks = Locks()
+        self._dns = resolving
+        self._by_container: dict[str, SandboxRecord] = {}
+        self._ready: set[str] = set()  # those that are whole
+        self._locks = KeyedLocks()
 
     def load(self) -> None:
         """Take over what is on disk: addresses and ports are in use before anything new is given out."""
-        for record in self._records.sandboxes():
+        for record in self._records.load_sandboxes():
             if not all(self._catalog.get(endpoint.network_id) for endpoint in record.endpoints):
                 self._records.remove_sandbox(record.id)  # of another root folder; recovery clears the rest
                 continue
-            self._open[record.id] = record
+            self._by_container[record.id] = record
             for endpoint in record.endpoints:
                 if network := self._catalog.get(endpoint.network_id):
                     network.restore(record.spec, endpoint)
-            self._publisher.take_again(record.ports)
+            self._publisher.restore_reservations(record.ports)
 
     def all(self) -> list[SandboxRecord]:
-        return list(self._open.values())
+        return list(self._by_container.values())
 
-    def record(self, container_id: str) -> SandboxRecord:
+    def get_record(self, container_id: str) -> SandboxRecord:
         """Raises NotFound."""
-        record = self._open.get(container_id)
+        record = self._by_container.get(container_id)
         if record is None:
             raise NotFound(f"container {container_id[:12]} has no open sandbox", ("container", container_id))
         return record
 
     def describe(self, container_id: str) -> Sandbox | None:
-        record = self._open.get(container_id)
+        record = self._by_container.get(container_id)
         return self._describe(record) if record else None
 
     async def open(self, spec: SandboxSpec) -> Sandbox:
         """`spec.container_id` has no sandbox yet."""
-        record = self._plan(spec)
-        self._open[record.id] = record
+        record = self._allocate(spec)
+        self._by_container[record.id] = record
         try:
             self._records.save_sandbox(record)
-            await self._build(record)
+            await self._set_up(record)
         except BaseException:
             await asyncio.shield(self.close(record.id))
             raise
@@ -111,53 +111,53 @@ class Sandboxes:
             await self._close(container_id)
 
     async def _close(self, container_id: str) -> None:
-        record = self._open.get(container_id)
+        record = self._by_container.get(container_id)
         if record is None:
             return
-        self._standing.discard(container_id)
-        await self._resolving.close(record)
-        await self._publisher.move(record.ports, self._targets(record), {})
-        path = self._records.namespace(container_id)
+        self._ready.discard(container_id)
+        await self._dns.close(record)
+        await self._publisher.retarget(record.ports, self._forward_targets(record), {})
+        path = self._records.namespace_path(container_id)
         await self._threads.run(partial(plumbing.close_sandbox, path, record.endpoints))
-        self._guard.remove(record.endpoints)
-        await self._announce(record.endpoints)
-        rmtree(self._records.files(container_id), ignore_errors=True)
+        self._anti_spoofing.remove(record.endpoints)
+        await self._announce_derived_macs(record.endpoints)
+        rmtree(self._records.etc_dir(container_id), ignore_errors=True)
         self._records.remove_sandbox(container_id)
-        self._open.pop(container_id, None)
+        self._by_container.pop(container_id, None)
         self._release(record)
 
-    async def _announce(self, gone: Iterable[Endpoint]) -> None:
+    async def _announce_derived_macs(self, gone: Iterable[Endpoint]) -> None:
         """To the neighbours of those that had chosen their MAC addresses."""
         for endpoint in gone:
             network = self._catalog.get(endpoint.network_id)
-            if network is not None and network.index and endpoint.host_interface and (usual := endpoint.usual_mac):
+            if network is not None and network.index and endpoint.host_interface and (usual := endpoint.derived_mac):
                 addresses = [parse_interface(text).ip for text in (endpoint.ipv4, endpoint.ipv6) if text]
-                await self._threads.run(partial(announce, network.options.interface, addresses, usual))
+                await self._threads.run(partial(announce_mac, network.options.interface, addresses, usual))
 
     async def connect(self, container_id: str, attachment: Attachment) -> EndpointSettings:
         async with self._locks[container_id]:
             return await self._connect(container_id, attachment)
 
     async def _connect(self, container_id: str, attachment: Attachment) -> EndpointSettings:
-        record = self.record(container_id)
-        network = self._connectable(record, self._catalog.find(attachment.network))
+        record = self.get_record(container_id)
+        network = self._check_connectable(record, self._catalog.find(attachment.network))
         taken = {endpoint.interface for endpoint in record.endpoints}
         endpoint = network.allocate(record.spec, attachment.settings, taken)
         after = msgspec.structs.replace(record, endpoints=(*record.endpoints, endpoint))
         try:
             self._records.save_sandbox(after)
-            self._guard.add(self.guarded(after))
-            wire = await self._wire(network, endpoint)
-            path = self._records.namespace(container_id)
-            await self._threads.run(partial(plumbing.attach, path, wire, self._routes(after)))
+            self._anti_spoofing.add(self.anti_spoofing_endpoints(after))
+            wire = await self._prepare_interface(network, endpoint)
+            path = self._records.namespace_path(container_id)
+            await self._threads.run(partial(plumbing.attach, path, wire, self._default_routes(after)))
         except BaseException:
-            await self._threads.run(partial(plumbing.remove, self._records.namespace(container_id), endpoint))
-            self._guard.remove([endpoint])
+            await self._threads.run(partial(plumbing.remove, self._records.namespace_path(container_id), endpoint))
+            self._anti_spoofing.remove([endpoint])
             self._records.save_sandbox(record)
             network.release(container_id)
             raise
-        await self._change(record, after)
-        return network.settings_of(endpoint)
+        await self._apply_endpoint_change(record, after)
+        return network.endpoint_settings(endpoint)
 
     async def disconnect(self, container_id: str, network: LiveNetwork) -> None:
         """Raises NotFound where the container is not on the network, Forbidden for the host's."""
@@ -165,7 +165,7 @@ class Sandboxes:
             await self._disconnect(container_id, network)
 
     async def _disconnect(self, container_id: str, network: LiveNetwork) -> None:
-        record = self.record(container_id)
+        record = self.get_record(container_id)
         if network.mode == "host":
             raise Forbidden("container cannot be disconnected from host network", ("container", container_id))
         endpoint = network.endpoints.get(container_id)
@@ -173,17 +173,17 @@ class Sandboxes:
             raise NotFound(f"container {container_id[:12]} is not connected to network {network.name}")
         rest = tuple(e for e in record.endpoints if e.endpoint_id != endpoint.endpoint_id)
         after = msgspec.structs.replace(record, endpoints=rest)
-        path = self._records.namespace(container_id)
-        await self._threads.run(partial(plumbing.detach, path, endpoint, self._routes(after)))
-        self._guard.remove([endpoint])
-        await self._announce([endpoint])
+        path = self._records.namespace_path(container_id)
+        await self._threads.run(partial(plumbing.detach, path, endpoint, self._default_routes(after)))
+        self._anti_spoofing.remove([endpoint])
+        await self._announce_derived_macs([endpoint])
         self._records.save_sandbox(after)
         network.release(container_id)
-        await self._change(record, after)
+        await self._apply_endpoint_change(record, after)
 
     def rename(self, container_id: str, name: str) -> SandboxRecord | None:
         """The container's record with its new names; None where it has no sandbox."""
-        record = self._open.get(container_id)
+        record = self._by_container.get(container_id)
         if record is None:
             return None
         spec = msgspec.structs.replace(record.spec, name=name)
@@ -193,45 +193,53 @@ class Sandboxes:
             renamed = network.rename(container_id, endpoint, spec) if network else endpoint
             endpoints.append(renamed)
         after = msgspec.structs.replace(record, spec=spec, endpoints=tuple(endpoints))
-        self._open[container_id] = after
+        self._by_container[container_id] = after
         self._records.save_sandbox(after)
-        self._resolving.rename(record, after)
+        self._dns.rename(record, after)
         return after
 
     def set_links(self, container_id: str, links: Sequence[ExtraHost]) -> None:
         """Nothing happens where it has no sandbox."""
-        if (record := self._open.get(container_id)) is not None:
+        if (record := self._by_container.get(container_id)) is not None:
             after = msgspec.structs.replace(record, spec=msgspec.structs.replace(record.spec, links=tuple(links)))
-            self._open[container_id] = after
+            self._by_container[container_id] = after
             self._records.save_sandbox(after)
             self._etc.write(after.spec, after.endpoints, self._networks(after), after.mode)
 
-    def wires(self, container_id: str) -> list[Wire] | None:
+    def desired_interfaces(self, container_id: str) -> list[InterfaceSpec] | None:
         """Its endpoints as they should be; None where it is not whole now, or one of its networks is not."""
-        record = self._open.get(container_id)
-        if record is None or container_id not in self._standing or record.mode != "bridge":
+        record = self._by_container.get(container_id)
+        if record is None or container_id not in self._ready or record.mode != "bridge":
             return None
         networks = [self._network(endpoint) for endpoint in record.endpoints]
         if not all(network.index for network in networks):
             return None
-        return [_wire(network, endpoint) for network, endpoint in zip(networks, record.endpoints, strict=True)]
+        return [
+            _interface_spec(network, endpoint) for network, endpoint in zip(networks, record.endpoints, strict=True)
+        ]
 
     async def repair(self, container_id: str) -> None:
         """Bring its interfaces to what they should be, whatever happened to them."""
         async with self._locks[container_id]:
-            if (wires := self.wires(container_id)) is not None:
-                path = self._records.namespace(container_id)
-                await self._threads.run(partial(plumbing.mend, path, wires, self.routes(container_id)))
+            if (wires := self.desired_interfaces(container_id)) is not None:
+                path = self._records.namespace_path(container_id)
+                await self._threads.run(
+                    partial(plumbing.repair_interfaces, path, wires, self.desired_routes(container_id))
+                )
 
-    def routes(self, container_id: str) -> list[Route]:
+    def desired_routes(self, container_id: str) -> list[DefaultRoute]:
         """Its default routes as they should be. Raises NotFound."""
-        return self._routes(self.record(container_id))
+        return self._default_routes(self.get_record(container_id))
 
-    def publications(self) -> list[Publication]:
+    def port_forwards(self) -> list[PortForward]:
         """What all sandboxes together publish."""
-        return [p for record in self._open.values() for p in publications(record.ports, self._targets(record))]
+        return [
+            p
+            for record in self._by_container.values()
+            for p in build_forwards(record.ports, self._forward_targets(record))
+        ]
 
-    def guarded(self, record: SandboxRecord) -> list[Endpoint]:
+    def anti_spoofing_endpoints(self, record: SandboxRecord) -> list[Endpoint]:
         """Its endpoints that may use no addresses but their own."""
         if record.mode != "bridge":
             return []
@@ -245,46 +253,46 @@ class Sandboxes:
         async with asyncio.TaskGroup() as group:
             for record in self.all():
                 group.create_task(self._recover(record, record.id in running))
-        for name in self._records.namespaces():
-            if name not in self._open:
-                await self._threads.run(partial(plumbing.close_sandbox, self._records.namespace(name), []))
-        for name in self._records.file_folders():
-            if name not in self._open:
-                rmtree(self._records.files(name), ignore_errors=True)
+        for name in self._records.list_namespaces():
+            if name not in self._by_container:
+                await self._threads.run(partial(plumbing.close_sandbox, self._records.namespace_path(name), []))
+        for name in self._records.list_etc_dirs():
+            if name not in self._by_container:
+                rmtree(self._records.etc_dir(name), ignore_errors=True)
 
     async def _recover(self, record: SandboxRecord, running: bool) -> None:
         is_host = record.mode == "host"
-        if not running or not (is_host or namespaces.is_pinned(self._records.namespace(record.id))):
+        if not running or not (is_host or namespaces.is_pinned(self._records.namespace_path(record.id))):
             await self.close(record.id)
         elif not is_host:
-            self._standing.add(record.id)
-            await self._serve_again(record)
+            self._ready.add(record.id)
+            await self._resume_serving(record)
 
-    async def _serve_again(self, record: SandboxRecord) -> None:
+    async def _resume_serving(self, record: SandboxRecord) -> None:
         """A privileged container may have broken its own namespace: that is no reason for a daemon not to start."""
         try:
-            await self._resolving.open(record)
-            await self.lead_back(record)
+            await self._dns.open(record)
+            await self.install_return_path(record)
         except (ShoalError, OSError) as error:
             log.warning("a container goes on without names", container=record.id, error=str(error))
 
     def stats(self, container_id: str) -> dict[str, dict[str, int]]:
         """Read at the host's ends of the pairs, whose counters mirror those inside."""
-        record = self.record(container_id)
-        with Socket() as sock:
+        record = self.get_record(container_id)
+        with NetlinkSocket() as sock:
             found = {
                 e.interface: rtnl.peer_counters(sock, e.host_interface) for e in record.endpoints if e.host_interface
             }
         return {interface: counters for interface, counters in found.items() if counters}
 
-    def _plan(self, spec: SandboxSpec) -> SandboxRecord:
+    def _allocate(self, spec: SandboxSpec) -> SandboxRecord:
         """Everything that is decided without the kernel: addresses, interface names, host ports."""
         networks = [(self._catalog.find(a.network), a.settings) for a in spec.attachments]
-        mode = _mode(spec, [network for network, _ in networks])
+        mode = _network_mode(spec, [network for network, _ in networks])
         record = SandboxRecord(spec=spec, mode=mode)
         if mode != "bridge":
             for network, settings in networks:
-                endpoint = network.join(spec, settings)
+                endpoint = network.add_addressless_endpoint(spec, settings)
                 record = msgspec.structs.replace(record, endpoints=(endpoint,))
             return record
         try:
@@ -295,57 +303,63 @@ class Sandboxes:
                 record = msgspec.structs.replace(record, endpoints=(*record.endpoints, endpoint))
             # A host does not reach the macvlan interfaces on its own devices: there is nothing to publish.
             reachable = any(network.mode == "bridge" for network, _ in networks)
-            ports = self._publisher.take(spec.ports if reachable else (), self._host_binding(record))
+            ports = self._publisher.reserve(spec.ports if reachable else (), self._host_binding(record))
         except BaseException:
             self._release(record)
             raise
         return msgspec.structs.replace(record, ports=ports)
 
-    async def _build(self, record: SandboxRecord) -> None:
+    async def _set_up(self, record: SandboxRecord) -> None:
         self._etc.write(record.spec, record.endpoints, self._networks(record), record.mode)
         if record.mode != "host":
-            wires = [await self._wire(self._network(e), e) for e in record.endpoints] if record.mode == "bridge" else []
-            path = self._records.namespace(record.id)
-            self._guard.add(self.guarded(record))
-            dns, users = self._resolving.wanted(record), record.spec.users
-            build = partial(plumbing.open_sandbox, path, wires, self._routes(record), dns=dns, users=users)
-            sockets = await self._threads.run(build, undo=_close, in_line=not (dns or users))  # nft and processes wait
-            await self._resolving.open(record, sockets)
-            await self.lead_back(record)
-        await self._publisher.move(record.ports, {}, self._targets(record))
-        self._standing.add(record.id)
+            wires = (
+                [await self._prepare_interface(self._network(e), e) for e in record.endpoints]
+                if record.mode == "bridge"
+                else []
+            )
+            path = self._records.namespace_path(record.id)
+            self._anti_spoofing.add(self.anti_spoofing_endpoints(record))
+            dns, users = self._dns.needs_resolver(record), record.spec.users
+            build = partial(plumbing.open_sandbox, path, wires, self._default_routes(record), dns=dns, users=users)
+            sockets = await self._threads.run(
+                build, undo=_close_dns_sockets, in_line=not (dns or users)
+            )  # nft and processes wait
+            await self._dns.open(record, sockets)
+            await self.install_return_path(record)
+        await self._publisher.retarget(record.ports, {}, self._forward_targets(record))
+        self._ready.add(record.id)
 
-    def published(self) -> Iterator[tuple[SandboxRecord, Path, str]]:
+    def ingress_sandboxes(self) -> Iterator[tuple[SandboxRecord, Path, str]]:
         """Those on the ingress network, with their namespaces and interfaces there."""
-        for record in self._open.values():
+        for record in self._by_container.values():
             for endpoint in record.endpoints:
-                if record.id in self._standing and self._network(endpoint).model.spec.ingress:
-                    yield record, self._records.namespace(record.id), endpoint.interface
+                if record.id in self._ready and self._network(endpoint).model.spec.ingress:
+                    yield record, self._records.namespace_path(record.id), endpoint.interface
 
-    async def lead_back(self, record: SandboxRecord) -> None:
+    async def install_return_path(self, record: SandboxRecord) -> None:
         """Where nodes can do it, clients of published ports are shown to the task as they are."""
         for endpoint in record.endpoints:
             if self._network(endpoint).model.spec.ingress:
-                install = partial(return_path.install, self._records.namespace(record.id), endpoint.interface)
+                install = partial(return_path.install, self._records.namespace_path(record.id), endpoint.interface)
                 await self._threads.run(install)
 
-    async def _wire(self, network: LiveNetwork, endpoint: Endpoint) -> Wire:
-        await self._bridges.realise(network)
-        return _wire(network, endpoint)
+    async def _prepare_interface(self, network: LiveNetwork, endpoint: Endpoint) -> InterfaceSpec:
+        await self._bridges.set_up(network)
+        return _interface_spec(network, endpoint)
 
-    async def _change(self, before: SandboxRecord, after: SandboxRecord) -> None:
+    async def _apply_endpoint_change(self, before: SandboxRecord, after: SandboxRecord) -> None:
         """After a connect or disconnect: ports follow the gateway, the hosts file the addresses."""
-        self._open[after.id] = after
-        await self._publisher.move(after.ports, self._targets(before), self._targets(after))
+        self._by_container[after.id] = after
+        await self._publisher.retarget(after.ports, self._forward_targets(before), self._forward_targets(after))
         self._etc.write(after.spec, after.endpoints, self._networks(after), after.mode)
-        await self._resolving.change(before, after)
+        await self._dns.update(before, after)
 
     def _release(self, record: SandboxRecord) -> None:
-        self._publisher.give(record.ports)
+        self._publisher.release(record.ports)
         for network in self._networks(record):
             network.release(record.id)
 
-    def _connectable(self, record: SandboxRecord, network: LiveNetwork) -> LiveNetwork:
+    def _check_connectable(self, record: SandboxRecord, network: LiveNetwork) -> LiveNetwork:
         if "host" in (record.mode, network.mode):
             raise Forbidden("container cannot be disconnected from host network or connected to host network")
         if "none" in (record.mode, network.mode) and record.endpoints:
@@ -354,15 +368,15 @@ class Sandboxes:
             )
         return network
 
-    def _routes(self, record: SandboxRecord) -> list[Route]:
+    def _default_routes(self, record: SandboxRecord) -> list[DefaultRoute]:
         routes = []
         for version in (4, 6):
             if endpoint := self._gateway_endpoint(record, version):
                 gateway = endpoint.gateway4 if version == 4 else endpoint.gateway6
-                routes.append(Route(endpoint.interface, ip_address(gateway)))
+                routes.append(DefaultRoute(endpoint.interface, ip_address(gateway)))
         return routes
 
-    def _targets(self, record: SandboxRecord) -> Targets:
+    def _forward_targets(self, record: SandboxRecord) -> ForwardTargets:
         """Where published ports lead: the addresses of the endpoints that also have the default routes."""
         targets = {}
         for version in (4, 6):
@@ -394,31 +408,33 @@ class Sandboxes:
         return [network for e in record.endpoints if (network := self._catalog.get(e.network_id))]
 
     def _describe(self, record: SandboxRecord) -> Sandbox:
-        folder = self._records.files(record.id)
-        path = links.host_namespace() if record.mode == "host" else self._records.namespace(record.id)
+        folder = self._records.etc_dir(record.id)
+        path = links.host_namespace() if record.mode == "host" else self._records.namespace_path(record.id)
         return Sandbox(
             container_id=record.id,
             path=path,
             resolv_conf=folder / "resolv.conf",
             hosts=folder / "hosts",
             hostname=folder / "hostname",
-            endpoints={self._network(e).name: self._network(e).settings_of(e) for e in record.endpoints},
-            ports=bindings(record.ports, self._targets(record)),
+            endpoints={self._network(e).name: self._network(e).endpoint_settings(e) for e in record.endpoints},
+            ports=build_port_bindings(record.ports, self._forward_targets(record)),
         )
 
 
-def _wire(network: LiveNetwork, endpoint: Endpoint) -> Wire:
-    return Wire(endpoint, network.index, network.mtu, isolated=not network.options.icc, macvlan=network.macvlan)
+def _interface_spec(network: LiveNetwork, endpoint: Endpoint) -> InterfaceSpec:
+    return InterfaceSpec(
+        endpoint, network.index, network.mtu, isolated=not network.options.icc, macvlan=network.macvlan_mode
+    )
 
 
-def _close(sockets: DnsSockets | None) -> None:
+def _close_dns_sockets(sockets: DnsSockets | None) -> None:
     if sockets:
         sockets.close()
 
 
-def _mode(spec: SandboxSpec, networks: Sequence[LiveNetwork]) -> str:
+def _network_mode(spec: SandboxSpec, networks: Sequence[LiveNetwork]) -> str:
     """host, none or bridge. Raises InvalidArgument where they are mixed."""
-    modes = {"bridge" if network.macvlan else network.mode for network in networks} or {"none"}
+    modes = {"bridge" if network.macvlan_mode else network.mode for network in networks} or {"none"}
     if modes == {"bridge"}:
         return "bridge"
     if len(networks) > 1:

@@ -14,7 +14,7 @@ import msgspec
 Backends = tuple[str, ...]  # nft's words for where to go: "10.0.0.5", or "10.0.0.5 . 80"
 
 
-class Front(msgspec.Struct, frozen=True, order=True):
+class Frontend(msgspec.Struct, frozen=True, order=True):
     """`chain` and `key` are nft's words: the chain's name, the element's key in the map `map`.
 
     Of a published port `protocol` and `port` are known, too.
@@ -27,15 +27,15 @@ class Front(msgspec.Struct, frozen=True, order=True):
     port: int = 0
 
 
-def vip_front(vip: str) -> Front:
-    return Front(f"vips{ip_address(vip).version}", vip, "v_" + vip.replace(".", "_").replace(":", "_"))
+def vip_frontend(vip: str) -> Frontend:
+    return Frontend(f"vips{ip_address(vip).version}", vip, "v_" + vip.replace(".", "_").replace(":", "_"))
 
 
-def port_front(protocol: str, port: int) -> Front:
-    return Front("ports", f"{protocol} . {port}", f"p_{protocol}_{port}", protocol, port)
+def port_frontend(protocol: str, port: int) -> Frontend:
+    return Frontend("ports", f"{protocol} . {port}", f"p_{protocol}_{port}", protocol, port)
 
 
-def vip_table(name: str) -> str:
+def vip_table_script(name: str) -> str:
     """A client namespace's table: its own connections to a VIP go to a backend, or are refused where there is none. Nothing of
     it looks at a connection's later packets."""
     return f"""table inet {name}
@@ -60,7 +60,7 @@ flush set inet {name} dead6
 """
 
 
-class Mesh(msgspec.Struct, frozen=True, kw_only=True):
+class IngressMesh(msgspec.Struct, frozen=True, kw_only=True):
     """A host's side of the ingress network: its bridge, the host's `own` addresses there, the addresses of tasks that run `here`,
     and of those to which a client is led as it is: they are `open`."""
 
@@ -69,34 +69,34 @@ class Mesh(msgspec.Struct, frozen=True, kw_only=True):
     here: frozenset[str] = frozenset()
     open: frozenset[str] = frozenset()
 
-    def reaches(self, address: str) -> bool:
+    def can_reach(self, address: str) -> bool:
         """Whether a task at the address can be reached: others know a host on the network by its own address there."""
-        return address in self.here or any(_version(own) == _version(address) for own in self.own)
+        return address in self.here or any(_ip_version(own) == _ip_version(address) for own in self.own)
 
 
-def mesh_changes(table: str, before: Mesh, after: Mesh) -> str:
+def snat_update_script(table: str, before: IngressMesh, after: IngressMesh) -> str:
     """Commands that bring the host's side of the ingress network from `before` to `after`. What goes to an open task keeps its
     source address (return_path.py leads the answer back); what goes to another one has the own address there."""
     lines = []
     for version in (4, 6):
-        old, new = ({a for a in mesh.open if _version(a) == version} for mesh in (before, after))
+        old, new = ({a for a in mesh.open if _ip_version(a) == version} for mesh in (before, after))
         for verb, addresses in (("delete", old - new), ("add", new - old)):
             if addresses:
                 lines.append(f"{verb} element inet {table} open{version} {{ {', '.join(sorted(addresses))} }}")
     if (before.interface, before.own) != (after.interface, after.own):
         lines.append(f"flush chain inet {table} postrouting")
         for own in after.own:
-            family = "ip" if _version(own) == 4 else "ip6"
-            away = f'oifname "{after.interface}" ct status dnat {family} daddr != @open{_version(own)}'
+            family = "ip" if _ip_version(own) == 4 else "ip6"
+            away = f'oifname "{after.interface}" ct status dnat {family} daddr != @open{_ip_version(own)}'
             lines.append(f"add rule inet {table} postrouting {away} snat {family} to {own}")
     return "".join(line + "\n" for line in lines)
 
 
-def _version(address: str) -> int:
+def _ip_version(address: str) -> int:
     return 6 if ":" in address else 4
 
 
-def port_table(name: str) -> str:
+def port_table_script(name: str) -> str:
     """The host's table of service ports, empty. Hairpins and loopback are masqueraded by the table of firewall.py, which
     comes after this one, where they stay on this host."""
     return f"""table inet {name}
@@ -132,69 +132,75 @@ flush set inet {name} open6
 """
 
 
-def anew(name: str, script: str) -> str:
+def recreate_script(name: str, script: str) -> str:
     """As `script`, which makes the table, with nothing left of what was in it."""
     return f"table inet {name}\ndelete table inet {name}\n{script}"
 
 
-def changes(table: str, before: Mapping[Front, Backends], after: Mapping[Front, Backends]) -> str:
+def update_script(table: str, before: Mapping[Frontend, Backends], after: Mapping[Frontend, Backends]) -> str:
     """Commands that bring `before` to `after`; "" where they are the same. A front without backends leads nowhere."""
     lines: list[str] = []
     for front in sorted(before.keys() | after.keys()):
         old, new = before.get(front), after.get(front)
         if old != new:
-            lines += _dead(table, front, old, new)
-            lines += _fill(table, front, new, fresh=not old) if new else _drop(table, front) if old else []
+            lines += _reject_set_commands(table, front, old, new)
+            lines += (
+                _write_chain_commands(table, front, new, fresh=not old)
+                if new
+                else _delete_chain_commands(table, front)
+                if old
+                else []
+            )
     return "".join(line + "\n" for line in lines)
 
 
-def gone(before: Mapping[Front, Backends], after: Mapping[Front, Backends]) -> set[str]:
+def removed_addresses(before: Mapping[Frontend, Backends], after: Mapping[Frontend, Backends]) -> set[str]:
     """Addresses that some front led to and leads to no more."""
     found = set()
     for front, old in before.items():
-        found |= addresses(set(old) - set(after.get(front, ())))
+        found |= backend_ips(set(old) - set(after.get(front, ())))
     return found
 
 
-def addresses(backends: Iterable[str]) -> set[str]:
+def backend_ips(backends: Iterable[str]) -> set[str]:
     return {backend.split()[0] for backend in backends}
 
 
-def _fill(table: str, front: Front, backends: Backends, *, fresh: bool) -> Iterator[str]:
+def _write_chain_commands(table: str, front: Frontend, backends: Backends, *, fresh: bool) -> Iterator[str]:
     yield f"add chain inet {table} {front.chain}"
     yield f"flush chain inet {table} {front.chain}"
     for version, family in ((4, "ip"), (6, "ip6")):
         own = [b for b in backends if ip_address(b.split()[0]).version == version]
         if own:
-            yield f"add rule inet {table} {front.chain} {_guard(front, version)}dnat {family} to {_pick(own)}"
+            yield f"add rule inet {table} {front.chain} {_protocol_match(front, version)}dnat {family} to {_dnat_target(own)}"
     if fresh:
         yield f"add element inet {table} {front.map} {{ {front.key} : jump {front.chain} }}"
 
 
-def _guard(front: Front, version: int) -> str:
+def _protocol_match(front: Frontend, version: int) -> str:
     """A published port's chain sees packets of both IP versions; a port to go to needs the protocol named."""
     return "" if not front.protocol else f"meta nfproto ipv{version} meta l4proto {front.protocol} "
 
 
-def _pick(backends: Sequence[str]) -> str:
+def _dnat_target(backends: Sequence[str]) -> str:
     if len(backends) == 1:
-        return backends[0].replace(" . ", ":") if "." in backends[0].split()[0] else _bracketed(backends[0])
+        return backends[0].replace(" . ", ":") if "." in backends[0].split()[0] else _format_ipv6_target(backends[0])
     choices = ", ".join(f"{number} : {backend}" for number, backend in enumerate(backends))
     return f"numgen inc mod {len(backends)} map {{ {choices} }}"
 
 
-def _bracketed(backend: str) -> str:
+def _format_ipv6_target(backend: str) -> str:
     address, _, port = backend.partition(" . ")
     return f"[{address}]:{port}" if port else address
 
 
-def _drop(table: str, front: Front) -> Iterator[str]:
+def _delete_chain_commands(table: str, front: Frontend) -> Iterator[str]:
     yield f"delete element inet {table} {front.map} {{ {front.key} }}"
     yield f"flush chain inet {table} {front.chain}"
     yield f"delete chain inet {table} {front.chain}"
 
 
-def _dead(table: str, front: Front, old: Backends | None, new: Backends | None) -> Iterator[str]:
+def _reject_set_commands(table: str, front: Frontend, old: Backends | None, new: Backends | None) -> Iterator[str]:
     """What has no backends is refused at once instead of timing out."""
     kind = "closed" if front.protocol else front.map.replace("vips", "dead")
     if new == ():

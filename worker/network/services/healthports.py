@@ -16,23 +16,23 @@ from contextlib import suppress
 import msgspec
 import structlog
 
-from worker.network.firewall.ports import ANY
-from worker.network.services.service_ports import Health
+from worker.network.firewall.ports import WILDCARD_ADDRESSES
+from worker.network.services.service_ports import HealthPortStatus
 
-AT_ONCE = 100  # connections to one port
-PATIENCE = 5.0  # seconds for one question
-LARGEST = 8192  # bytes of a question
+MAX_CONNECTIONS_PER_PORT = 100  # connections to one port
+REQUEST_TIMEOUT = 5.0  # seconds for one question
+MAX_REQUEST_SIZE = 8192  # bytes of a question
 
 log = structlog.get_logger()
 
 
 class HealthPorts:
     def __init__(self) -> None:
-        self._health: dict[int, Health] = {}
+        self._health: dict[int, HealthPortStatus] = {}
         self._servers: dict[int, list[asyncio.Server]] = {}
-        self._open = 0
+        self._connection_count = 0
 
-    async def program(self, wanted: Mapping[int, Health]) -> None:
+    async def set_ports(self, wanted: Mapping[int, HealthPortStatus]) -> None:
         """The full set. A port that another program has is tried again with each call."""
         self._health = {**wanted}
         for port in [port for port in self._servers if port not in wanted]:
@@ -44,7 +44,7 @@ class HealthPorts:
     async def _listen(self, port: int) -> None:
         servers: list[asyncio.Server] = []
         try:
-            for version, address in ANY.items():
+            for version, address in WILDCARD_ADDRESSES.items():
                 family = socket.AF_INET if version == 4 else socket.AF_INET6
                 servers.append(
                     await asyncio.start_server(
@@ -52,7 +52,7 @@ class HealthPorts:
                         address,
                         port,
                         family=family,
-                        limit=LARGEST,
+                        limit=MAX_REQUEST_SIZE,
                     )
                 )
         except OSError as error:
@@ -63,20 +63,20 @@ class HealthPorts:
             self._servers[port] = servers
 
     async def _serve(self, port: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self._open += 1
+        self._connection_count += 1
         try:
-            if self._open <= AT_ONCE * len(self._servers):
-                async with asyncio.timeout(PATIENCE):
+            if self._connection_count <= MAX_CONNECTIONS_PER_PORT * len(self._servers):
+                async with asyncio.timeout(REQUEST_TIMEOUT):
                     question = await reader.readuntil(b"\r\n\r\n")
-                    writer.write(answer(question, self._health.get(port)))
+                    writer.write(build_response(question, self._health.get(port)))
                     await writer.drain()
         except (TimeoutError, OSError, asyncio.IncompleteReadError, asyncio.LimitOverrunError):
             pass
         finally:
-            self._open -= 1
+            self._connection_count -= 1
             writer.close()
             with suppress(OSError, TimeoutError):
-                async with asyncio.timeout(PATIENCE):
+                async with asyncio.timeout(REQUEST_TIMEOUT):
                     await writer.wait_closed()
 
     def _close(self, port: int) -> None:
@@ -88,7 +88,7 @@ class HealthPorts:
             self._close(port)
 
 
-def answer(question: bytes, health: Health | None) -> bytes:
+def build_response(question: bytes, health: HealthPortStatus | None) -> bytes:
     """To a whole HTTP request's head. Pure."""
     method = question.split(b" ", 1)[0]
     if method not in (b"GET", b"HEAD"):

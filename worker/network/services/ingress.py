@@ -11,93 +11,97 @@ from functools import partial
 
 import structlog
 
-from worker.network.checks import Table
-from worker.network.firewall.ports import ANY, HostPorts
+from worker.network.checks import NftTable
+from worker.network.firewall.ports import WILDCARD_ADDRESSES, HostPorts
 from worker.network.kernel import conntrack
 from worker.network.kernel.namespaces import NamespaceThreads
-from worker.network.kernel.nft import Nft
+from worker.network.kernel.nft import NftContext
 from worker.network.services import balance
-from worker.network.services.balance import Backends, Front, Mesh
+from worker.network.services.balance import Backends, Frontend, IngressMesh
 
 log = structlog.get_logger()
 
 
-class Ingress:
+class IngressPorts:
     def __init__(self, table: str, ports: HostPorts, threads: NamespaceThreads) -> None:
         self._table = table
         self._ports = ports
-        self._held: set[Front] = set()
-        self._shared: set[Front] = set()  # with a container that had the port before
-        self._taken: set[Front] = set()  # by other programs
+        self._reserved: set[Frontend] = set()
+        self._shared: set[Frontend] = set()  # with a container that had the port before
+        self._conflicting: set[Frontend] = set()  # by other programs
         self._threads = threads
-        self._nft = Nft()
-        self._shown: dict[Front, Backends] | None = None
-        self._mesh = Mesh()
+        self._nft = NftContext()
+        self._applied: dict[Frontend, Backends] | None = None
+        self._mesh = IngressMesh()
 
-    async def program(self, wanted: dict[Front, Backends], mesh: Mesh) -> None:
+    async def set_ports(self, wanted: dict[Frontend, Backends], mesh: IngressMesh) -> None:
         """The full set of ports. What an earlier daemon programmed stays until the first call.
 
         A port that leads nowhere is refused, unless a container of this host has it.
         """
-        self._hold(wanted)
-        ours = {front: backends for front, backends in wanted.items() if front not in self._taken}
-        wanted = {front: backends for front, backends in ours.items() if backends or front in self._held}
-        before = self._shown or {}
-        script = balance.mesh_changes(self._table, self._mesh, mesh) + balance.changes(self._table, before, wanted)
-        if self._shown is None:
-            script = balance.port_table(self._table) + script
+        self._reserve_ports(wanted)
+        ours = {front: backends for front, backends in wanted.items() if front not in self._conflicting}
+        wanted = {front: backends for front, backends in ours.items() if backends or front in self._reserved}
+        before = self._applied or {}
+        script = balance.snat_update_script(self._table, self._mesh, mesh) + balance.update_script(
+            self._table, before, wanted
+        )
+        if self._applied is None:
+            script = balance.port_table_script(self._table) + script
         if script:
             self._nft.apply(script)
-        self._shown, self._mesh = wanted, mesh
+        self._applied, self._mesh = wanted, mesh
         fresh = {front: backends for front, backends in wanted.items() if not before.get(front)}
-        await self._begin_anew(balance.gone(before, wanted), fresh)
+        await self._flush_flows(balance.removed_addresses(before, wanted), fresh)
 
-    async def _begin_anew(self, gone: Collection[str], led: Mapping[Front, Backends]) -> None:
+    async def _flush_flows(self, gone: Collection[str], led: Mapping[Frontend, Backends]) -> None:
         """Clients that send datagrams all the time must come to who has the port now."""
         ports = {
-            ("", front.port): balance.addresses(led[front]) for front in led if front.protocol == "udp" and led[front]
+            ("", front.port): balance.backend_ips(led[front]) for front in led if front.protocol == "udp" and led[front]
         }
         if gone or ports:
-            await self._threads.run(partial(conntrack.forget, gone, ports))
+            await self._threads.run(partial(conntrack.delete_flows, gone, ports))
 
     @property
-    def taken(self) -> list[str]:
+    def conflicting_ports(self) -> list[str]:
         """Ports that other programs of this host have: "22/tcp"."""
-        return sorted(f"{front.port}/{front.protocol}" for front in self._taken)
+        return sorted(f"{front.port}/{front.protocol}" for front in self._conflicting)
 
-    def table(self) -> Table | None:
+    def desired_table(self) -> NftTable | None:
         """What the host's table of service ports should be; None until it is programmed."""
-        if self._shown is None:
+        if self._applied is None:
             return None
-        changes = balance.mesh_changes(self._table, Mesh(), self._mesh) + balance.changes(self._table, {}, self._shown)
-        return Table(self._table, balance.port_table(self._table) + changes)
+        changes = balance.snat_update_script(self._table, IngressMesh(), self._mesh) + balance.update_script(
+            self._table, {}, self._applied
+        )
+        return NftTable(self._table, balance.port_table_script(self._table) + changes)
 
     async def repair(self) -> None:
         """Make the table anew, whatever happened to it."""
-        if (wanted := self.table()) is not None:
-            self._nft.apply(balance.anew(self._table, wanted.script))
-            await self._begin_anew((), self._shown or {})
+        if (wanted := self.desired_table()) is not None:
+            self._nft.apply(balance.recreate_script(self._table, wanted.script))
+            await self._flush_flows((), self._applied or {})
 
-    def _hold(self, wanted: Iterable[Front]) -> None:
-        for front in self._held.difference(wanted):
-            self._ports.give(front.protocol, ANY.values(), front.port)
-        self._held.intersection_update(wanted)
-        for front in set(wanted) - self._held:
-            if self._ports.try_take(front.protocol, ANY.values(), front.port):
-                self._held.add(front)
-        left = set(wanted) - self._held
-        taken = {front for front in left if self._ports.is_anothers(front.protocol, front.port)}
-        for front in taken - self._taken:
+    def _reserve_ports(self, wanted: Iterable[Frontend]) -> None:
+        for front in self._reserved.difference(wanted):
+            self._ports.release(front.protocol, WILDCARD_ADDRESSES.values(), front.port)
+        self._reserved.intersection_update(wanted)
+        for front in set(wanted) - self._reserved:
+            if self._ports.try_reserve(front.protocol, WILDCARD_ADDRESSES.values(), front.port):
+                self._reserved.add(front)
+        left = set(wanted) - self._reserved
+        taken = {front for front in left if self._ports.is_used_externally(front.protocol, front.port)}
+        for front in taken - self._conflicting:
             log.warning(
                 "another program uses a published port of a service on this node: the port does not lead to the service here",
                 port=front.key,
             )
-        self._taken = taken
+        self._conflicting = taken
         shared = left - taken
         for front in shared - self._shared:
             log.warning("a container has published a port of a service: the port leads to the service", port=front.key)
         self._shared = shared
-        self._ports.promise((front.protocol, front.port) for front in shared)
+        self._ports.set_blocked((front.protocol, front.port) for front in shared)
 
     def close(self) -> None:
         self._nft.close()

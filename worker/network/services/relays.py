@@ -16,39 +16,39 @@ from pathlib import Path
 import msgspec
 import structlog
 
-from worker.network.services.service_ports import Relayed
-from worker.relay.wire import Answer, Config, Port
+from worker.network.services.service_ports import RelayedPort
+from worker.relay.wire import RelayConfig, RelayPort, RelayResponse
 
-START = 10.0  # seconds that the relay may take to listen
-ANSWER = 5.0  # seconds that the relay may take to answer
-LOOK = 1.0  # seconds between two looks whether it lives, and at ports that it could not have
+START_TIMEOUT = 10.0  # seconds that the relay may take to listen
+RESPONSE_TIMEOUT = 5.0  # seconds that the relay may take to answer
+POLL_INTERVAL = 1.0  # seconds between two looks whether it lives, and at ports that it could not have
 
 log = structlog.get_logger()
 
 
-class Relays:
+class RelaySupervisor:
     """`folder` has the relay's socket and log."""
 
     def __init__(self, folder: Path) -> None:
-        self._socket = folder / "relay.sock"
-        self._log = folder / "relay.log"
-        self._wanted = Config()
-        self._told = False
-        self._failed: dict[int, str] = {}
+        self._socket_path = folder / "relay.sock"
+        self._log_path = folder / "relay.log"
+        self._config = RelayConfig()
+        self._config_sent = False
+        self._port_errors: dict[int, str] = {}
         self._stream: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
         self._process: subprocess.Popen[bytes] | None = None
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         self._needed = asyncio.Event()
 
-    async def program(self, wanted: Mapping[int, Relayed], own: Sequence[str]) -> None:
+    async def set_ports(self, wanted: Mapping[int, RelayedPort], own: Sequence[str]) -> None:
         """The full set; `own`: this host's addresses on the ingress network."""
-        ports = {number: Port(port.version, port.backends, [*own]) for number, port in wanted.items()}
-        config = Config(ports)
-        async with self._turn:
-            if self._told and config == self._wanted:
+        ports = {number: RelayPort(port.version, port.backends, [*own]) for number, port in wanted.items()}
+        config = RelayConfig(ports)
+        async with self._lock:
+            if self._config_sent and config == self._config:
                 return
-            self._wanted = config
-            await self._tell()
+            self._config = config
+            await self._sync_config()
         if ports:
             self._needed.set()
 
@@ -56,10 +56,10 @@ class Relays:
         """See to it that the relay lives while it is needed, for ever."""
         while True:
             await self._needed.wait()
-            await asyncio.sleep(LOOK)
-            async with self._turn:
-                if self._wanted.ports:
-                    await self._tell()
+            await asyncio.sleep(POLL_INTERVAL)
+            async with self._lock:
+                if self._config.ports:
+                    await self._sync_config()
                 elif self._process is None or self._process.poll() is not None:
                     self._needed.clear()
 
@@ -69,33 +69,33 @@ class Relays:
             self._stream[1].close()
             self._stream = None
 
-    async def _tell(self) -> None:
+    async def _sync_config(self) -> None:
         """Once more where the relay has died meanwhile."""
         for _ in range(2):
             try:
-                await self._ask()
+                await self._send_config()
             except (OSError, TimeoutError, msgspec.DecodeError) as error:
                 self.close()
-                self._told = False
+                self._config_sent = False
                 log.warning("the relay of published ports does not answer", error=str(error) or type(error).__name__)
             else:
-                self._told = True
+                self._config_sent = True
                 return
 
-    async def _ask(self) -> None:
+    async def _send_config(self) -> None:
         if not await self._connect():
             return
         assert self._stream is not None
         reader, writer = self._stream
-        async with asyncio.timeout(ANSWER):
-            writer.write(msgspec.json.encode(self._wanted) + b"\n")
+        async with asyncio.timeout(RESPONSE_TIMEOUT):
+            writer.write(msgspec.json.encode(self._config) + b"\n")
             await writer.drain()
-            answer = msgspec.json.decode(await reader.readline(), type=Answer)
+            answer = msgspec.json.decode(await reader.readline(), type=RelayResponse)
         for port, reason in answer.failed.items():
-            if self._failed.get(port) != reason:
+            if self._port_errors.get(port) != reason:
                 log.warning("a published port cannot be relayed", port=port, error=reason)
-        self._failed = answer.failed
-        if not self._wanted.ports:
+        self._port_errors = answer.failed
+        if not self._config.ports:
             self.close()  # it ends by itself
 
     async def _connect(self) -> bool:
@@ -103,23 +103,23 @@ class Relays:
         if self._stream is not None:
             return True
         with suppress(OSError):
-            self._stream = await asyncio.open_unix_connection(self._socket)
+            self._stream = await asyncio.open_unix_connection(self._socket_path)
             return True
-        if not self._wanted.ports:
+        if not self._config.ports:
             return False
         self._start()
-        async with asyncio.timeout(START):
+        async with asyncio.timeout(START_TIMEOUT):
             while self._stream is None:
                 with suppress(OSError):
-                    self._stream = await asyncio.open_unix_connection(self._socket)
+                    self._stream = await asyncio.open_unix_connection(self._socket_path)
                 await asyncio.sleep(0.02)
         return True
 
     def _start(self) -> None:
         """In a session of its own: what ends the daemon does not end it."""
-        command = [sys.executable, "-m", "shoal", "relay", str(self._socket)]
-        self._socket.unlink(missing_ok=True)
-        with self._log.open("wb") as output:
+        command = [sys.executable, "-m", "shoal", "relay", str(self._socket_path)]
+        self._socket_path.unlink(missing_ok=True)
+        with self._log_path.open("wb") as output:
             self._process = subprocess.Popen(
                 command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True
             )

@@ -19,7 +19,7 @@ from pathlib import Path
 
 from worker.network.kernel import expressions as nf
 from worker.network.kernel import namespaces, nft, rtnl
-from worker.network.kernel.netlink import NETLINK_NETFILTER, Message, Socket
+from worker.network.kernel.netlink import NETLINK_NETFILTER, Message, NetlinkSocket
 from worker.network.kernel.nft import NftError
 
 TABLE = "shoal_return"
@@ -27,46 +27,46 @@ _FAMILIES = {"inet": nf.INET, "netdev": nf.NETDEV}
 _LOOPBACK = "lo"  # every namespace has it
 # Where in a frame's header (offset, length): the ends of its destination's and of its source's address, and as much of the latter as a
 # zone takes.
-_DESTINATION, _SOURCE, _SHORT_SOURCE = (2, 4), (8, 4), (10, 2)
+_DESTINATION_SUFFIX, _SOURCE_SUFFIX, _SOURCE_ZONE_BYTES = (2, 4), (8, 4), (10, 2)
 
 _Rules = tuple[tuple[bytes, ...], ...]
 
 
 @cache
-def is_possible() -> bool:
+def is_supported() -> bool:
     """Whether this kernel can do it. The first call is for a pool thread."""
     try:
-        return bool(_wanted(_LOOPBACK))
+        return bool(_expected_rules(_LOOPBACK))
     except (NftError, OSError):
         return False
 
 
 def is_installed(interface: str) -> bool:
     """For pool threads: whether the calling thread's namespace has exactly the rules for its interface on the ingress network."""
-    return _read() == _wanted(interface)
+    return _read_rules() == _expected_rules(interface)
 
 
 @cache
-def _wanted(interface: str) -> _Rules:
+def _expected_rules(interface: str) -> _Rules:
     """As `_read` gives them: tried in a namespace that goes at once."""
 
-    def attempt() -> _Rules:
+    def install_and_read() -> _Rules:
         if interface != _LOOPBACK:
-            with Socket() as sock:
+            with NetlinkSocket() as sock:
                 sock.send(rtnl.new_link(interface, "bridge"))
-        _write(interface)
-        return _read()
+        _write_rules(interface)
+        return _read_rules()
 
-    return namespaces.run_in_new(attempt)
+    return namespaces.run_in_new(install_and_read)
 
 
-def _read() -> _Rules:
-    return tuple(found for family in _FAMILIES.values() for found in nf.read(family, TABLE))
+def _read_rules() -> _Rules:
+    return tuple(found for family in _FAMILIES.values() for found in nf.read_ruleset(family, TABLE))
 
 
 def install(path: Path, interface: str) -> None:
     """Bring the rules into the namespace, where the kernel can do it. Idempotent. Raises NftError, OSError."""
-    if is_possible():
+    if is_supported():
         namespaces.run_in(path, lambda: _install(interface))
 
 
@@ -75,16 +75,16 @@ def _install(interface: str) -> None:
         return
     # The client need not be where the routes of the namespace lead to by this interface.
     Path(f"/proc/sys/net/ipv4/conf/{interface}/rp_filter").write_text("2")
-    _write(interface)
+    _write_rules(interface)
 
 
-def _write(interface: str) -> None:
-    nft.apply_here(_table(interface))
-    with Socket(NETLINK_NETFILTER) as sock:
-        sock.send_batch(nf.SUBSYSTEM, *_byte_rules(interface))
+def _write_rules(interface: str) -> None:
+    nft.apply_script(_table_script(interface))
+    with NetlinkSocket(NETLINK_NETFILTER) as sock:
+        sock.send_batch(nf.SUBSYSTEM, *_raw_rules(interface))
 
 
-def _table(interface: str) -> str:
+def _table_script(interface: str) -> str:
     """All but `_byte_rules`, instead of what is there."""
     old = "".join(f"table {family} {TABLE}\ndelete table {family} {TABLE}\n" for family in _FAMILIES)
     return f"""{old}table inet {TABLE} {{
@@ -111,15 +111,15 @@ table netdev {TABLE} {{
 """
 
 
-def _byte_rules(interface: str) -> tuple[Message, ...]:
+def _raw_rules(interface: str) -> tuple[Message, ...]:
     """The rules that move bytes of addresses: they must leave a mark in the order in which they came into it."""
-    arrives = nf.load_meta(nf.INPUT_NAME), nf.is_equal(nf.interface(interface))
-    first = nf.load_ct(nf.CT_DIRECTION), nf.is_equal(nf.ORIGINAL)
-    zone = nf.load_link_layer(*_SHORT_SOURCE), nf.store_ct(nf.CT_ZONE, original=True)
-    remember = nf.load_link_layer(*_SOURCE), nf.store_ct(nf.CT_MARK)
-    leave = nf.load_meta(nf.MARK), nf.is_other_than(bytes(4)), nf.store_link_layer(*_DESTINATION)
+    arrives = nf.load_meta(nf.INPUT_NAME), nf.match_equal(nf.pack_interface_name(interface))
+    first = nf.load_ct(nf.CT_DIRECTION), nf.match_equal(nf.ORIGINAL)
+    zone = nf.load_link_layer(*_SOURCE_ZONE_BYTES), nf.store_ct(nf.CT_ZONE, original=True)
+    remember = nf.load_link_layer(*_SOURCE_SUFFIX), nf.store_ct(nf.CT_MARK)
+    leave = nf.load_meta(nf.MARK), nf.match_not_equal(bytes(4)), nf.store_link_layer(*_DESTINATION_SUFFIX)
     return (
-        nf.rule(nf.INET, TABLE, "zone", *arrives, *zone),
-        nf.rule(nf.INET, TABLE, "remember", *arrives, *first, *remember),
-        nf.rule(nf.NETDEV, TABLE, "leave", *leave),
+        nf.append_rule(nf.INET, TABLE, "zone", *arrives, *zone),
+        nf.append_rule(nf.INET, TABLE, "remember", *arrives, *first, *remember),
+        nf.append_rule(nf.NETDEV, TABLE, "leave", *leave),
     )

@@ -9,17 +9,17 @@ import msgspec
 from common.model import PortConfig
 from common.wire import Backend, ServiceEndpoint
 from worker.network.services import balance
-from worker.network.services.balance import Backends, Front, Mesh
+from worker.network.services.balance import Backends, Frontend, IngressMesh
 
 
-class Relayed(msgspec.Struct, frozen=True):
+class RelayedPort(msgspec.Struct, frozen=True):
     """A port whose connections begin with a header of the PROXY protocol (`version` v1 or v2), and where they lead."""
 
     version: str
     backends: list[tuple[str, int]]
 
 
-class Health(msgspec.Struct, frozen=True):
+class HealthPortStatus(msgspec.Struct, frozen=True):
     """What a load balancer is told of this node: how many `tasks` of the service it may be led to here."""
 
     service_id: str
@@ -27,39 +27,39 @@ class Health(msgspec.Struct, frozen=True):
     tasks: int
 
 
-class Published(msgspec.Struct, frozen=True):
+class PublishedPorts(msgspec.Struct, frozen=True):
     """`fronts` lead by the kernel, `relays` by the relay, both by port; `health` answers at its own ports."""
 
-    fronts: dict[Front, Backends] = {}
-    relays: dict[int, Relayed] = {}
-    health: dict[int, Health] = {}
+    fronts: dict[Frontend, Backends] = {}
+    relays: dict[int, RelayedPort] = {}
+    health: dict[int, HealthPortStatus] = {}
 
 
-def published(endpoints: Iterable[ServiceEndpoint], mesh: Mesh) -> Published:
+def plan_published_ports(endpoints: Iterable[ServiceEndpoint], mesh: IngressMesh) -> PublishedPorts:
     """Ports in ingress mode and where they lead; without ready tasks they lead nowhere, and connections are refused."""
-    found = Published()
+    found = PublishedPorts()
     for endpoint in endpoints:
         for port in endpoint.ports:
             if port.publish_mode == "ingress" and port.published_port:
-                _add(found, endpoint, port, mesh)
+                _add_port(found, endpoint, port, mesh)
     return found
 
 
-def _add(found: Published, endpoint: ServiceEndpoint, port: PortConfig, mesh: Mesh) -> None:
+def _add_port(found: PublishedPorts, endpoint: ServiceEndpoint, port: PortConfig, mesh: IngressMesh) -> None:
     ready = [backend for backend in endpoint.backends if backend.ready]
-    reached = sorted(address for backend in ready for address in addresses(backend) if mesh.reaches(address))
+    reached = sorted(address for backend in ready for address in backend_addresses(backend) if mesh.can_reach(address))
     if port.policy == "local":
         reached = [address for address in reached if address in mesh.here]
         local = sum(backend.address in mesh.here for backend in ready)
         if port.health_port:
-            found.health[port.health_port] = Health(endpoint.service_id, endpoint.service_name, local)
+            found.health[port.health_port] = HealthPortStatus(endpoint.service_id, endpoint.service_name, local)
     if port.proxy_protocol:
         backends = [(address, port.target_port) for address in reached]
-        found.relays[port.published_port] = Relayed(port.proxy_protocol, backends)
+        found.relays[port.published_port] = RelayedPort(port.proxy_protocol, backends)
     else:
-        front = balance.port_front(port.protocol, port.published_port)
+        front = balance.port_frontend(port.protocol, port.published_port)
         found.fronts[front] = tuple(f"{address} . {port.target_port}" for address in reached)
 
 
-def addresses(backend: Backend) -> Iterator[str]:
+def backend_addresses(backend: Backend) -> Iterator[str]:
     return filter(None, (backend.address, backend.address6))

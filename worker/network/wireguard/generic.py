@@ -14,8 +14,18 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from worker.network.kernel.netlink import Message, Socket, attribute, attributes, nested, runs, text, u8, u32
-from worker.network.wireguard.config import Changes, Config, Remote
+from worker.network.kernel.netlink import (
+    Message,
+    NetlinkSocket,
+    attribute,
+    iter_attributes,
+    nested,
+    parse_attributes,
+    string_attribute,
+    u8,
+    u32,
+)
+from worker.network.wireguard.config import WireGuardChanges, WireGuardConfig, WireGuardPeer
 
 NETLINK_GENERIC = 16
 _CONTROL, _GET_FAMILY, _FAMILY_ID, _FAMILY_NAME = 0x10, 3, 1, 2
@@ -24,69 +34,71 @@ _IFNAME, _PRIVATE_KEY, _LISTEN_PORT, _PEERS = 2, 3, 6, 8
 _PUBLIC_KEY, _PEER_FLAGS, _ENDPOINT, _KEEPALIVE, _ALLOWED = 1, 3, 4, 5, 9
 _REMOVE_ME, _REPLACE_ALLOWED = 1, 2
 _IP_FAMILY, _IP_ADDRESS, _IP_LENGTH = 1, 2, 3
-_AT_ONCE = 200  # peers in one message
+_MAX_PEERS_PER_MESSAGE = 200  # peers in one message
 
 
-def family(sock: Socket) -> int:
+def get_family_id(sock: NetlinkSocket) -> int:
     """Raises FileNotFoundError where the kernel has no WireGuard."""
-    found = attributes(sock.get(Message(_CONTROL, _head(_GET_FAMILY) + text(_FAMILY_NAME, "wireguard")))[4:])
+    found = parse_attributes(
+        sock.get(Message(_CONTROL, _header(_GET_FAMILY) + string_attribute(_FAMILY_NAME, "wireguard")))[4:]
+    )
     return int.from_bytes(found[_FAMILY_ID], "little")
 
 
-def get(family: int, interface: str) -> Message:
+def get_device_message(family: int, interface: str) -> Message:
     """To be dumped; see `parse`."""
-    return Message(family, _head(_GET_DEVICE) + text(_IFNAME, interface))
+    return Message(family, _header(_GET_DEVICE) + string_attribute(_IFNAME, interface))
 
 
-def set(family: int, interface: str, changes: Changes) -> list[Message]:
+def set_device_messages(family: int, interface: str, changes: WireGuardChanges) -> list[Message]:
     device = b""
     if changes.private:
         device += attribute(_PRIVATE_KEY, changes.private)
     if changes.port:
         device += attribute(_LISTEN_PORT, struct.pack("=H", changes.port))
-    peers = [*map(_removal, changes.remove), *(_peer(*item) for item in changes.set.items())]
-    start = _head(_SET_DEVICE) + text(_IFNAME, interface)
+    peers = [*map(_encode_peer_removal, changes.remove), *(_encode_peer(*item) for item in changes.set.items())]
+    start = _header(_SET_DEVICE) + string_attribute(_IFNAME, interface)
     parts = [start + device] if device else []
     return [Message(family, body) for body in (*parts, *(start + nested(_PEERS, *some) for some in _batches(peers)))]
 
 
-def parse(payloads: Iterable[bytes]) -> Config:
+def parse_device(payloads: Iterable[bytes]) -> WireGuardConfig:
     """A device from the parts of a dump: a peer may go on in the next part."""
     private, port = b"", 0
-    remotes: dict[str, Remote] = {}
+    remotes: dict[str, WireGuardPeer] = {}
     for payload in payloads:
-        found = attributes(payload[4:])
+        found = parse_attributes(payload[4:])
         private = found.get(_PRIVATE_KEY, private)
         port = int.from_bytes(found[_LISTEN_PORT], "little") if _LISTEN_PORT in found else port
-        for _, peer in runs(found.get(_PEERS, b"")):
-            key, remote = _remote(attributes(peer))
-            before = remotes.get(key, Remote())
+        for _, peer in iter_attributes(found.get(_PEERS, b"")):
+            key, remote = _parse_peer(parse_attributes(peer))
+            before = remotes.get(key, WireGuardPeer())
             allowed = remote.allowed or before.allowed
             remotes[key] = replace(remote if remote.port else before, allowed=allowed)
-    return Config(private, port, remotes)
+    return WireGuardConfig(private, port, remotes)
 
 
-def _head(command: int) -> bytes:
+def _header(command: int) -> bytes:
     return struct.pack("=BBH", command, 1, 0)
 
 
 def _batches(peers: Iterable[bytes]) -> Iterator[list[bytes]]:
     rest = iter(peers)
-    while some := list(islice(rest, _AT_ONCE)):
+    while some := list(islice(rest, _MAX_PEERS_PER_MESSAGE)):
         yield some
 
 
-def _removal(key: str) -> bytes:
+def _encode_peer_removal(key: str) -> bytes:
     return nested(0, attribute(_PUBLIC_KEY, base64.b64decode(key)), u32(_PEER_FLAGS, _REMOVE_ME))
 
 
-def _peer(key: str, remote: Remote) -> bytes:
+def _encode_peer(key: str, remote: WireGuardPeer) -> bytes:
     allowed = ip_address(remote.allowed)
     return nested(
         0,
         attribute(_PUBLIC_KEY, base64.b64decode(key)),
         u32(_PEER_FLAGS, _REPLACE_ALLOWED),
-        attribute(_ENDPOINT, _sockaddr(remote.host, remote.port)),
+        attribute(_ENDPOINT, _encode_sockaddr(remote.host, remote.port)),
         attribute(_KEEPALIVE, struct.pack("=H", remote.alive)),
         nested(
             _ALLOWED,
@@ -100,26 +112,26 @@ def _peer(key: str, remote: Remote) -> bytes:
     )
 
 
-def _remote(peer: dict[int, bytes]) -> tuple[str, Remote]:
+def _parse_peer(peer: dict[int, bytes]) -> tuple[str, WireGuardPeer]:
     key = base64.b64encode(peer[_PUBLIC_KEY]).decode()
-    host, port = _endpoint(peer.get(_ENDPOINT, b""))
+    host, port = _parse_sockaddr(peer.get(_ENDPOINT, b""))
     allowed = ""
-    for _, entry in runs(peer.get(_ALLOWED, b"")):
-        found = attributes(entry)
+    for _, entry in iter_attributes(peer.get(_ALLOWED, b"")):
+        found = parse_attributes(entry)
         length = found[_IP_LENGTH][0]
         shown = ip_address(found[_IP_ADDRESS])
         allowed = str(shown) if length == shown.max_prefixlen else f"{shown}/{length}"
-    return key, Remote(host, port, allowed, int.from_bytes(peer.get(_KEEPALIVE, b""), "little"))
+    return key, WireGuardPeer(host, port, allowed, int.from_bytes(peer.get(_KEEPALIVE, b""), "little"))
 
 
-def _sockaddr(host: str, port: int) -> bytes:
+def _encode_sockaddr(host: str, port: int) -> bytes:
     address = ip_address(host)
     if address.version == 4:
         return struct.pack("=H", socket.AF_INET) + struct.pack("!H", port) + address.packed + bytes(8)
     return struct.pack("=H", socket.AF_INET6) + struct.pack("!HI", port, 0) + address.packed + bytes(4)
 
 
-def _endpoint(data: bytes) -> tuple[str, int]:
+def _parse_sockaddr(data: bytes) -> tuple[str, int]:
     if len(data) < 8:
         return "", 0
     port = int.from_bytes(data[2:4], "big")

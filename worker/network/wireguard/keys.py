@@ -18,14 +18,14 @@ from msgspec.structs import replace
 
 from common.model import WireGuard
 
-PREFIX = IPv6Network("fd53:686f:616c::/48")  # of all addresses inside tunnels
-PERIOD = 12 * 3600.0  # seconds for which a key is used
-GRACE = 5.0  # seconds from its announcement to its use, at least
-SLOT = 2.0  # seconds between two nodes that change together: when both go over at once, their handshakes may cross and fail
-FAREWELL = 200.0  # seconds for which the old address is kept: longer than any WireGuard session lasts
+TUNNEL_PREFIX = IPv6Network("fd53:686f:616c::/48")  # of all addresses inside tunnels
+KEY_LIFETIME = 12 * 3600.0  # seconds for which a key is used
+ACTIVATION_DELAY = 5.0  # seconds from its announcement to its use, at least
+ROTATION_STAGGER = 2.0  # seconds between two nodes that change together: when both go over at once, their handshakes may cross and fail
+OLD_ADDRESS_LIFETIME = 200.0  # seconds for which the old address is kept: longer than any WireGuard session lasts
 
 
-class Key(msgspec.Struct, frozen=True):
+class KeyPair(msgspec.Struct, frozen=True):
     """`private` is raw and never shown, `public` in base64."""
 
     private: bytes
@@ -41,75 +41,75 @@ class Keyring(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     was made, as far as that is known."""
 
     node_id: str
-    current: Key
+    current: KeyPair
     since: float
-    next: Key | None = None
+    next: KeyPair | None = None
     told_at: float = 0.0
     previous: str = ""
     asked: int = -1
 
 
-def key(random: bytes) -> Key:
+def make_key_pair(random: bytes) -> KeyPair:
     """From 32 random bytes, some bits of which the curve gives."""
     from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
     private = bytes((random[0] & 0xF8, *random[1:31], random[31] & 0x7F | 0x40))
     made = X25519PrivateKey.from_private_bytes(private).public_key()
-    return Key(private, base64.b64encode(made.public_bytes_raw()).decode())
+    return KeyPair(private, base64.b64encode(made.public_bytes_raw()).decode())
 
 
 @lru_cache(maxsize=10_000)
-def address(public: str) -> IPv6Address:
+def tunnel_address(public: str) -> IPv6Address:
     """The address inside the tunnel of the node with this public key."""
     rest = hashlib.blake2s(base64.b64decode(public), digest_size=10).digest()
-    return IPv6Address(PREFIX.network_address.packed[:6] + rest)
+    return IPv6Address(TUNNEL_PREFIX.network_address.packed[:6] + rest)
 
 
-def described(ring: Keyring, port: int) -> WireGuard:
+def public_info(ring: Keyring, port: int) -> WireGuard:
     """What others may know."""
     return WireGuard(key=ring.current.public, next_key=ring.next.public if ring.next else "", port=port)
 
 
-def addresses(ring: Keyring) -> list[IPv6Address]:
+def own_addresses(ring: Keyring) -> list[IPv6Address]:
     """The node's own, the one that it sends from first."""
-    return [address(public) for public in (ring.current.public, ring.previous) if public]
+    return [tunnel_address(public) for public in (ring.current.public, ring.previous) if public]
 
 
-def announce(ring: Keyring, private: bytes) -> Keyring:
+def add_next_key(ring: Keyring, private: bytes) -> Keyring:
     """A next key; the same ring where there is one already."""
-    return ring if ring.next else replace(ring, next=key(private), told_at=0.0)
+    return ring if ring.next else replace(ring, next=make_key_pair(private), told_at=0.0)
 
 
 def rotate(ring: Keyring, asked: int, make: Callable[[], bytes]) -> Keyring:
     """Users have asked so often by now."""
     if asked == ring.asked:
         return ring
-    return replace(announce(ring, make()) if ring.asked >= 0 else ring, asked=asked)
+    return replace(add_next_key(ring, make()) if ring.asked >= 0 else ring, asked=asked)
 
 
-def told(ring: Keyring, description: WireGuard | None, now: float) -> Keyring:
+def mark_announced(ring: Keyring, description: WireGuard | None, now: float) -> Keyring:
     """The managers were sent this: with a change, and anew with every session, as an earlier one may have come to nothing."""
     if not ring.next or description is None or description.next_key != ring.next.public:
         return ring
     return replace(ring, told_at=now)
 
 
-def step(ring: Keyring, now: float, rank: int, make: Callable[[], bytes]) -> Keyring:
+def advance(ring: Keyring, now: float, rank: int, make: Callable[[], bytes]) -> Keyring:
     """What time alone changes. `rank`: how many of the nodes that share networks with this one go over to a new key before it."""
-    if ring.next and ring.told_at and now >= ring.told_at + GRACE + SLOT * rank:
+    if ring.next and ring.told_at and now >= ring.told_at + ACTIVATION_DELAY + ROTATION_STAGGER * rank:
         ring = replace(ring, current=ring.next, since=now, next=None, told_at=0.0, previous=ring.current.public)
-    if ring.previous and now >= ring.since + FAREWELL:
+    if ring.previous and now >= ring.since + OLD_ADDRESS_LIFETIME:
         ring = replace(ring, previous="")
-    if now >= ring.since + PERIOD:
-        ring = announce(ring, make())
+    if now >= ring.since + KEY_LIFETIME:
+        ring = add_next_key(ring, make())
     return ring
 
 
-def due(ring: Keyring, rank: int) -> float:
+def next_due_time(ring: Keyring, rank: int) -> float:
     """When `step` has something to do."""
-    moments = [ring.since + PERIOD] if not ring.next else []
+    moments = [ring.since + KEY_LIFETIME] if not ring.next else []
     if ring.next and ring.told_at:
-        moments.append(ring.told_at + GRACE + SLOT * rank)
+        moments.append(ring.told_at + ACTIVATION_DELAY + ROTATION_STAGGER * rank)
     if ring.previous:
-        moments.append(ring.since + FAREWELL)
+        moments.append(ring.since + OLD_ADDRESS_LIFETIME)
     return min(moments, default=float("inf"))

@@ -9,16 +9,16 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from worker.network.wireguard.keys import PREFIX
+from worker.network.wireguard.keys import TUNNEL_PREFIX
 
 
-def table(name: str, interface: str, networks: Collection[tuple[int, int]]) -> str:
+def table_script(name: str, interface: str, networks: Collection[tuple[int, int]]) -> str:
     """For networks by (VXLAN number, UDP port); replaces what is there under that name."""
     ports = sorted({port for _, port in networks})
     among = f"udp dport {{ {', '.join(map(str, ports))} }} accept" if ports else "drop"
-    inside = f"ip6 saddr {PREFIX} ip6 daddr {PREFIX} {among}"
-    outside = "\n    ".join(_drop(port, networks) for port in ports)
-    return f"""{removal(name)}
+    inside = f"ip6 saddr {TUNNEL_PREFIX} ip6 daddr {TUNNEL_PREFIX} {among}"
+    outside = "\n    ".join(_drop_rule(port, networks) for port in ports)
+    return f"""{delete_script(name)}
 table inet {name} {{
   chain incoming {{
     type filter hook prerouting priority raw; policy accept;
@@ -41,11 +41,11 @@ table inet {name} {{
 """
 
 
-def removal(name: str) -> str:
+def delete_script(name: str) -> str:
     """Idempotent."""
     return f"table inet {name}\ndelete table inet {name}"
 
 
-def _drop(port: int, networks: Collection[tuple[int, int]]) -> str:
+def _drop_rule(port: int, networks: Collection[tuple[int, int]]) -> str:
     numbers = sorted(number for number, at in networks if at == port)
     return f"udp dport {port} @th,96,24 {{ {', '.join(map(str, numbers))} }} drop"

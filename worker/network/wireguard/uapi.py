@@ -12,39 +12,39 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from common.errors import Unavailable
-from worker.network.wireguard.config import Changes, Config, Remote
+from worker.network.wireguard.config import WireGuardChanges, WireGuardConfig, WireGuardPeer
 
-_FOLDER = Path("/var/run/wireguard")
-_PATIENCE = 5.0  # seconds
+_SOCKET_DIR = Path("/var/run/wireguard")
+_SOCKET_TIMEOUT = 5.0  # seconds
 
 
-def path(interface: str) -> Path:
+def socket_path(interface: str) -> Path:
     """Where the program that has the interface listens."""
-    return _FOLDER / f"{interface}.sock"
+    return _SOCKET_DIR / f"{interface}.sock"
 
 
-def set_text(changes: Changes) -> bytes:
-    return "\n".join(("set=1", *_lines(changes), "", "")).encode()
+def encode_set_request(changes: WireGuardChanges) -> bytes:
+    return "\n".join(("set=1", *_change_lines(changes), "", "")).encode()
 
 
-def _lines(changes: Changes) -> Iterator[str]:
+def _change_lines(changes: WireGuardChanges) -> Iterator[str]:
     if changes.private:
         yield f"private_key={changes.private.hex()}"
     if changes.port:
         yield f"listen_port={changes.port}"
     for key in changes.remove:
-        yield from (f"public_key={_hex(key)}", "remove=true")
+        yield from (f"public_key={_key_to_hex(key)}", "remove=true")
     for key, remote in changes.set.items():
         host = f"[{remote.host}]" if ":" in remote.host else remote.host
-        yield from (f"public_key={_hex(key)}", f"endpoint={host}:{remote.port}")
+        yield from (f"public_key={_key_to_hex(key)}", f"endpoint={host}:{remote.port}")
         yield f"persistent_keepalive_interval={remote.alive}"
         yield from ("replace_allowed_ips=true", f"allowed_ip={remote.allowed}/128")
 
 
-def parse(text: str) -> Config:
+def parse_config(text: str) -> WireGuardConfig:
     """The answer to get=1."""
     private, port, key = b"", 0, ""
-    remotes: dict[str, Remote] = {}
+    remotes: dict[str, WireGuardPeer] = {}
     for line in text.splitlines():
         name, _, value = line.partition("=")
         match name:
@@ -54,7 +54,7 @@ def parse(text: str) -> Config:
                 port = int(value)
             case "public_key":
                 key = base64.b64encode(bytes.fromhex(value)).decode()
-                remotes[key] = Remote()
+                remotes[key] = WireGuardPeer()
             case "endpoint":
                 host, _, far = value.rpartition(":")
                 remotes[key] = replace(remotes[key], host=host.strip("[]"), port=int(far))
@@ -62,19 +62,19 @@ def parse(text: str) -> Config:
                 remotes[key] = replace(remotes[key], alive=int(value))
             case "allowed_ip":
                 remotes[key] = replace(remotes[key], allowed=value.removesuffix("/128"))
-    return Config(private, port, remotes)
+    return WireGuardConfig(private, port, remotes)
 
 
-def read(interface: str) -> Config:
-    return parse(_ask(interface, b"get=1\n\n"))
+def read_config(interface: str) -> WireGuardConfig:
+    return parse_config(_request(interface, b"get=1\n\n"))
 
 
-def apply(interface: str, changes: Changes) -> None:
+def apply_changes(interface: str, changes: WireGuardChanges) -> None:
     """Raises Unavailable."""
-    _ask(interface, set_text(changes))
+    _request(interface, encode_set_request(changes))
 
 
-def owner(interface: str) -> int:
+def server_pid(interface: str) -> int:
     """The process that listens for the interface, 0 where there is none."""
     with suppress(OSError), _connect(interface) as sock:
         return int.from_bytes(sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12)[:4], "little")
@@ -84,15 +84,15 @@ def owner(interface: str) -> int:
 def _connect(interface: str) -> socket.socket:
     sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC)
     try:
-        sock.settimeout(_PATIENCE)
-        sock.connect(os.fspath(path(interface)))
+        sock.settimeout(_SOCKET_TIMEOUT)
+        sock.connect(os.fspath(socket_path(interface)))
     except BaseException:
         sock.close()
         raise
     return sock
 
 
-def _ask(interface: str, request: bytes) -> str:
+def _request(interface: str, request: bytes) -> str:
     """The answer without its last line, which says how it went."""
     try:
         with _connect(interface) as sock:
@@ -111,5 +111,5 @@ def _ask(interface: str, request: bytes) -> str:
     return body
 
 
-def _hex(key: str) -> str:
+def _key_to_hex(key: str) -> str:
     return base64.b64decode(key).hex()

@@ -25,21 +25,21 @@ from typing import BinaryIO
 from common.errors import Unavailable, Unsupported
 from worker.network.kernel import links
 from worker.network.wireguard import uapi
-from worker.runtime.syscalls import detached
+from worker.runtime.syscalls import open_detached_fs
 
 PROGRAM = "wireguard-go"
 _TUN = Path("/dev/net/tun")
 _SET_INTERFACE, _SET_PERSISTENT = 0x400454CA, 0x400454CB
 _IFF_TUN, _IFF_NAPI, _IFF_NO_PI = 0x1, 0x10, 0x1000
-_GATHER = 400_000  # nanoseconds that full TCP segments wait for the next one; the end of a message and all other packets go on at once
-_BATCHES = "20230223"  # programs that name this release, or a later one, may expect a device with other flags: they open it themselves
-_LOG = 1 << 20  # bytes
-_START, _END = 15.0, 2.0  # seconds that it may take
+_GRO_FLUSH_TIMEOUT = 400_000  # nanoseconds that full TCP segments wait for the next one; the end of a message and all other packets go on at once
+_FIRST_BATCHING_RELEASE = "20230223"  # programs that name this release, or a later one, may expect a device with other flags: they open it themselves
+_MAX_LOG_SIZE = 1 << 20  # bytes
+_START_TIMEOUT, _STOP_TIMEOUT = 15.0, 2.0  # seconds that it may take
 
 _children: dict[int, subprocess.Popen[bytes]] = {}  # those of this daemon, to be waited for
 
 
-def make(interface: str) -> None:
+def create_tun(interface: str) -> None:
     """Make the device. Raises Unsupported where this machine cannot."""
     if shutil.which(PROGRAM) is None or not _TUN.exists():
         missing = f"the program {PROGRAM} (install the package of that name)" if _TUN.exists() else f"{_TUN}"
@@ -47,14 +47,14 @@ def make(interface: str) -> None:
             f"this node cannot be on encrypted networks: its kernel has no WireGuard, and {missing} is missing"
         )
     with ExitStack() as stack:
-        tun = _attach(stack, interface, _IFF_NO_PI)
+        tun = _open_tun(stack, interface, _IFF_NO_PI)
         fcntl.ioctl(tun, _SET_PERSISTENT, 1)
 
 
-def serve(interface: str, log: Path) -> bool:
+def ensure_running(interface: str, log: Path) -> bool:
     """Have a process that serves the device; True where it had to be started. Raises Unavailable, with what it said."""
     _reap()
-    if uapi.owner(interface):
+    if uapi.server_pid(interface):
         return False
     command = shutil.which(PROGRAM) or PROGRAM
     environment = {"PATH": os.defpath, "LOG_LEVEL": "error", "WG_PROCESS_FOREGROUND": "1"}
@@ -62,7 +62,7 @@ def serve(interface: str, log: Path) -> bool:
         output = stack.enter_context(
             open(os.open(log, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_APPEND, 0o600), "wb")
         )
-        if (given := _gathering(stack, command, interface)) is not None:
+        if (given := _open_with_gro(stack, command, interface)) is not None:
             environment["WG_TUN_FD"] = str(given)
         try:
             child = subprocess.Popen(
@@ -82,46 +82,46 @@ def serve(interface: str, log: Path) -> bool:
     return True
 
 
-def trim(log: Path) -> None:
+def trim_log(log: Path) -> None:
     """The program writes a line for each packet that finds no way, as long as it lives."""
     with suppress(FileNotFoundError):
-        if log.stat().st_size > _LOG:
+        if log.stat().st_size > _MAX_LOG_SIZE:
             os.truncate(log, 0)
 
 
 def remove(interface: str) -> None:
     """End the process, then the device. Idempotent."""
-    if pid := uapi.owner(interface):
-        _end(pid)
+    if pid := uapi.server_pid(interface):
+        _terminate(pid)
     _reap()
     links.remove_link(interface)
-    uapi.path(interface).unlink(missing_ok=True)
+    uapi.socket_path(interface).unlink(missing_ok=True)
 
 
-def _attach(stack: ExitStack, interface: str, flags: int) -> BinaryIO:
+def _open_tun(stack: ExitStack, interface: str, flags: int) -> BinaryIO:
     tun = stack.enter_context(_TUN.open("r+b", buffering=0))
     fcntl.ioctl(tun, _SET_INTERFACE, struct.pack("16sH22x", interface.encode(), _IFF_TUN | flags))
     return tun
 
 
-def _gathering(stack: ExitStack, command: str, interface: str) -> int | None:
+def _open_with_gro(stack: ExitStack, command: str, interface: str) -> int | None:
     """The device, open for the program so that it gathers; None where that cannot be had: then the program opens it itself."""
     try:
-        said = subprocess.run([command, "--version"], capture_output=True, timeout=_START, check=False).stdout
+        said = subprocess.run([command, "--version"], capture_output=True, timeout=_START_TIMEOUT, check=False).stdout
         release = re.match(rb"wireguard-go v?0\.0\.(\d{8})\s", said)
-        if release is None or release[1].decode() >= _BATCHES:
+        if release is None or release[1].decode() >= _FIRST_BATCHING_RELEASE:
             return None
-        sysfs = detached("sysfs")  # /sys may show the devices of another network namespace
+        sysfs = open_detached_fs("sysfs")  # /sys may show the devices of another network namespace
         stack.callback(os.close, sysfs)
-        Path(f"/proc/self/fd/{sysfs}/class/net/{interface}/gro_flush_timeout").write_text(str(_GATHER))
-        return _attach(stack, interface, _IFF_NAPI).fileno()  # with packet information, which these releases expect
+        Path(f"/proc/self/fd/{sysfs}/class/net/{interface}/gro_flush_timeout").write_text(str(_GRO_FLUSH_TIMEOUT))
+        return _open_tun(stack, interface, _IFF_NAPI).fileno()  # with packet information, which these releases expect
     except (OSError, subprocess.TimeoutExpired):
         return None
 
 
 def _await_socket(interface: str, child: subprocess.Popen[bytes], log: Path) -> None:
-    deadline = time.monotonic() + _START
-    while uapi.owner(interface) != child.pid:
+    deadline = time.monotonic() + _START_TIMEOUT
+    while uapi.server_pid(interface) != child.pid:
         if child.poll() is not None or time.monotonic() > deadline:
             child.kill()
             child.wait()
@@ -130,13 +130,13 @@ def _await_socket(interface: str, child: subprocess.Popen[bytes], log: Path) -> 
         time.sleep(0.01)
 
 
-def _end(pid: int) -> None:
+def _terminate(pid: int) -> None:
     with suppress(ProcessLookupError):
         descriptor = os.pidfd_open(pid)
         try:
             for number in (signal.SIGTERM, signal.SIGKILL):
                 signal.pidfd_send_signal(descriptor, number)
-                if select.select([descriptor], [], [], _END)[0]:
+                if select.select([descriptor], [], [], _STOP_TIMEOUT)[0]:
                     return
         finally:
             os.close(descriptor)
